@@ -47,7 +47,7 @@ from ..protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from ..protocol.ports import Port
+from ..protocol.ports import Batching, Port
 from ..protocol.senders import Sender
 from ..protocol.validation.network import DEFAULT_SUBNET
 from .pipeline.fetch import DEFAULT_SOURCES, Sources
@@ -67,7 +67,7 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 """The requests above, accepted only from the agent in the same process."""
 
 
-class Containerizer(Port, Protocol):
+class Containerizer(Port, Batching, Protocol):
     """The containerizer port, plus `is_live`, which is called directly."""
 
     def is_live(self, container_id: ContainerId) -> bool:

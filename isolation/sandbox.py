@@ -317,9 +317,6 @@ class FileSandbox:
         elif isinstance(message, CollectGarbage):
             self._collect_for(sender, message)
 
-    def on_flush(self) -> None:
-        """Nothing is buffered."""
-
     def close(self) -> None:
         """Stop deleting after the current file."""
         self._stop.set()

@@ -58,9 +58,6 @@ class SandboxBrowser:
         else:
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
-    def on_flush(self) -> None:
-        """Do nothing: questions are not batched."""
-
     def close(self) -> None:
         self._closed = True
         self._threads.close()

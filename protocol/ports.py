@@ -8,8 +8,8 @@ Life cycle:
 
 1. `start(outlet)` is called before any actor of the process starts, in the order in which ports were added. In the real
    runtime the asyncio loop is already running, so a port may watch descriptors with `asyncio.get_running_loop()`.
-2. `on_message` is called for each message, and `on_flush` at the end of every turn in which the port had messages. All
-   calls come from one loop, one at a time, so a blocking port blocks the process.
+2. `on_message` is called for each message. All calls come from one loop, one at a time, so a blocking port blocks the
+   process.
 3. `close()` is called at a graceful stop, in reverse order, after every actor's `on_stop` and its messages were
    handled. It is not called if the process is killed.
 
@@ -77,11 +77,16 @@ class Port(Protocol):
         """Handle a message; log and drop unknown ones. Any peer of the process can reach its ports, so requests meant
         only for local actors must require the principal `local`."""
 
-    def on_flush(self) -> None:
-        """Called after the turn's last message, for work that is cheaper in batches."""
-
     def close(self) -> None:
         """Release all resources, within a short time. `outlet` must not be used afterwards."""
+
+
+@runtime_checkable
+class Batching(Protocol):
+    """A port with work that is cheaper in batches."""
+
+    def on_flush(self) -> None:
+        """Called at the end of every turn in which the port had messages."""
 
 
 @runtime_checkable
@@ -94,7 +99,7 @@ class Urgent(Protocol):
 
 @runtime_checkable
 class LinkListener(Protocol):
-    """A port that is notified of lost links, as all actors are. `on_flush` follows."""
+    """A port that is notified of lost links, as all actors are. It counts as a message for `Batching`."""
 
     def on_link_lost(self, node: Node) -> None:
         """The link with `node` ended, or the process behind it was restarted."""

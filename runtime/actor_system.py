@@ -39,7 +39,7 @@ from ..protocol.errors import ConfigError, InternalError, LocalError, MesosActor
 from ..protocol.ids import Address, Node, Principal, local
 from ..protocol.messages.base import Message, Record
 from ..protocol.messages.http import ActorFailed
-from .supervisor import GiveUp, Leave, Restart, RestartType, Supervisor
+from .supervisor import RestartType, Supervisor
 
 LOCAL = Principal("local")
 """The principal of all senders within one process."""
@@ -63,7 +63,7 @@ class Spec(msgspec.Struct, frozen=True):
 class Cell:
     """The runtime state of one actor, across its restarts."""
 
-    __slots__ = ("actor", "address", "ctx", "holding", "incarnation", "spec", "timers")
+    __slots__ = ("actor", "address", "ctx", "holding", "incarnation", "is_over", "spec", "timers")
 
     def __init__(self, spec: Spec, ctx: Context) -> None:
         self.spec = spec
@@ -71,6 +71,8 @@ class Cell:
         self.ctx = ctx
         self.actor: ActorLike | None = None
         """None: not started yet, or ended."""
+        self.is_over = False
+        """Whether it has ended and is not restarted, which frees its name."""
         self.incarnation = 0
         #: name of an armed timer -> the mark of its latest arming
         self.timers: dict[str, int] = {}
@@ -87,8 +89,6 @@ class ActorSystem(ABC):
         self.cells: dict[str, Cell] = {}
         self._running = False
         self._ending = False
-        #: counts the supervisor's restarts, so that a nested restart ends the outer one
-        self._round = 0
 
     def spawn(self, name: str, factory: Factory, *, durable: bool = False, restart: RestartType = "transient") -> None:
         """Add the actor `name`: it starts with the process, after those added before, or now if the process runs.
@@ -99,7 +99,6 @@ class ActorSystem(ABC):
     def _spawn(self, spec: Spec) -> None:
         name = spec.name
         self._check_name(name)
-        self.supervisor.add(name, spec.restart)
         cell = self.cells[name] = Cell(spec, Context(name, Node(""), 0, self._rng(name, 0)))
         self._added(cell)
         if self._running:
@@ -153,13 +152,12 @@ class ActorSystem(ABC):
     @abstractmethod
     def _log(self, level: str, event: str, fields: Mapping[str, Any], actor: str, cause: str) -> None: ...
 
-    @abstractmethod
-    def _failed(self, cell: Cell, error: Exception) -> None:
+    def _on_crash(self, cell: Cell, error: Exception) -> None:  # noqa: B027
         """Called when a handler has raised, before the supervisor decides."""
 
     @abstractmethod
-    def _gave_up(self, error: MesosActorError) -> None:
-        """Terminate the process: the supervisor gave up, or persisted records are unreadable."""
+    def _fail(self, error: MesosActorError) -> None:
+        """Terminate the process with `error`, as when the supervisor gave up or persisted records are unreadable."""
 
     @abstractmethod
     def _added(self, cell: Cell) -> None:
@@ -214,7 +212,7 @@ class ActorSystem(ABC):
             elif type(effect) is Stop:
                 self._log("info", "actor_stopped", {"reason": effect.reason}, cell.spec.name, cause)
                 self._discard(cell)
-                self._decide(cell, normally=True)
+                self._supervise(cell, normally=True)
                 return
             else:
                 self._apply_rare_effect(cell, cause, effect)
@@ -251,7 +249,7 @@ class ActorSystem(ABC):
         try:
             recovered = self._load(spec.name) if spec.durable else {}
         except StorageError as error:
-            self._gave_up(error)
+            self._fail(error)
             return
         rng = self._rng(spec.name, cell.incarnation)
         cell.ctx = Context(spec.name, self._node(), self._now_us(), rng, recovered, self._sometimes(spec.name))
@@ -281,46 +279,37 @@ class ActorSystem(ABC):
     def _crashed(self, cell: Cell, error: Exception) -> None:
         self._log("error", "actor_failed", {"error": error}, cell.spec.name, cell.ctx.cause)
         self._discard(cell)
-        self._failed(cell, error)
+        self._on_crash(cell, error)
         if cell.spec.parent:
             self._route(cell, cell.ctx.cause, local(cell.spec.parent), ActorFailed(cell.spec.name))
-        self._decide(cell, normally=False)
+        self._supervise(cell, normally=False)
 
-    def _decide(self, cell: Cell, normally: bool) -> None:
+    def _supervise(self, cell: Cell, normally: bool) -> None:
+        """Restart an actor that has ended, or leave it terminated. Then a child actor's cell is removed, because there
+        may be many in succession. Top-level cells remain, and the process exits when all of them have terminated."""
         if self._ending:
             return
-        decision = self.supervisor.ended(cell.spec.name, normally, self._now_us())
-        if isinstance(decision, GiveUp):
+        spec = cell.spec
+        try:
+            restarts = self.supervisor.restarts(spec.name, spec.restart, normally, self._now_us())
+        except InternalError as error:
             self._running = False
-            self._gave_up(InternalError(decision.text))
-        elif isinstance(decision, Leave):
-            self._leave(cell)
-        else:
-            self._restart(decision)
-
-    def _restart(self, decision: Restart) -> None:
-        self._round += 1
-        mine = self._round
-        for name in decision.stop:
-            self._discard(self.cells[name])
-            if name not in decision.start:
-                self._leave(self.cells[name])
-        for name in decision.start:
-            if mine != self._round or not self._running:
-                return  # an actor failed to start, and a nested restart has handled the rest
-            self._log("warning", "actor_restarted", {}, name, "")
-            self._start(self.cells[name])
-
-    def _leave(self, cell: Cell) -> None:
-        """Leave the actor terminated. A child actor's cell is removed, because there may be many in succession.
-        Top-level cells remain, and the process exits when all of them have terminated."""
-        self._ended(cell)
-        if cell.spec.parent:
-            del self.cells[cell.spec.name]
+            self._fail(error)
+            return
+        if not restarts:
+            cell.is_over = True
+            self._ended(cell)
+            if spec.parent:
+                del self.cells[spec.name]
+        elif self._running:
+            self._log("warning", "actor_restarted", {}, spec.name, "")
+            self._start(cell)
 
     def _check_name(self, name: str) -> None:
         if not name or "/" in name or not name.isprintable():
             raise ConfigError(f"actor name {name!r}: must be printable, not empty and without '/'")
+        if name in self.cells and not self.cells[name].is_over:
+            raise ConfigError(f"actor {name!r}: this name is taken in this process; choose another")
 
 
 def _writes(cell: Cell, effects: list[Effect]) -> list[Write]:

@@ -10,7 +10,6 @@ import json
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from types import TracebackType
 from typing import Any
 
 from ..actors.leader_search import LeaderSearch
@@ -93,9 +92,7 @@ class Client:
         await self._runtime.start()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *_: object) -> None:
         await self._runtime.stop()
 
     async def query(self, what: str, match: dict[str, str] | None = None, after: str = "") -> list[Row]:
@@ -269,9 +266,6 @@ class _Answers:
         for there, future in self._waiting.values():
             if there == node and not future.done():
                 future.set_result(None)
-
-    def on_flush(self) -> None:
-        """Answers are handed over as they come."""
 
     def close(self) -> None:
         for _, future in self._waiting.values():

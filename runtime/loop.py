@@ -1,28 +1,22 @@
 """Runs a process's actors and ports on one asyncio loop.
 
-Turns (turns.py) run for at most `wake_ms`, then yield to I/O and other users of the loop. A process that owns its loop
-calls `run()`; inside an asyncio program the runtime is an async context manager.
+Turns (turns.py) run for at most `wake_ms`, then yield to I/O and other users of the loop.
 """
 
 from __future__ import annotations
 
 import asyncio
-import signal
-import threading
 import time
-from collections import deque
 from collections.abc import Callable
-from types import TracebackType
-from typing import Any
+from typing import Any, cast
 
-from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError, Unavailable
+from ..protocol.errors import ConfigError, InternalError, MesosActorError, StorageError
 from ..protocol.ids import Address, Node, local
 from ..protocol.messages.base import Message
 from ..protocol.ports import Port
 from ..transport.transport import Deliver, LinkLost, Regulated, Transport
 from .commits import CommittingLoop
 from .logs import Log
-from .loop_signals import loop_signals
 from .store import Store
 from .supervisor import Supervisor
 from .turns import PortCell, RuntimeSettings
@@ -39,9 +33,8 @@ TransportFactory = Callable[[Deliver, LinkLost], Transport]
 class Runtime(CommittingLoop):
     """All actors and ports of one process, on asyncio.
 
-    Add actors with `spawn` and ports with `add_port`, then either `run()`, or `async with runtime: await
-    runtime.wait()` inside a running asyncio loop. Everything but `call_threadsafe` belongs to the loop's thread.
-
+    Add actors with `spawn` and ports with `add_port`, then use `async with runtime: await runtime.wait()`. Call all
+    methods from the loop's thread.
     The process ends when `stop` is called, when its last actor has ended, or by an error: a StorageError, or an
     InternalError when the supervisor gave up.
     """
@@ -64,8 +57,6 @@ class Runtime(CommittingLoop):
         self._closed = False
         self._alarm: asyncio.TimerHandle | None = None
         self._alarm_us = 0
-        self._thread_lock = threading.Lock()
-        self._thread_calls: deque[Callable[[], object]] = deque()
 
     # -- set-up and life cycle ------------------------------------------------------------------------------------
 
@@ -84,7 +75,9 @@ class Runtime(CommittingLoop):
         try:
             if self._make_transport is not None:
                 self.transport = self._make_transport(self._deliver, self._link_lost)
-            self._regulate(self.transport)
+            if isinstance(transport := cast(object, self.transport), Regulated):
+                self._regulated = transport
+                transport.regulate(self._inbox.__len__, frozenset(one.name for one in self._ports if one.urgent))
             for name, target in self._names.items():
                 self._add_routes(name, target)
             for port_cell in self._ports:
@@ -99,11 +92,6 @@ class Runtime(CommittingLoop):
 
     def _origin_of(self, node: Node) -> str:
         return "" if self._regulated is None else self._regulated.origin_of(node)
-
-    def _regulate(self, transport: object) -> None:
-        if isinstance(transport, Regulated):
-            self._regulated = transport
-            transport.regulate(self._inbox.__len__, frozenset(cell.name for cell in self._ports if cell.urgent))
 
     async def wait(self) -> None:
         """Return when the process should end. Raises the error that ended it."""
@@ -135,56 +123,16 @@ class Runtime(CommittingLoop):
         """Make `wait` return, so that its caller stops the process; for signal handlers."""
         self._done.set()
 
-    def run(self) -> int:
-        """Run to completion in a new asyncio loop; SIGTERM and SIGINT request a stop. Returns the exit status: 0, or 1
-        after an error, which has been logged."""
-        try:
-            asyncio.run(self._main())
-        except MesosActorError as error:
-            self.log.event("error", "process_failed", {"kind": type(error).__name__, "text": str(error)})
-            return 1
-        finally:
-            self.log.close()
-        return 0
-
-    async def _main(self) -> None:
-        async with self:
-            with loop_signals((signal.SIGTERM, signal.SIGINT), lambda _: self.request_stop()):
-                await self.wait()
-
     async def __aenter__(self) -> Runtime:
         await self.start()
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, _kind: object, error: BaseException | None, _trace: object) -> None:
         await self.stop()
         if error is None and self._failure is not None and not self._failure_told:
             raise self._failure
 
     # -- the loop -------------------------------------------------------------------------------------------------
-
-    def call_threadsafe(self, call: Callable[..., object], *args: object) -> None:
-        """Schedule `call(*args)` on the loop. This is the only method that other threads may use. Raises Unavailable if
-        the runtime is not running or too many calls are pending."""
-        with self._thread_lock:
-            if self._loop is None or self._closed:
-                raise Unavailable("the runtime does not run")
-            if len(self._thread_calls) >= self.settings.max_thread_calls:
-                raise Unavailable(f"{len(self._thread_calls)} calls from other threads wait already; try again later")
-            self._thread_calls.append(lambda: call(*args))
-            if len(self._thread_calls) == 1:
-                try:
-                    self._loop.call_soon_threadsafe(self._run_thread_calls)
-                except RuntimeError as error:
-                    raise Unavailable("the runtime's loop is closed") from error
-
-    def _run_thread_calls(self) -> None:
-        with self._thread_lock:
-            calls, self._thread_calls = self._thread_calls, deque()
-        for call in calls:
-            self._guarded("call_threadsafe", call)
 
     def _schedule(self) -> None:
         if not self._scheduled and self._loop is not None:
@@ -271,9 +219,7 @@ class Runtime(CommittingLoop):
 
     def _close(self) -> None:
         """Release everything in reverse order, and log failures."""
-        with self._thread_lock:
-            self._closed = True
-            self._thread_calls.clear()
+        self._closed = True
         self._running = False
         self._stopping = True
         if self._alarm is not None:

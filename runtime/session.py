@@ -119,14 +119,11 @@ async def running(
 class Session(Generic[A]):
     """One run of a framework or executor."""
 
-    def __init__(
-        self, author: A, driver: Callable[[LoopHost], CallbackActor], runtime: Runtime, mailbox: str, log: Log
-    ) -> None:
+    def __init__(self, author: A, driver: Callable[[LoopHost], CallbackActor], runtime: Runtime, mailbox: str) -> None:
         self.author = author
         self._make = driver
         self._runtime = runtime
         self._mailbox = mailbox
-        self._log = log
         self._driver: CallbackActor | None = None
 
     async def wait(self) -> A:
@@ -169,28 +166,26 @@ class Session(Generic[A]):
     @contextlib.asynccontextmanager
     async def opened(self) -> AsyncIterator[None]:
         """The runtime runs during the block."""
-        host = LoopHost(self._runtime, self._mailbox, self.author, self._log)
-        self._driver = self._make(host)
-        driver = self._driver
+        host = LoopHost(self._runtime, self._mailbox, self.author)
+        self._driver = driver = self._make(host)
         self._runtime.spawn(self._mailbox, lambda: driver, durable=True, restart="temporary")
         try:
             async with self._runtime:
                 yield
         finally:
             self.author._over = True
-            self._log.close()
+            self._runtime.log.close()
 
 
 class LoopHost:
     """Hosts callbacks in a real process: times them, checks their thread, and wakes the loop."""
 
-    def __init__(self, runtime: Runtime, mailbox: str, author: Callbacks, log: Log) -> None:
+    def __init__(self, runtime: Runtime, mailbox: str, author: Callbacks) -> None:
         self._runtime = runtime
         self._mailbox = mailbox
         self._author = type(author).__name__
         self._callbacks = author
         self._slow_s = author._slow_callback_s or SLOW_CALLBACK_S
-        self._log = log
         self._loop = asyncio.get_running_loop()
         self._thread = threading.get_ident()
         self._woken = False
@@ -203,7 +198,7 @@ class LoopHost:
             took_s = time.monotonic() - started_s
             if took_s > self._slow_s:
                 fields = {"callback": f"{self._author}.{name}", "took_s": round(took_s, 3)}
-                self._log.event("warning", "slow_callback", fields, actor=self._mailbox)
+                self._runtime.log.event("warning", "slow_callback", fields, actor=self._mailbox)
 
     def acting_here(self) -> bool:
         return threading.get_ident() == self._thread
@@ -226,7 +221,7 @@ class LoopHost:
 
 def client_session(author: A, driver: Callable[[LoopHost], CallbackActor], keys: Keys | None, log: Log) -> Session[A]:
     """Return a session for a driver that only dials out and persists nothing."""
-    return Session(author, driver, _runtime(keys, None, log), "client", log)
+    return Session(author, driver, _runtime(keys, None, log), "client")
 
 
 # -- executors --------------------------------------------------------------------------------------------------------
@@ -238,16 +233,10 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
     Raises ConfigError if no agent started it, and any exception from a callback. Removes the agent's keys from the
     environment, so that child processes do not inherit them.
     """
-    values = {}
-    for name in (
-        environment.AGENT_ADDRESS,
-        environment.FRAMEWORK_ID,
-        environment.EXECUTOR_ID,
-        environment.CONTAINER_ID,
-    ):
-        values[name] = os.environ.get(name, "")
-        if not values[name]:
-            raise ConfigError(f"{name} is not set: an executor is started by an agent, as ExecutorInfo.command")
+    agent = Address(_variable(environment.AGENT_ADDRESS))
+    framework_id = FrameworkId(_variable(environment.FRAMEWORK_ID))
+    executor_id = ExecutorId(_variable(environment.EXECUTOR_ID))
+    container_id = ContainerId(_variable(environment.CONTAINER_ID))
     os.environ.pop(environment.EXECUTOR_TOKEN, None)  # grants the same rights as the key
     secret = os.environ.pop(environment.EXECUTOR_KEY, "").encode()
     public = os.environ.pop(environment.CLUSTER_PUBLIC_KEY, "").encode()
@@ -255,26 +244,22 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
     keys = Keys(public, zmq.curve_public(secret), secret, published=published) if secret else None
 
     def driver(host: LoopHost) -> CallbackActor:
-        return ExecutorActor(
-            executor,
-            Address(values[environment.AGENT_ADDRESS]),
-            FrameworkId(values[environment.FRAMEWORK_ID]),
-            ExecutorId(values[environment.EXECUTOR_ID]),
-            ContainerId(values[environment.CONTAINER_ID]),
-            host,
-        )
+        return ExecutorActor(executor, agent, framework_id, executor_id, container_id, host)
 
-    asyncio.run(_run_executor(executor, driver, keys, log or Log(level="warning")))
+    async def main(log: Log) -> None:
+        session = Session(executor, driver, _runtime(keys, None, log), "executor")
+        with loop_signals((signal.SIGTERM, signal.SIGINT), lambda _: session.request_stop()):
+            async with session.opened():
+                await session.ended()
+        session.result()
+
+    asyncio.run(main(log or Log(level="warning")))
 
 
-async def _run_executor(
-    executor: Executor, driver: Callable[[LoopHost], CallbackActor], keys: Keys | None, log: Log
-) -> None:
-    session = Session(executor, driver, _runtime(keys, None, log), "executor", log)
-    with loop_signals((signal.SIGTERM, signal.SIGINT), lambda _: session.request_stop()):
-        async with session.opened():
-            await session.ended()
-    session.result()
+def _variable(name: str) -> str:
+    if not os.environ.get(name):
+        raise ConfigError(f"{name} is not set: an executor is started by an agent, as ExecutorInfo.command")
+    return os.environ[name]
 
 
 def _unhandled_signals() -> list[signal.Signals]:
@@ -296,7 +281,7 @@ def _framework_session(framework: F, cluster: Connection, state_dir: str | Path 
     log = log or Log(level="warning")
     addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)
     runtime = _runtime(keys, state_dir, log)
-    return Session(framework, lambda host: FrameworkActor(framework, addresses, host), runtime, "framework", log)
+    return Session(framework, lambda host: FrameworkActor(framework, addresses, host), runtime, "framework")
 
 
 def _runtime(keys: Keys | None, state_dir: str | Path | None, log: Log) -> Runtime:

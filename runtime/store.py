@@ -23,9 +23,8 @@ import sqlite3
 import struct
 import zlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from contextlib import closing
 from pathlib import Path
-from typing import Protocol
+from typing import Any, Protocol
 
 from ..protocol.errors import DiskFull, LocalError, StorageError
 from ..protocol.messages.base import Record
@@ -101,7 +100,7 @@ class Seals:
         wrong = [key for key, seal in kept.items() if key not in found or self.of(actor, key, found[key]) != seal]
         if wrong or len(kept) != len(found):
             raise StorageError(
-                f"{path}: is damaged: {_named(wrong)} of {actor!r} are not as they were written; {REPAIR}"
+                f"{path}: is damaged: {_list_records(wrong)} of {actor!r} are not as they were written; {REPAIR}"
             )
 
     def write(self, database: sqlite3.Connection, kept: Kept, gone: Gone) -> Written:
@@ -153,20 +152,18 @@ class MarkFile:
 
     def __init__(self, path: Path) -> None:
         flags = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW
-        self._descriptor = os.open(marked(path), flags, 0o600)
+        self._descriptor = os.open(mark_path(path), flags, 0o600)
 
     def set(self, seals: Seals) -> None:
         """Record the store's commit count. A write error is ignored, because the mark is allowed to lag."""
-        try:
+        with contextlib.suppress(OSError):
             os.pwrite(self._descriptor, encode_mark(seals.store, seals.commits), 0)
-        except OSError:
-            return
 
     def close(self) -> None:
         os.close(self._descriptor)
 
 
-def marked(path: Path) -> Path:
+def mark_path(path: Path) -> Path:
     """The file of the mark that belongs to the store at `path`."""
     return path.with_name(path.name + MARK_ENDING)
 
@@ -174,7 +171,7 @@ def marked(path: Path) -> Path:
 def read_mark(path: Path) -> tuple[bytes, int]:
     """The store id and transaction count in the mark; empty and 0 if the mark is missing or invalid."""
     try:
-        with marked(path).open("rb") as file:
+        with mark_path(path).open("rb") as file:
             mark = decode_mark(file.read(MARK_BYTES))
     except OSError:
         return b"", 0
@@ -195,7 +192,7 @@ def verify_store(path: Path) -> Seals | None:
 
     Raises StorageError if it is foreign, of another schema or corrupt, and sqlite3.Error for what SQLite detects.
     """
-    with closing(connect_to_read(path)) as database:
+    with contextlib.closing(connect_to_read(path)) as database:
         version: int = database.execute("PRAGMA user_version").fetchone()[0]
         ours: int = database.execute("PRAGMA application_id").fetchone()[0]
         tables: int = database.execute("SELECT count(*) FROM sqlite_schema").fetchone()[0]
@@ -210,12 +207,13 @@ def verify_store(path: Path) -> Seals | None:
         if found != "ok":
             raise StorageError(f"{path}: is damaged ({' '.join(found.split())}); {REPAIR}")
         if tables:
-            return _checked(database, path)
-        _check_never_written(path)
+            return _verify_records(database, path)
+        if commits := read_mark(path)[1]:
+            raise StorageError(f"{path}: is gone or empty, and {commits} transactions were safe in it; {REPAIR}")
         return None
 
 
-def _checked(database: sqlite3.Connection, path: Path) -> Seals:
+def _verify_records(database: sqlite3.Connection, path: Path) -> Seals:
     """Read the whole store. Raises StorageError if records are corrupt or missing."""
     rows = database.execute("SELECT actor, key, record, seal, summary FROM kept").fetchall()
     store, commits, records, total = max((_read_summary(row[4]) for row in rows), key=lambda one: one[1], default=NEVER)
@@ -224,7 +222,7 @@ def _checked(database: sqlite3.Connection, path: Path) -> Seals:
     seals = Seals(store, commits)
     damaged = [f"{actor}/{key}" for actor, key, record, seal, _ in rows if not seals.add_row(actor, key, record, seal)]
     if damaged:
-        raise StorageError(f"{path}: is damaged: {_named(damaged)} are not as they were written; {REPAIR}")
+        raise StorageError(f"{path}: is damaged: {_list_records(damaged)} are not as they were written; {REPAIR}")
     _check_end(path, seals)
     if (seals.count(), seals.total) != (records, total):
         missing = records - seals.count()
@@ -243,7 +241,7 @@ def _read_summary(found: object) -> tuple[bytes, int, int, int]:
     return (store, *_NUMBERS.unpack(numbers))
 
 
-def _named(records: list[str]) -> str:
+def _list_records(records: list[str]) -> str:
     more = f" and {len(records) - NAMED} more" if len(records) > NAMED else ""
     return f"the records {', '.join(map(repr, records[:NAMED]))}{more}"
 
@@ -254,7 +252,9 @@ def _check_end(path: Path, seals: Seals) -> None:
     if not store:
         return
     if store != seals.store:
-        raise StorageError(f"{path}: is another store than the one that {marked(path).name} was written for; {REPAIR}")
+        raise StorageError(
+            f"{path}: is another store than the one that {mark_path(path).name} was written for; {REPAIR}"
+        )
     if commits > seals.commits:
         raise StorageError(
             f"{_end_of_log(path)}: the last {commits - seals.commits} of {commits} transactions are missing; {REPAIR}"
@@ -272,13 +272,6 @@ def _end_of_log(path: Path) -> str:
         return f"{path}: its log {log.name} is gone"
     page_bytes = page_bytes if page_bytes > 1 else 65_536
     return f"{log}, byte {_WAL_HEADER_BYTES + frames * (page_bytes + _FRAME_HEADER_BYTES)}"
-
-
-def _check_never_written(path: Path) -> None:
-    """Raise StorageError if the mark shows that the empty store at `path` once had data."""
-    _, commits = read_mark(path)
-    if commits:
-        raise StorageError(f"{path}: is gone or empty, and {commits} transactions were safe in it; {REPAIR}")
 
 
 def create_tables(database: sqlite3.Connection) -> Seals:
@@ -340,7 +333,7 @@ class MemoryStore:
 
     def load(self, actor: str) -> dict[str, Record]:
         kept = {key: data for (owner, key), data in self.rows.items() if owner == actor}
-        return _overlaid(actor, kept, self._open)
+        return _with_open_writes(actor, kept, self._open)
 
     def apply(self, writes: Iterable[Write]) -> None:
         self._open.update(encode_writes(writes))
@@ -406,19 +399,15 @@ class SqliteStore:
                 f"{path}: cannot be opened: {error.strerror or error}; check that the directory may be written"
             ) from error
         try:
-            self._database, self._seals, self._mark = _opened(path)
+            self._database, self._seals, self._mark = _open_database(path)
         except BaseException:
             os.close(self._lock)
             raise
 
     def load(self, actor: str) -> dict[str, Record]:
-        try:
-            rows = self._database.execute("SELECT key, record FROM kept WHERE actor = ?", (actor,)).fetchall()
-        except sqlite3.Error as error:
-            raise self._refused(error) from error
-        kept: dict[str, bytes] = dict(rows)
+        kept: dict[str, bytes] = dict(self._execute("SELECT key, record FROM kept WHERE actor = ?", actor))
         self._seals.check(self.path, actor, kept)
-        return _overlaid(actor, kept, self._open)
+        return _with_open_writes(actor, kept, self._open)
 
     def is_empty(self) -> bool:
         """Whether no actor has ever persisted anything here."""
@@ -426,12 +415,8 @@ class SqliteStore:
 
     def get(self, actor: str, key: str) -> Record | None:
         """One record, as committed; None when there is none. Raises StorageError."""
-        query = "SELECT record FROM kept WHERE actor = ? AND key = ?"
-        try:
-            row = self._database.execute(query, (actor, key)).fetchone()
-        except sqlite3.Error as error:
-            raise self._refused(error) from error
-        return None if row is None else decode_record(row[0])
+        rows = self._execute("SELECT record FROM kept WHERE actor = ? AND key = ?", actor, key)
+        return decode_record(rows[0][0]) if rows else None
 
     def apply(self, writes: Iterable[Write]) -> None:
         self._open.update(encode_writes(writes))
@@ -454,38 +439,41 @@ class SqliteStore:
         """Complete a commit whose `sync` has returned. Raises DiskFull and StorageError as `commit` does."""
         try:
             if transaction.error is not None:
-                transaction = self._retried(transaction.writes, transaction.error)
+                transaction = self._retry(transaction.writes, transaction.error)
         except DiskFull:
             self._open = transaction.writes | self._open
             raise
         self._seals.committed(transaction.written)
         self._mark.set(self._seals)
 
-    def _retried(self, writes: Encoded, error: sqlite3.Error) -> Transaction:
+    def _retry(self, writes: Encoded, error: sqlite3.Error) -> Transaction:
         """Retry a failed transaction once if the disk may have been full. Raises DiskFull if it still is, and
         StorageError for other failures."""
         if lacks_room(self.path, error) and not self._make_room():
             self._roll_back()
             raise _no_room(self.path) from error
         if _name_of(error) not in ("SQLITE_FULL", *_MAYBE_FULL):
-            raise self._refused(error) from error
+            raise self._fail(error) from error
         self._roll_back()
         again = Transaction(self._database, self._seals, writes)
         again.sync()
         if again.error is None:
             return again
         if not lacks_room(self.path, again.error):
-            raise self._refused(again.error) from again.error
+            raise self._fail(again.error) from again.error
         self._roll_back()
         raise _no_room(self.path) from again.error
 
     def _roll_back(self) -> None:
         """Roll back, unless SQLite already has, as it does after most errors."""
+        if self._database.in_transaction:
+            self._execute("ROLLBACK")
+
+    def _execute(self, statement: str, *values: str) -> list[Any]:
         try:
-            if self._database.in_transaction:
-                self._database.execute("ROLLBACK")
+            return self._database.execute(statement, values).fetchall()
         except sqlite3.Error as error:
-            raise self._refused(error) from error
+            raise self._fail(error) from error
 
     def close(self) -> None:
         """Also moves the log into the database, so that one file is left."""
@@ -496,9 +484,9 @@ class SqliteStore:
         finally:
             os.close(self._lock)
 
-    def _refused(self, error: sqlite3.Error) -> StorageError:
+    def _fail(self, error: sqlite3.Error) -> StorageError:
         """Reject all further commits: the disk and the actors' state may now differ."""
-        self._failed = _explained(self.path, error)
+        self._failed = _error_text(self.path, error)
         return StorageError(self._failed)
 
 
@@ -525,6 +513,8 @@ def lock_directory(path: Path) -> int:
     descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        # Do not truncate first: on a full disk, another writer could take the freed block.
+        os.pwrite(descriptor, f"{os.getpid()}\n".ljust(_HOLDER_BYTES).encode(), 0)
     except BlockingIOError:
         holder = os.pread(descriptor, _HOLDER_BYTES, 0).decode("ascii", "replace").strip() or "unknown"
         os.close(descriptor)
@@ -532,12 +522,6 @@ def lock_directory(path: Path) -> int:
             f"{path.parent}: in use by process {holder}: two processes on one work directory would destroy each "
             f"other's state; stop that one, or give this one a directory of its own"
         ) from None
-    except OSError:
-        os.close(descriptor)
-        raise
-    try:
-        # Do not truncate first: on a full disk, another writer could take the freed block.
-        os.pwrite(descriptor, f"{os.getpid()}\n".ljust(_HOLDER_BYTES).encode(), 0)
     except OSError:
         os.close(descriptor)
         raise
@@ -569,7 +553,7 @@ def _lock_of(path: Path) -> Path:
     return path.with_name(path.name + ".lock")
 
 
-def _opened(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
+def _open_database(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
     """Open and verify the database, creating its tables if needed. Returns it with its checksums and high-water mark.
     Raises DiskFull, StorageError."""
     try:
@@ -577,32 +561,26 @@ def _opened(path: Path) -> tuple[sqlite3.Connection, Seals, MarkFile]:
         os.close(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
         seals = verify_store(path)
         database = sqlite3.connect(path, isolation_level=None, check_same_thread=False)
+        try:
+            database.execute("PRAGMA journal_mode = WAL")
+            database.execute("PRAGMA synchronous = FULL")
+            database.execute(f"PRAGMA wal_autocheckpoint = {WAL_PAGES}")
+            if seals is None:
+                seals = create_tables(database)
+                sync_directory(path.parent)  # otherwise a power failure could leave the mark without its database
+            mark = MarkFile(path)
+        except BaseException:
+            database.close()
+            raise
     except OSError as error:
         if error.errno in REFUSED:
             raise _no_room(path) from error
-        raise StorageError(f"{path} cannot be opened: {error.strerror}; make it writable for this user") from error
+        failed = error.filename or path
+        raise StorageError(f"{failed} cannot be opened: {error.strerror}; make it writable for this user") from error
     except sqlite3.Error as error:
         if lacks_room(path, error):
             raise _no_room(path) from error
-        raise StorageError(_explained(path, error)) from error
-    try:
-        database.execute("PRAGMA journal_mode = WAL")
-        database.execute("PRAGMA synchronous = FULL")
-        database.execute(f"PRAGMA wal_autocheckpoint = {WAL_PAGES}")
-        if seals is None:
-            seals = create_tables(database)
-            sync_directory(path.parent)  # otherwise a power failure could leave the mark without its database
-        mark = MarkFile(path)
-    except sqlite3.Error as error:
-        database.close()
-        if lacks_room(path, error):
-            raise _no_room(path) from error
-        raise StorageError(_explained(path, error)) from error
-    except OSError as error:
-        database.close()
-        if error.errno in REFUSED:
-            raise _no_room(path) from error
-        raise StorageError(f"{error.filename} cannot be opened: {error.strerror}; make it writable") from error
+        raise StorageError(_error_text(path, error)) from error
     mark.set(seals)
     return database, seals, mark
 
@@ -616,7 +594,7 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
-def _explained(path: Path, error: sqlite3.Error) -> str:
+def _error_text(path: Path, error: sqlite3.Error) -> str:
     """What went wrong and what to do about it."""
     name = _name_of(error)
     if name.startswith("SQLITE_IOERR"):
@@ -630,7 +608,7 @@ def _explained(path: Path, error: sqlite3.Error) -> str:
     return f"{path}: {error} ({name or type(error).__name__})"
 
 
-def _overlaid(actor: str, kept: dict[str, bytes], still_open: Encoded) -> dict[str, Record]:
+def _with_open_writes(actor: str, kept: dict[str, bytes], still_open: Encoded) -> dict[str, Record]:
     for (owner, key), data in still_open.items():
         if owner != actor:
             continue

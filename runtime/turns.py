@@ -24,7 +24,7 @@ from ..protocol.ids import Address, Node, Principal, actor_of, address, local, n
 from ..protocol.messages.base import Message
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import TRUSTED
-from ..protocol.ports import LinkListener, Port, Urgent
+from ..protocol.ports import Batching, LinkListener, Port, Urgent
 from ..transport.transport import Regulated, Transport
 from .actor_system import LOCAL, ActorSystem, Cell
 from .logs import Log
@@ -109,8 +109,6 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Messages waiting for urgent ports; past it the newest is dropped and counted."""
     max_held: int = 1_000_000
     """Messages held for a commit. Above it, the loop waits for a slow disk, and a full disk terminates the process."""
-    max_thread_calls: int = 10_000
-    """Calls from other threads that wait for the loop; past it `call_threadsafe` raises Unavailable."""
     drain_ms: int = 5_000
     """How long a graceful stop may take before actors are ended without their `on_stop`."""
 
@@ -118,13 +116,14 @@ class RuntimeSettings(msgspec.Struct, frozen=True, kw_only=True):
 class PortCell:
     """The runtime state of one port."""
 
-    __slots__ = ("address", "name", "port", "started", "urgent")
+    __slots__ = ("address", "flush", "name", "port", "started", "urgent")
 
     def __init__(self, name: str, port: Port) -> None:
         self.name = name
         self.address = local(name)
         self.port = port
         self.urgent = isinstance(port, Urgent) and port.urgent
+        self.flush = port.on_flush if isinstance(port, Batching) else None
         self.started = False
 
 
@@ -180,10 +179,6 @@ class MessageLoop(ActorSystem):
     @abstractmethod
     def _commit(self) -> bool:
         """Advance the commit of Persists, and release the Sends that are safe. Returns False after a storage error."""
-
-    @abstractmethod
-    def _fail(self, error: MesosActorError) -> None:
-        """Terminate the process with `error`. Only the first error is kept."""
 
     # -- incoming messages ----------------------------------------------------------------------------------------
 
@@ -322,7 +317,8 @@ class MessageLoop(ActorSystem):
             return
         ports, self._to_flush = self._to_flush, []
         for cell in ports:
-            self._guarded(cell.name, cell.port.on_flush)
+            if cell.flush is not None:
+                self._guarded(cell.name, cell.flush)
         if self.transport is not None:
             self.transport.flush()
         if len(self._inbox) > 2 * self.settings.max_inbox:
@@ -407,12 +403,6 @@ class MessageLoop(ActorSystem):
 
     def _log(self, level: str, event: str, fields: Mapping[str, Any], actor: str, cause: str) -> None:
         self.log.event(level, event, fields, actor=actor, cause=cause)
-
-    def _failed(self, cell: Cell, error: Exception) -> None:
-        """Nothing to add: ActorSystem has logged it."""
-
-    def _gave_up(self, error: MesosActorError) -> None:
-        self._fail(error)
 
     def _added(self, cell: Cell) -> None:
         self._names[cell.spec.name] = cell

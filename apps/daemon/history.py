@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
-from ...protocol.errors import ConfigError, Unavailable
+from ...protocol.errors import ConfigError
 from ...protocol.messages.history import TaskHistory
 from ...runtime.loop import Runtime
 from .start_config import StartConfig
@@ -43,8 +44,10 @@ def _tracer(runtime: Runtime, endpoint: str) -> Callable[[Sequence[TaskHistory]]
     except ImportError as error:
         raise ConfigError(f"otlp_endpoint: {error}; in a checkout, run: pip install '.[tracing]'") from None
 
+    loop = asyncio.get_running_loop()
+
     def warn(text: str) -> None:
-        with contextlib.suppress(Unavailable):  # the process is stopping, and its log is closed
-            runtime.call_threadsafe(runtime.log.event, "warning", "traces_not_exported", {"text": text})
+        with contextlib.suppress(RuntimeError):  # the process is ending, and its loop is closed
+            loop.call_soon_threadsafe(runtime.log.event, "warning", "traces_not_exported", {"text": text})
 
     return TaskTracer(http_exporter(endpoint, warn)).export

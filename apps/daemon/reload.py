@@ -157,8 +157,5 @@ class SettingsPort:
         if values:
             self._on_change(self.config)
 
-    def on_flush(self) -> None:
-        """Nothing is buffered."""
-
     def close(self) -> None:
         """Nothing is open."""

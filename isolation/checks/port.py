@@ -110,9 +110,6 @@ class ChecksPort:
         for check in self.checks.pop(container_id, {}).values():
             check.close()
 
-    def on_flush(self) -> None:
-        """Do nothing: orders take effect at once."""
-
     def close(self) -> None:
         """End all checks. The port stays usable."""
         for container_id in list(self.checks):

@@ -95,9 +95,6 @@ class DiskSpacePort:
                 self._timer.cancel()
             self._check()
 
-    def on_flush(self) -> None:
-        """Nothing is buffered."""
-
     def close(self) -> None:
         self._closed = True
         if self._timer is not None:

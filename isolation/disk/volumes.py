@@ -93,9 +93,6 @@ class VolumesPort:
             return VolumeTended(request, str(error))
         return VolumeTended(request)
 
-    def on_flush(self) -> None:
-        """Do nothing: requests are not batched."""
-
     def close(self) -> None:
         """Abandon the work in progress, which the agent asks for again after its restart."""
         threads, self._threads, self._is_closed = self._threads, None, True

@@ -162,9 +162,6 @@ class ExecPort:
         except (MesosActorError, OSError) as error:
             send(ExecResult(request.operation_id, name, error=f"cannot {action}: {error!s:.1000}"))
 
-    def on_flush(self) -> None:
-        """Do nothing: requests are not batched."""
-
     def close(self) -> None:
         """Kill all sessions. The port stays usable."""
         while self._sessions:

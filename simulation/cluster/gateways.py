@@ -133,9 +133,6 @@ class SimGateway:
             if not exchange.open:
                 del self._open[exchange.number]
 
-    def on_flush(self) -> None:
-        """Do nothing: responses are delivered immediately."""
-
     def close(self) -> None:
         """Do nothing: `_down` closes the exchanges."""
 

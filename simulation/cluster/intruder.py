@@ -112,9 +112,6 @@ class Intruder:
             elif "agent_id" in row:
                 self._agents.append(row)
 
-    def on_flush(self) -> None:
-        """Do nothing: no messages are buffered."""
-
     def close(self) -> None:
         self.resting = True
 

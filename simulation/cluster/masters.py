@@ -95,9 +95,6 @@ class SimSchedulerProcesses:
         elif principal == LOCAL and isinstance(message, StopSchedulers):
             self._kill(message.token)
 
-    def on_flush(self) -> None:
-        """Do nothing: messages are handled as they arrive."""
-
     def close(self) -> None:
         for token in list(self.running):
             self._kill(token)

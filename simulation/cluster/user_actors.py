@@ -60,9 +60,6 @@ class SimLane:
             self._on_frame(node_of(sender), message)
             self.wake()
 
-    def on_flush(self) -> None:
-        """Do nothing: frames are handled as they arrive."""
-
     def close(self) -> None:
         """Do nothing: the links end with the process."""
 

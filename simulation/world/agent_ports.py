@@ -175,9 +175,6 @@ class FakeDisk:
         else:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
 
-    def on_flush(self) -> None:
-        """Do nothing: no messages are buffered."""
-
     def close(self) -> None:
         self._closed = True
 

@@ -526,9 +526,6 @@ class FakeSandbox:
         else:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
 
-    def on_flush(self) -> None:
-        """Do nothing: no messages are buffered."""
-
     def close(self) -> None:
         """Do nothing: there are no resources to release."""
 

@@ -15,7 +15,7 @@ from ...protocol.messages.base import Message
 from ...protocol.ports import Port
 from ...raft.files import Files
 from ...runtime.actor_system import Factory
-from ...runtime.supervisor import INTENSITY, PERIOD_US, RestartType, Strategy, Supervisor
+from ...runtime.supervisor import INTENSITY, RestartType, Supervisor
 from .kernel import Kernel
 from .machine import Machine
 from .plan import FAILED
@@ -133,7 +133,7 @@ class Host(Machine):
         """Called to freeze or resume its launcher."""
         self.when_down: Callable[[str], None] | None = None
         """Called when a process ends, with `exit`, `failed`, `crash`, or `waits` (no disk space to start)."""
-        self.supervision: tuple[Strategy, int, int] = ("one_for_one", INTENSITY, PERIOD_US)
+        self.restart_intensity = INTENSITY
         """Strategy, intensity and period in microseconds, for its next process."""
         self._fixed_node = Node(node)
         #: an unreachable time, unique to this host, until which a hung process is paused
@@ -214,7 +214,7 @@ class Host(Machine):
         self.failure, self.told_to_stop = None, False
         if self._next_skew_us is not None:
             self.skew_us, self._next_skew_us = self._next_skew_us, None
-        process = self.process = Process(self, Supervisor(*self.supervision), self.node)
+        process = self.process = Process(self, Supervisor(self.restart_intensity), self.node)
         self.kernel.nodes[process.node] = self.name
         self.kernel.trace.happened("start", self.name, detail=f"{self.incarnation} {self.node}")
         for name, (factory, survives) in self._ports.items():

@@ -36,9 +36,6 @@ class AnsweringPort:
         for answer in self.answers(message) if principal == "local" else ():
             self._outlet.send(sender, answer, cause)
 
-    def on_flush(self) -> None:
-        """Do nothing: messages are not batched."""
-
     def close(self) -> None:
         """Do nothing: the port holds no resources."""
 

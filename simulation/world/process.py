@@ -137,7 +137,7 @@ class Process(ActorSystem):
         elif (port := self.ports.get(name)) is not None:
             self._kernel.trace.happened("message", self.host.name, name, sender, cause, message)
             self.guarded(name, port.on_message, sender, cause, principal, message)
-            self.guarded(name, port.on_flush)
+            self._flush_port(name, port)
         else:
             self._dead_letter(name, sender, cause, message)
         self._finish()
@@ -176,12 +176,16 @@ class Process(ActorSystem):
         if not self._ending:
             self._enter(self._lose_links, (node,))
 
+    def _flush_port(self, name: str, port: Port) -> None:
+        if on_flush := getattr(port, "on_flush", None):  # `isinstance` with a Protocol is slow
+            self.guarded(name, on_flush)
+
     def _lose_links(self, node: Node) -> None:
         self._happened("link_lost", "", detail=node)
         for name, port in self.ports.items():
-            if on_link_lost := getattr(port, "on_link_lost", None):  # `isinstance` with a Protocol is slow
+            if on_link_lost := getattr(port, "on_link_lost", None):
                 self.guarded(name, on_link_lost, node)
-                self.guarded(name, port.on_flush)
+                self._flush_port(name, port)
         for cell in list(self.cells.values()):
             self._lose_link(cell, node)
         self._finish()
@@ -314,10 +318,10 @@ class Process(ActorSystem):
     def _log(self, level: str, event: str, fields: Mapping[str, Any], actor: str, cause: str) -> None:
         self._kernel.trace.log(self.host.name, level, event, fields, actor, cause)
 
-    def _failed(self, cell: Cell, error: Exception) -> None:
+    def _on_crash(self, cell: Cell, error: Exception) -> None:
         self._kernel.actor_failed(self.host.name, cell.spec.name, error)
 
-    def _gave_up(self, error: MesosActorError) -> None:
+    def _fail(self, error: MesosActorError) -> None:
         self.host.failure = error
         if isinstance(error, StorageError):
             self._after(0, self.host.process_over, "failed")

@@ -21,7 +21,7 @@ from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, Pr
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer, RecoverContainers
 from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.ports import Port, TimerHandle
+from mesos_actor.protocol.ports import Batching, Port, TimerHandle
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, Run, Survivors, run_of
 
@@ -138,7 +138,8 @@ class RealBench:
         def hand_over() -> None:
             for message in messages:
                 self.port.on_message(AGENT, "", Principal("local"), message)
-            self.port.on_flush()
+            if isinstance(self.port, Batching):
+                self.port.on_flush()
 
         self.do(hand_over)
 

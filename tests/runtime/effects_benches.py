@@ -12,7 +12,7 @@ from mesos_actor.runtime.actor_system import Factory
 from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.store import MemoryStore
-from mesos_actor.runtime.supervisor import RestartType, Strategy, Supervisor
+from mesos_actor.runtime.supervisor import RestartType, Supervisor
 from mesos_actor.testing import Event, World
 
 PATIENCE_S = 5.0
@@ -21,9 +21,8 @@ PATIENCE_S = 5.0
 class Bench(ABC):
     """One process with actors. `journal` is the test's own list: a commit or sync appends "synced" to it."""
 
-    def __init__(self, strategy: Strategy = "one_for_one", intensity: int = 1) -> None:
+    def __init__(self, intensity: int = 1) -> None:
         self.journal: list[object] = []
-        self.strategy: Strategy = strategy
         self.intensity = intensity
 
     @abstractmethod
@@ -74,11 +73,11 @@ class _JournalingStore(MemoryStore):
 
 
 class RealBench(Bench):
-    def __init__(self, strategy: Strategy = "one_for_one", intensity: int = 1) -> None:
-        super().__init__(strategy, intensity)
+    def __init__(self, intensity: int = 1) -> None:
+        super().__init__(intensity)
         self._loop = asyncio.new_event_loop()
         self._log = MemoryLog()
-        supervisor = Supervisor(strategy, intensity)
+        supervisor = Supervisor(intensity)
         settings = RuntimeSettings(turn_messages=1)  # as the simulation: one handler, one commit
         self.runtime: Runtime = self._run(self._make(supervisor, settings))
 
@@ -126,11 +125,11 @@ class RealBench(Bench):
 
 
 class SimBench(Bench):
-    def __init__(self, strategy: Strategy = "one_for_one", intensity: int = 1) -> None:
-        super().__init__(strategy, intensity)
+    def __init__(self, intensity: int = 1) -> None:
+        super().__init__(intensity)
         self.world = World(invariants=[self._note], tolerate_failures=True)
         self.host = self.world.add_host("host", node="tcp://10.0.0.1:5050")
-        self.host.supervision = (strategy, intensity, 5_000_000)
+        self.host.restart_intensity = intensity
 
     def _note(self, _world: World, event: Event) -> None:
         if event.kind == "synced":

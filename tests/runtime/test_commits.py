@@ -68,7 +68,7 @@ class Bench(Wire):
             transport=self,
             store=SqliteStore(path / "state.db"),
             log=MemoryLog(),
-            supervisor=Supervisor("one_for_one"),
+            supervisor=Supervisor(),
             settings=RuntimeSettings(commit_thread=True, max_held=max_held),
         )
         self.runtime.spawn("a", lambda: Writer("a", self), durable=True)

@@ -14,7 +14,6 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import ActorFailed
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.supervisor import Strategy
 from tests.runtime.effects_benches import Bench, RealBench, SimBench
 
 Make = Callable[..., Bench]
@@ -24,8 +23,8 @@ Make = Callable[..., Bench]
 def make(request: pytest.FixtureRequest) -> Iterator[Make]:
     made: list[Bench] = []
 
-    def make(strategy: Strategy = "one_for_one", intensity: int = 1) -> Bench:
-        made.append(cast(Bench, request.param(strategy, intensity)))
+    def make(intensity: int = 1) -> Bench:
+        made.append(cast(Bench, request.param(intensity)))
         return made[-1]
 
     yield make
@@ -325,12 +324,7 @@ def test_failing_to_start_counts_as_a_failure(bench: Bench, where: str) -> None:
     assert isinstance(bench.failure, InternalError)
 
 
-@pytest.mark.parametrize(
-    ("strategy", "again"),
-    [("one_for_one", ["b"]), ("rest_for_one", ["b", "c"]), ("one_for_all", ["a", "b", "c"])],
-)
-def test_the_strategy_says_who_starts_again(make: Make, strategy: Strategy, again: list[str]) -> None:
-    bench = make(strategy)
+def test_only_the_failed_actor_starts_again(bench: Bench) -> None:
     started: list[str] = []
 
     class Starter(Actor):
@@ -345,10 +339,10 @@ def test_the_strategy_says_who_starts_again(make: Make, strategy: Strategy, agai
     bench.start()
     started.clear()
     bench.post("b", ping(0))
-    bench.until(lambda: len(started) >= len(again))
+    bench.until(lambda: bool(started))
     bench.settle()
 
-    assert started == again
+    assert started == ["b"]
 
 
 def test_a_temporary_actor_is_not_started_again(bench: Bench) -> None:

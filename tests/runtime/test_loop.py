@@ -3,10 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import os
 import random
-import signal
-import threading
 from collections.abc import Callable, Coroutine
 from typing import Any
 
@@ -166,18 +163,18 @@ def test_a_broken_disk_stops_the_process_and_nothing_unsafe_is_shown() -> None:
         def on_stop(self, ctx: Context) -> None:
             ctx.send(PEER, ping(2))
 
-    async def make() -> Runtime:
+    async def scenario() -> None:
         runtime.append(Runtime(transport=wire, store=disk, log=log))
-        return runtime[0]
+        runtime[0].spawn("trigger", Trigger, durable=True)
+        async with runtime[0]:
+            await runtime[0].wait()
 
-    asyncio.run(make())
-    runtime[0].spawn("trigger", Trigger, durable=True)
+    with pytest.raises(StorageError, match="the disk reports an error"):
+        run(scenario())
 
-    assert runtime[0].run() == 1
     assert [entry for entry in story if isinstance(entry, tuple)] == []
     assert story[-1] == "close"
     assert log.events("process_failing")[0]["kind"] == "StorageError"
-    assert "the disk reports an error" in log.events("process_failed")[0]["text"]
 
 
 def test_while_the_disk_is_full_only_what_makes_room_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -390,34 +387,6 @@ def test_a_port_that_cannot_start_ends_the_process_and_closes_the_rest() -> None
     run(scenario())
 
 
-def test_other_threads_have_one_bounded_way_in() -> None:
-    async def scenario() -> None:
-        listener = Collector()
-        runtime = Runtime(log=MemoryLog(), settings=RuntimeSettings(max_thread_calls=2))
-        runtime.spawn("listener", lambda: listener)
-        refused: list[str] = []
-
-        def call() -> None:
-            try:
-                for number in range(3):
-                    runtime.call_threadsafe(runtime.post, "listener", ping(number))
-            except Unavailable as error:
-                refused.append(str(error))
-
-        with pytest.raises(Unavailable, match="does not run"):
-            runtime.call_threadsafe(print)
-        async with runtime:
-            thread = threading.Thread(target=call)
-            thread.start()
-            thread.join()  # the loop is held up meanwhile, so the calls wait
-            await until(lambda: len(listener.got) == 2)
-            assert refused == ["2 calls from other threads wait already; try again later"]
-        with pytest.raises(Unavailable, match="does not run"):
-            runtime.call_threadsafe(print)
-
-    run(scenario())
-
-
 def test_posting_to_nobody_is_the_callers_error() -> None:
     async def scenario() -> None:
         runtime = Runtime(log=MemoryLog())
@@ -581,29 +550,6 @@ def test_nothing_from_outside_is_taken_during_the_stop() -> None:
         assert [message for _, _, message in listener.got] == [ping(2)]
 
     run(scenario())
-
-
-def test_sigterm_stops_gracefully() -> None:
-    story: list[str] = []
-
-    class Target(Actor):
-        def on_start(self, ctx: Context) -> None:
-            ctx.set_timer("shoot", 1_000)
-
-        def on_timer(self, ctx: Context, name: str) -> None:
-            os.kill(os.getpid(), signal.SIGTERM)
-
-        def on_stop(self, ctx: Context) -> None:
-            story.append("stop")
-
-    async def make() -> Runtime:
-        return Runtime(log=MemoryLog())
-
-    runtime = asyncio.run(make())
-    runtime.spawn("target", Target)
-
-    assert runtime.run() == 0
-    assert story == ["stop"]
 
 
 def test_a_durable_actor_needs_a_store() -> None:

@@ -158,6 +158,7 @@ class Peer:
                 made.authorize_executor(CONTAINER)
             return made
 
+        self._loop = asyncio.get_running_loop()
         self.runtime = Runtime(transport=transport, log=MemoryLog())
         self.runtime.spawn(self.name, lambda: self.actor)
         async with self.runtime:
@@ -167,7 +168,7 @@ class Peer:
             await self.runtime.wait()
 
     def close(self) -> None:
-        self.runtime.call_threadsafe(self.runtime.request_stop)
+        self._loop.call_soon_threadsafe(self.runtime.request_stop)
         self._thread.join(10)
 
 

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.store import MAX_KEY_CHARS, MemoryStore, SqliteStore, Store, marked
+from mesos_actor.runtime.store import MAX_KEY_CHARS, MemoryStore, SqliteStore, Store, mark_path
 
 Open = Callable[[], Store]
 
@@ -198,7 +198,7 @@ def test_a_damaged_file_says_what_to_do(tmp_path: Path, damage: str) -> None:
     path.unlink()
     with pytest.raises(StorageError, match=r"is gone or empty, and 2 transactions were safe in it"):
         SqliteStore(path)
-    marked(path).unlink()
+    mark_path(path).unlink()
     SqliteStore(path).close()
 
 

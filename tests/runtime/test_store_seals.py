@@ -9,7 +9,7 @@ import pytest
 
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.store import SqliteStore, marked
+from mesos_actor.runtime.store import SqliteStore, mark_path
 
 
 def kept(store: SqliteStore, *numbers: int) -> None:
@@ -73,7 +73,7 @@ def test_yesterdays_file_in_todays_place_is_noticed(store: SqliteStore, tmp_path
 
 
 def test_a_mark_that_is_behind_gone_or_damaged_does_no_harm(store: SqliteStore, tmp_path: Path) -> None:
-    mark = marked(store.path)
+    mark = mark_path(store.path)
     behind = mark.read_bytes()
     kept(store, 10)
     store.close()

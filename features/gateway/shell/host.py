@@ -35,8 +35,5 @@ class HostLoadPort:
         )
         self._outlet.send(sender, load, cause)
 
-    def on_flush(self) -> None:
-        """Do nothing: this port has no buffer."""
-
     def close(self) -> None:
         """Do nothing: this port holds no resources."""

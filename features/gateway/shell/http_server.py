@@ -132,9 +132,6 @@ class HttpServer:
                     del self._connections[message.exchange]
                 connection.write(message.chunks, message.last)
 
-    def on_flush(self) -> None:
-        """Do nothing: responses are written immediately."""
-
     def close(self) -> None:
         self._handshakes.close()
         if self._next_review is not None:

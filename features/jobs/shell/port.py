@@ -68,9 +68,6 @@ class SchedulersPort:
         elif isinstance(message, StopSchedulers) and message.token in self._children:
             self._reap(self._kill(message.token), "")
 
-    def on_flush(self) -> None:
-        """Do nothing: messages are handled as they arrive."""
-
     def close(self) -> None:
         for process in [self._kill(token) for token in list(self._children)]:
             process.wait()

@@ -164,9 +164,6 @@ class LibprocessPort:
             del self._peers[name]
             self._outlet.send(self._actor, PeerGone(name))
 
-    def on_flush(self) -> None:
-        """Do nothing: messages are written immediately."""
-
     def close(self) -> None:
         peers, self._peers = self._peers, {}
         for peer in (*peers.values(), *self._closing):

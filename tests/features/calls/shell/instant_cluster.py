@@ -124,6 +124,7 @@ class Served:
         def transport(deliver: Deliver, lost: LinkLost) -> Transport:
             return ZmqTransport(security=None, on_deliver=deliver, on_link_lost=lost, listen="tcp://127.0.0.1:0")
 
+        self._loop = asyncio.get_running_loop()
         self.runtime = Runtime(transport=transport, log=MemoryLog())
         self.runtime.spawn("master", lambda: self.cluster)
         async with self.runtime:
@@ -133,7 +134,7 @@ class Served:
             await self.runtime.wait()
 
     def close(self) -> None:
-        self.runtime.call_threadsafe(self.runtime.request_stop)
+        self._loop.call_soon_threadsafe(self.runtime.request_stop)
         self.thread.join(10)
         if self.cluster.process is not None:
             self.cluster.process.close()

@@ -22,7 +22,6 @@ from ..protocol.ids import (
     TaskId,
     role_error,
 )
-from ..protocol.messages.check_values import Check
 from ..protocol.messages.clients import QueryResult
 from ..protocol.messages.containers import FileData
 from ..protocol.messages.hosts import HANDLES_DRAINS, InverseOffer
@@ -31,6 +30,7 @@ from ..protocol.messages.scheduler import Instruction, OperationResult, Teardown
 from ..protocol.messages.values import (
     DEFAULT_KILL_GRACE_MS,
     NO_LIMITS,
+    Check,
     Command,
     ContainerSpec,
     Demand,

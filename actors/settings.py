@@ -9,7 +9,7 @@ import msgspec
 
 from ..protocol.container_settings import ContainerSettings
 from ..protocol.ids import Address
-from ..protocol.messages.location import Location
+from ..protocol.messages.records import Location
 from ..protocol.resources.bundle import Attributes, Resources
 
 

@@ -28,8 +28,16 @@ from ..protocol.errors import InvalidInput
 from ..protocol.ids import Address, ContainerId, Principal
 from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_FEW
-from ..protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
-from ..protocol.messages.listings import MAX_LISTINGS, DirectoryEntry, FileList, ListFiles
+from ..protocol.messages.containers import (
+    MAX_LISTINGS,
+    CollectGarbage,
+    DirectoryEntry,
+    FileData,
+    FileList,
+    GarbageCollected,
+    ListFiles,
+    ReadFile,
+)
 from ..protocol.ports import Outlet
 from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender, may_send

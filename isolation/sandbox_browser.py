@@ -9,8 +9,8 @@ from pathlib import Path
 
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import Address, Principal
-from ..protocol.messages.agent_api import InspectPath, PathContents
 from ..protocol.messages.base import Message
+from ..protocol.messages.http import InspectPath, PathContents
 from ..protocol.ports import Outlet
 from ..protocol.senders import Sender, may_send
 from .pipeline.paths import sandbox_of

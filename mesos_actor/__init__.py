@@ -50,18 +50,20 @@ if TYPE_CHECKING:
         Unavailable,
     )
     from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
-    from mesos_actor.protocol.messages.check_values import Check, CheckStatus
-    from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
     from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
     from mesos_actor.protocol.messages.values import (
         UNLIMITED,
+        Check,
+        CheckStatus,
         Command,
         ContainerSpec,
         Demand,
+        Discovery,
         ExecutorInfo,
         GroupVolume,
         HugePages,
         Launch,
+        NamedPort,
         Offer,
         OutputLimit,
         PortMapping,
@@ -128,8 +130,8 @@ _HOMES = {
     "command_task": "mesos_actor.actors.framework",
     "executor_task": "mesos_actor.actors.framework",
     "FrameworkActor": "mesos_actor.actors.framework_parts.driver",
-    "Check": "mesos_actor.protocol.messages.check_values",
-    "CheckStatus": "mesos_actor.protocol.messages.check_values",
+    "Check": "mesos_actor.protocol.messages.values",
+    "CheckStatus": "mesos_actor.protocol.messages.values",
     "Command": "mesos_actor.protocol.messages.values",
     "ContainerSpec": "mesos_actor.protocol.messages.values",
     "Demand": "mesos_actor.protocol.messages.values",
@@ -141,8 +143,8 @@ _HOMES = {
     "RLimit": "mesos_actor.protocol.messages.values",
     "Placement": "mesos_actor.features.jobs.scoring",
     "site_of": "mesos_actor.actors.constraints",
-    "Discovery": "mesos_actor.protocol.messages.discovery",
-    "NamedPort": "mesos_actor.protocol.messages.discovery",
+    "Discovery": "mesos_actor.protocol.messages.values",
+    "NamedPort": "mesos_actor.protocol.messages.values",
     "PortMapping": "mesos_actor.protocol.messages.values",
     "Status": "mesos_actor.protocol.messages.values",
     "Statistics": "mesos_actor.protocol.messages.values",

@@ -6,10 +6,9 @@ from collections.abc import Iterable
 
 import msgspec
 
-from .messages.access import AuditLine, OrderServed
+from .messages.access import AuditLine, OrderServed, SecretValue
 from .messages.base import Message
 from .messages.quotas import Quota
-from .messages.secrets import SecretValue
 from .validation.quotas import amounts_text
 
 MAX_LINES = 20_000

@@ -22,7 +22,7 @@ import msgspec
 from msgspec import Struct
 
 from ..protocol.errors import InternalError, LocalError, StorageError
-from ..protocol.messages.location import Location
+from ..protocol.messages.records import Location
 from ..runtime.checksummed import Newer, Unusable, seal, unseal
 from ..runtime.high_water import decode_mark, encode_mark
 from .files import Files

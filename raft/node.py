@@ -18,7 +18,6 @@ from ..protocol.ids import Address, ClusterId, Node, OperationId, Principal, Ter
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import WhoLeads
 from ..protocol.messages.containers import DiskSpace, ReportCondition
-from ..protocol.messages.location import Location
 from ..protocol.messages.raft import (
     Appended,
     AppendEntries,
@@ -33,6 +32,7 @@ from ..protocol.messages.raft import (
     TransferLeadership,
     Vote,
 )
+from ..protocol.messages.records import Location
 from ..protocol.messages.registry import (
     Committed,
     Following,

@@ -9,7 +9,7 @@ import msgspec
 
 from ..protocol.errors import ConfigError, StorageError
 from ..protocol.location import copied, known
-from ..protocol.messages.location import Location
+from ..protocol.messages.records import Location
 from .files import Files
 from .log import Identity, Journal, read_identity, write_identity
 from .segment import HEADER_BYTES, segment_sequences

@@ -10,9 +10,8 @@ from ..protocol.backoff import Backoff
 from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
-from ..protocol.messages.containers import FileData, ReadFile
+from ..protocol.messages.containers import DirectoryEntry, FileData, FileList, ListFiles, ReadFile
 from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
-from ..protocol.messages.listings import DirectoryEntry, FileList, ListFiles
 from ..protocol.messages.scheduler import Refused
 from ..protocol.task_state import TERMINAL
 from .client import Client, Row, find_task, new_id

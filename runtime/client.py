@@ -17,11 +17,10 @@ from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFoun
 from ..protocol.ids import Address, Node, OperationId, Principal, node_of
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
-from ..protocol.messages.containers import FileData
+from ..protocol.messages.containers import FileData, FileList
 from ..protocol.messages.exec_sessions import ExecResult
 from ..protocol.messages.history import QueryHistory
 from ..protocol.messages.jobs import ReadJob, SubmitJob
-from ..protocol.messages.listings import FileList
 from ..protocol.messages.raft import MemberDescription, RegistryPiece
 from ..protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from ..protocol.ports import Outlet

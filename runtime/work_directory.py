@@ -13,9 +13,8 @@ from pathlib import Path
 from ..protocol.errors import ConfigError
 from ..protocol.location import copied
 from ..protocol.messages.base import Record
-from ..protocol.messages.location import Location
 from ..protocol.messages.operations import ResourcesRecord
-from ..protocol.messages.records import AgentIdentityRecord
+from ..protocol.messages.records import AgentIdentityRecord, Location
 from .store import is_unused
 
 STORE_FILE = "state.sqlite3"

@@ -5,8 +5,8 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 
+from ...protocol.messages.access import SecretValue
 from ...protocol.messages.registry import SecretRecord
-from ...protocol.messages.secrets import SecretValue
 
 ClusterKeys = Callable[[], Sequence[bytes]]
 """Returns the valid keys for secrets, the current one first; none in a cluster without keys."""

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ...protocol.ids import Address, role_error
+from ...protocol.messages.access import PutSecret, RemoveSecret
 from ...protocol.messages.registry import Committed, ProposalRefused, SecretRecord, SetSecret
-from ...protocol.messages.secrets import PutSecret, RemoveSecret
 from ...protocol.senders import Sender
 from ...protocol.validation.secrets import secrets_error
 from ..actor import SECOND_US, Context, handles

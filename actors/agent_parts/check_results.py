@@ -7,9 +7,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.messages.check_values import GENERAL, HEALTH, Check, CheckState, CheckStatus
 from ...protocol.messages.checks import ProbeResult
-from ...protocol.messages.values import Status, Task
+from ...protocol.messages.values import GENERAL, HEALTH, Check, CheckState, CheckStatus, Status, Task
 from ...protocol.task_state import TERMINAL, TaskState
 
 

@@ -13,15 +13,17 @@ from msgspec.structs import replace
 from ...protocol.ids import Address, ContainerId, FrameworkId, OperationId, Principal, local
 from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ...protocol.messages.containers import (
+    MAX_LISTINGS,
     STDIN,
     ContainerUsage,
     FileData,
+    FileList,
+    ListFiles,
     MeasureContainers,
     ReadFile,
     Usage,
     WriteFile,
 )
-from ...protocol.messages.listings import MAX_LISTINGS, FileList, ListFiles
 from ...protocol.messages.scheduler import Refused
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for

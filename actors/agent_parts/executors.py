@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Node, Principal, TaskId, address, node_of
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
-from ...protocol.messages.check_values import CheckStatus
 from ...protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer
 from ...protocol.messages.executors import (
     ExecutorAcknowledged,
@@ -25,7 +24,7 @@ from ...protocol.messages.executors import (
     ShutdownYourself,
 )
 from ...protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
-from ...protocol.messages.values import ExecutorInfo, Status, Task
+from ...protocol.messages.values import CheckStatus, ExecutorInfo, Status, Task
 from ...protocol.ownership import PREEMPTION, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ...protocol.task_state import TELLABLE, Reason, Source, TaskState

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from ...protocol import environment
 from ...protocol.access import Access
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
+from ...protocol.messages.access import SecretValue
 from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
-from ...protocol.messages.secrets import SecretValue
 from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
 from ...protocol.ownership import TRUSTED
 from ...protocol.task_state import Reason, TaskState

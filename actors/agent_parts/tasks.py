@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error
 from ...protocol.messages.agents import RunTasks
-from ...protocol.messages.check_values import CheckState
 from ...protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
@@ -20,7 +19,7 @@ from ...protocol.messages.containers import (
     KillContainer,
 )
 from ...protocol.messages.executors import KillExecutorTask
-from ...protocol.messages.values import NO_LIMITS, Task
+from ...protocol.messages.values import NO_LIMITS, CheckState, Task
 from ...protocol.ownership import TRUSTED
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState

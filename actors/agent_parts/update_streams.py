@@ -32,10 +32,9 @@ from msgspec.structs import replace
 
 from ...protocol.backoff import Backoff
 from ...protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
-from ...protocol.messages.check_values import CheckState
 from ...protocol.messages.records import StreamRecord
 from ...protocol.messages.scheduler import Update
-from ...protocol.messages.values import Status, TaskReport
+from ...protocol.messages.values import CheckState, Status, TaskReport
 from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
 from ..task_history import Change, note
 

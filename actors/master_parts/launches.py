@@ -15,11 +15,11 @@ from msgspec.structs import replace
 
 from ...protocol.access import command_of
 from ...protocol.ids import AgentId, ExecutorId, Role
+from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
-from ...protocol.messages.secrets import SecretValue
 from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.operations import ResourceOperation

@@ -10,7 +10,7 @@ from itertools import islice
 from msgspec.structs import asdict
 
 from ...protocol.ids import TaskId, node_of
-from ...protocol.messages.progress import Fault, FaultKind, Progress
+from ...protocol.messages.jobs import Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
 from ..actor import SECOND_US

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from ...protocol.messages.progress import Progress, ReportProgress
+from ...protocol.messages.jobs import Progress, ReportProgress
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..master_parts.tables.entries import FrameworkEntry

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Literal, NamedTuple
 
 from ...protocol.errors import ConfigError, MesosActorError
-from ...protocol.messages.location import Location
+from ...protocol.messages.records import Location
 from ...runtime.config_values import host_and_port
 from ...runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
 from ...transport.security import load_keys, user_key_dir

@@ -23,7 +23,7 @@ from ...actors.agent_parts.registration import IDENTITY_KEY
 from ...actors.reservations.agent_resources import RESOURCES_KEY
 from ...protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
 from ...protocol.ids import Address, local
-from ...protocol.messages.location import Location
+from ...protocol.messages.records import Location
 from ...protocol.resources.bundle import Resources
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime, RuntimeSettings

@@ -13,7 +13,7 @@ import msgspec
 from ...actors.settings import AgentSettings, MasterSettings
 from ...protocol.errors import ConfigError
 from ...protocol.ids import Address
-from ...protocol.messages.location import Location
+from ...protocol.messages.records import Location
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.validation.network import DEFAULT_SUBNET, is_loopback
 from ...runtime.config_values import (

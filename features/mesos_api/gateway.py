@@ -12,8 +12,7 @@ from ...actors.actor import Actor, Context, anybody, handles
 from ...actors.composition import Composition
 from ...protocol.ids import Address, Node, local
 from ...protocol.messages.base import Message
-from ...protocol.messages.gateway import FrameworkOpened, FrameworkOver
-from ...protocol.messages.http import ActorFailed, HttpGone, HttpRequest, PeerGone
+from ...protocol.messages.http import ActorFailed, FrameworkOpened, FrameworkOver, HttpGone, HttpRequest, PeerGone
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
 from ...protocol.messages.watching import Watch
 from ...protocol.resources.bundle import Attributes

@@ -12,8 +12,7 @@ from ...actors.actor import Context, handles
 from ...actors.agent import Agent
 from ...actors.composition import on_event
 from ...protocol.ids import Address
-from ...protocol.messages.agent_api import HttpDrained
-from ...protocol.messages.http import HttpGone, HttpRequest
+from ...protocol.messages.http import HttpDrained, HttpGone, HttpRequest
 from ...protocol.ownership import EXECUTOR_PRINCIPAL
 from ...protocol.senders import Sender
 from ..gateway.answers import STATUS_TEXTS, CallError

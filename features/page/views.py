@@ -20,7 +20,7 @@ from ...actors.actor import SECOND_US
 from ...actors.constraints import site_of
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
-from ...protocol.messages.progress import Pending
+from ...protocol.messages.jobs import Pending
 from ...protocol.messages.values import Offer
 from ...protocol.messages.watching import TaskRow
 from ...protocol.resources.bundle import MILLI, Resources, total

@@ -13,7 +13,7 @@ from ...actors.framework import Framework
 from ...protocol import environment
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
-from ...protocol.messages.progress import Fault, Pending, Progress
+from ...protocol.messages.jobs import Fault, Pending, Progress
 from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Status, Task
 from ...protocol.resources.bundle import Resources

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ...protocol.messages.check_values import COMMAND
 from ...protocol.messages.checks import StartCheck
+from ...protocol.messages.values import COMMAND
 from .port import ChecksPort, Prober
 
 

@@ -19,9 +19,9 @@ from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, Principal
+from ...protocol.messages.access import SecretValue
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
-from ...protocol.messages.secrets import SecretValue
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ..containerizer import Containerizer

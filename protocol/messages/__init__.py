@@ -7,77 +7,45 @@ tested.
 from __future__ import annotations
 
 import inspect
-from types import ModuleType
 
 from . import (
     access,
-    agent_api,
     agents,
     checks,
     clients,
     containers,
-    discovery,
     events,
     exec_sessions,
     executors,
-    gateway,
     history,
     hosts,
     http,
     jobs,
     lane,
-    listings,
     operations,
-    progress,
     quotas,
     raft,
     records,
     registry,
     reload,
     scheduler,
-    secrets,
     values,
     watching,
 )
 from .base import Message, Record, Value
 
-__all__ = ["MESSAGES", "RECORDS", "Message", "Record", "Value"]
+__all__ = ["MESSAGES", "MODULES", "RECORDS", "Message", "Record", "Value"]
 
-_MODULES: tuple[ModuleType, ...] = (
-    scheduler,
-    agents,
-    executors,
-    containers,
-    discovery,
-    registry,
-    raft,
-    clients,
-    watching,
-    history,
-    jobs,
-    progress,
-    records,
-    values,
-    http,
-    listings,
-    reload,
-    gateway,
-    agent_api,
-    checks,
-    exec_sessions,
-    hosts,
-    events,
-    access,
-    secrets,
-    quotas,
-    operations,
-    lane,
+MODULES = (
+    *(scheduler, agents, executors, containers, registry, raft, clients, hosts, quotas, access, events, operations),
+    *(watching, history, jobs, lane, records, http, checks, exec_sessions, reload, values),
 )
+"""The modules that declare them, in the order of docs/messages.md."""
 
 
 def _declared(root: type[Message] | type[Record]) -> dict[str, type]:
     found: dict[str, type] = {}
-    for module in _MODULES:
+    for module in MODULES:
         for name, cls in vars(module).items():
             if inspect.isclass(cls) and issubclass(cls, root) and cls.__module__ == module.__name__:
                 found[name] = cls

@@ -1,10 +1,47 @@
-"""The access table, which gives principals their rights, the order that changes it, and audit lines."""
+"""The access table, which gives principals their rights, the audit log, and secrets."""
 
 from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec import Meta
 
 from ..ids import OperationId, Principal, Role
 from .base import Message, Value
 from .bounds import Few, Id
+
+# -- secrets: values that tasks get as files, and that specs name without holding them ---------------------------------
+
+MAX_SECRET_BYTES = 64 << 10
+
+
+class SecretValue(Value, frozen=True):
+    """A secret in clear text. It is sent only over encrypted links, and never persisted."""
+
+    name: Id[str]
+    data: Annotated[bytes, Meta(max_length=MAX_SECRET_BYTES)]
+
+    def __repr__(self) -> str:
+        return f"SecretValue({self.name!r}, {len(self.data)} bytes)"
+
+
+class PutSecret(Message, frozen=True):
+    """Create or replace a secret of a role, for a principal that may use the role. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    role: Id[Role]
+    secret: SecretValue
+
+
+class RemoveSecret(Message, frozen=True):
+    """Delete a secret of a role. Running tasks keep their copies. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    role: Id[Role]
+    name: Id[str]
+
+
+# -- the access table and the audit log --------------------------------------------------------------------------------
 
 
 class AccessRule(Value, frozen=True):

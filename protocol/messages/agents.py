@@ -14,12 +14,11 @@ from ..ids import (
     UpdateId,
 )
 from ..resources.bundle import Resources
-from .access import AccessTable
+from .access import AccessTable, SecretValue
 from .base import Message
 from .bounds import All, Data, Few, Id, Many, Text
 from .history import LaunchOrigin
 from .operations import ResourceState
-from .secrets import SecretValue
 from .values import AgentInfo, Condition, ExecutorReport, FrameworkInfo, Task, TaskReport
 
 # -- agent to master ------------------------------------------------------------------------------------------------

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ..ids import ContainerId
 from .base import Message
-from .check_values import Check
 from .containers import LaunchContainer
+from .values import Check
 
 
 class StartCheck(Message, frozen=True):

@@ -7,14 +7,13 @@ JSON text, because people and programs of other versions read them.
 from __future__ import annotations
 
 from ..ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
-from .access import ChangeAccess
+from .access import ChangeAccess, PutSecret, RemoveSecret
 from .base import Message
 from .bounds import Data, Few, Id, Match, Row, Text
 from .hosts import ChangeMaintenance, CordonAgent, UncordonAgent
 from .operations import ChangeResources
 from .quotas import UpdateQuotas
 from .scheduler import Teardown
-from .secrets import PutSecret, RemoveSecret
 
 MAX_PAGE = 1_000
 """The maximum number of rows in one reply."""

@@ -9,10 +9,10 @@ from __future__ import annotations
 from ..ids import ContainerId, FrameworkId, OperationId
 from ..ownership import LOCAL, TRUSTED
 from ..resources.bundle import Resources
+from .access import SecretValue
 from .base import Message, Value
-from .bounds import Data, Id, Text
+from .bounds import Data, Few, Id, Text
 from .operations import BoundVolume
-from .secrets import SecretValue
 from .values import NO_LIMITS, Command, OutputLimit, Statistics, TaskLimits
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
@@ -285,6 +285,45 @@ class FileData(Message, frozen=True):
     """In an answer to WriteFile: no more can be written (end of stream, closed by the command, or `error`)."""
     boot_id: Id[str] = ""
     """In an answer to ReadFile: the host's boot id. A file from an earlier boot may lack its last writes."""
+
+
+MAX_LISTINGS = 100
+"""Limit on the listings that an agent works on at once."""
+
+
+class DirectoryEntry(Value, frozen=True):
+    """One entry of a directory, as lstat(2) describes it."""
+
+    name: Id[str]
+    mode: int
+    links: int
+    size_bytes: int
+    modified_s: int
+    user: Id[str]
+    group: Id[str]
+
+
+class ListFiles(Message, frozen=True):
+    """Lists a directory in a sandbox, or describes one file. Authorized like ReadFile. Answer: FileList."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+    container_id: Id[ContainerId]
+    path: Text = ""
+    """Relative to the sandbox; empty: the sandbox itself."""
+    after: Id[str] = ""
+    """The `next` of the previous page."""
+
+
+class FileList(Message, frozen=True):
+    """One page of a directory, ordered by name, or the entry of one file. `error` explains a failure."""
+
+    operation_id: Id[OperationId]
+    entries: Few[DirectoryEntry] = ()
+    is_directory: bool = True
+    next: Id[str] = ""
+    """The cursor of the next page; empty on the last."""
+    error: Text = ""
 
 
 class CollectGarbage(Message, frozen=True):

@@ -6,10 +6,11 @@ marked `last`. If the client disconnects first, HttpGone ends the exchange.
 
 from __future__ import annotations
 
-from ..ids import Principal
-from .base import Message
+from typing import Any
 
-Headers = tuple[tuple[str, str], ...]
+from ..ids import ContainerId, FrameworkId, Principal
+from .base import Message
+from .containers import DirectoryEntry
 
 
 class ActorFailed(Message, frozen=True):
@@ -100,3 +101,105 @@ class PeerGone(Message, frozen=True):
     peer: str
     principal: Principal = Principal("")
     """If set, the closed connection is the peer's own, on which it had proved this principal by SASL."""
+
+
+# -- within a gateway: between its actors, and with the port `host` ----------------------------------------------------
+
+
+class FrameworkOpened(Message, frozen=True):
+    """An HTTP framework has subscribed; its calls go to the sender of this message."""
+
+    exchange: int
+    framework_id: FrameworkId
+    stream_id: str
+    principal: Principal
+    user: str = ""
+    checkpoint: bool = False
+
+
+class FrameworkOver(Message, frozen=True):
+    """The sender's subscription has ended. `removed` is whether the framework itself was removed."""
+
+    framework_id: FrameworkId
+    removed: bool = False
+
+
+class FrameworkCall(Message, frozen=True):
+    """A decoded and validated `mesos.v1.scheduler.Call`."""
+
+    call: dict[str, Any]
+
+
+class MeasureHost(Message, frozen=True):
+    """Requests the host's load. The response is HostLoad."""
+
+    exchange: int
+
+
+class HostLoad(Message, frozen=True):
+    """The host's load averages, processors and memory."""
+
+    exchange: int
+    load_1min: float
+    load_5min: float
+    load_15min: float
+    cpus: int
+    mem_free_bytes: int
+    mem_total_bytes: int
+    metrics: dict[str, float] = {}
+    """The metrics of this process and its neighbours, by name."""
+
+
+# -- between an agent and its ports `http` and `files` -----------------------------------------------------------------
+
+
+class AwaitDrain(Message, frozen=True):
+    """Asks for HttpDrained once the client has read most of the streamed response so far."""
+
+    exchange: int
+
+
+class HttpDrained(Message, frozen=True):
+    """The streamed response has room for more data."""
+
+    exchange: int
+
+
+class AbortResponse(Message, frozen=True):
+    """Closes the connection without the streamed response's last chunk, so the client sees that it is incomplete."""
+
+    exchange: int
+
+
+class ResumeBody(Message, frozen=True):
+    """Asks for more of a streamed request body. The agent's server stops reading after each HttpBody."""
+
+    exchange: int
+
+
+class InspectPath(Message, frozen=True):
+    """Reads part of a file, or lists a directory, in a sandbox. Answer: PathContents."""
+
+    exchange: int
+    framework_id: FrameworkId
+    container_id: ContainerId
+    path: str
+    """Relative to the sandbox; empty: the sandbox itself."""
+    offset_bytes: int = 0
+    length_bytes: int = 0
+
+
+class PathContents(Message, frozen=True):
+    """The result of InspectPath."""
+
+    exchange: int
+    kind: str
+    """`file`, `directory`, `missing`, or `inaccessible` (outside the sandbox, unreadable, or a special file)."""
+    offset_bytes: int = 0
+    """Where `data` begins; later than requested if log rotation has dropped the beginning."""
+    size_bytes: int = 0
+    data: bytes = b""
+    entries: tuple[DirectoryEntry, ...] = ()
+
+
+Headers = tuple[tuple[str, str], ...]

@@ -11,6 +11,7 @@ from typing import Annotated, Literal
 from msgspec import Meta
 
 from ..ids import FrameworkId, OperationId, Principal
+from ..resources.bundle import Resources
 from .base import Message, Value
 from .bounds import Few, Id, Many
 from .values import FrameworkInfo
@@ -149,3 +150,60 @@ class SchedulerEnded(Message, frozen=True):
     """The sender, the actor of a scheduler, has ended for this reason."""
 
     text: Id[str]
+
+
+# -- progress, which a scheduler reports to the leader for `status` and the web page -----------------------------------
+
+FaultKind = Literal["unplaced", "failing", "unready", "given-up", "update-stopped", "starved", "run-failed"]
+
+
+class Fault(Value, frozen=True):
+    """Something that keeps a job from its goal. A report has at most one of each kind."""
+
+    kind: FaultKind
+    count: int = 1
+    """How many copies or instances have it."""
+    task_id: Id[str] = ""
+    """A task that shows it."""
+    text: Id[str] = ""
+
+
+class Pending(Value, frozen=True):
+    """Equal tasks that wait for an offer."""
+
+    name: Id[str]
+    """Their group in a batch; otherwise empty."""
+    count: int
+    resources: Resources
+    """The scalar resources of one task with its sidecars."""
+    constraints: Few[Id[str]] = ()
+
+
+class Progress(Value, frozen=True):
+    """The state of a job in numbers. They count a service's copies, a batch's instances, or a cron job's kept runs."""
+
+    wanted: int = 0
+    running: int = 0
+    ready: int = 0
+    """Copies that run and pass their checks."""
+    done: int = 0
+    failed: int = 0
+    skipped: int = 0
+    version: int = 0
+    """The version that a service is to run."""
+    outdated: int = 0
+    """Copies that the current update has yet to replace."""
+    can_roll_back: bool = False
+    schedule: Id[str] = ""
+    next_run_us: int = 0
+    """When a cron job runs next; 0: it is suspended."""
+    pending: Few[Pending] = ()
+    faults: Few[Fault] = ()
+
+
+class ReportProgress(Message, frozen=True):
+    """From the scheduler of a job, when its progress has changed: after an instruction, or else at most once a
+    second. There is no answer."""
+
+    framework_id: Id[FrameworkId]
+    progress: Progress

@@ -1,9 +1,11 @@
-"""Value types used inside messages: offers, tasks, agents, frameworks.
+"""Value types used inside messages: commands, tasks, offers, agents, frameworks.
 
 Names and meanings follow Mesos' include/mesos/v1/mesos.proto unless noted. A name ends with its unit.
 """
 
 from __future__ import annotations
+
+from typing import Literal
 
 import msgspec
 
@@ -25,19 +27,294 @@ from ..resources.bundle import Attributes, Resources
 from ..resources.operations import ResourceOperation
 from ..task_state import Reason, Source, TaskState
 from .base import Value
-from .bounds import Few, Id, Many, Tasks, Text, Variables
-from .check_values import PURPOSES, Check, CheckStatus
-from .command_values import Command as Command
-from .command_values import GroupVolume as GroupVolume
-from .command_values import OutputLimit as OutputLimit
-from .command_values import RLimit as RLimit
-from .command_values import Uri as Uri
-from .container_values import ContainerSpec as ContainerSpec
-from .container_values import PortMapping as PortMapping
-from .container_values import SecretUse as SecretUse
-from .container_values import Volume as Volume
-from .container_values import VolumeMount as VolumeMount
-from .discovery import Discovery
+from .bounds import Few, Id, Many, Strings, Tasks, Text, Variables
+
+# -- service discovery -------------------------------------------------------------------------------------------------
+
+VISIBILITIES = ("FRAMEWORK", "CLUSTER", "EXTERNAL")
+
+
+class NamedPort(Value, frozen=True):
+    """A port on which a task serves. (Mesos: Port)"""
+
+    number: int
+    name: Id[str] = ""
+    protocol: Id[str] = ""
+    """`tcp`, `udp`, or several with commas. Empty: not stated."""
+    visibility: Id[str] = ""
+    labels: Few[tuple[Text, Text]] = ()
+
+
+class Discovery(Value, frozen=True):
+    """Describes a task for service discovery. Endpoint lists use `name` and `ports`; the other fields are only passed
+    on to readers of Mesos' APIs. (Mesos: DiscoveryInfo)"""
+
+    name: Id[str] = ""
+    """Empty: the task's name."""
+    ports: Few[NamedPort] = ()
+    """The main port comes first. Empty: the task's `ports` resources."""
+    visibility: Id[str] = "CLUSTER"
+    environment: Id[str] = ""
+    location: Id[str] = ""
+    version: Id[str] = ""
+    labels: Few[tuple[Text, Text]] = ()
+
+
+# -- checks ------------------------------------------------------------------------------------------------------------
+
+COMMAND, HTTP, HTTPS, TCP = KINDS = ("command", "http", "https", "tcp")
+HEALTH, READINESS, GENERAL = PURPOSES = ("health_check", "readiness_check", "check")
+"""The purposes of a check, each named after its field of Task."""
+
+
+class Check(Value, frozen=True):
+    """A periodic test of a running task. One run of a check is a probe. (Mesos: HealthCheck, CheckInfo)"""
+
+    kind: Id[str]
+    """`command` passes with exit status 0, `http` and `https` with a status from 200 to 399, `tcp` if it connects."""
+    argv: Few[Text] = ()
+    """The command, which runs in the task's container with the task's user and environment."""
+    env: Few[tuple[Text, Text]] = ()
+    """Names and values of further variables for the command."""
+    port: int = 0
+    """A port on the loopback address of the task's network namespace."""
+    path: Text = "/"
+    ipv6: bool = False
+    delay_ms: int = 15_000
+    """From the task's start to the first probe."""
+    interval_ms: int = 10_000
+    """From the end of a probe to the start of the next."""
+    timeout_ms: int = 20_000
+    """A probe that takes longer fails; 0: no limit."""
+    grace_ms: int = 10_000
+    """A health check that has never passed may fail for this long after the task's start."""
+    consecutive_failures: int = 3
+    """After this many failed probes, a health check kills the task and a readiness check reports it as not ready."""
+
+    def passes(self, code: int | None) -> bool:
+        """Return whether a probe with this `CheckStatus.code` has passed."""
+        if self.kind in (HTTP, HTTPS):
+            return code is not None and 200 <= code < 400
+        return code == 0
+
+
+class CheckStatus(Value, frozen=True):
+    """The latest result of a general check. (Mesos: CheckStatusInfo)"""
+
+    kind: Id[str]
+    code: int | None = None
+    """The exit status, the HTTP status, or for TCP 0 (connected) or 1. None: no result yet, a timeout or an error."""
+
+
+class CheckState(Value, frozen=True):
+    """The results of one task's checks, as its agent persists them."""
+
+    has_passed: bool = False
+    """The health check has passed once, which ends the grace period."""
+    health_failures: int = 0
+    is_ready: bool = False
+    readiness_failures: int = 0
+    code: int | None = None
+    """The result of the general check."""
+    fatal_failure: str = ""
+    """Why the health check has killed the task; empty if it has not."""
+    unreported: tuple[str, str] | None = None
+    """The purpose and the message of the newest result that still needs a status update."""
+
+
+# -- containers --------------------------------------------------------------------------------------------------------
+
+
+class Volume(Value, frozen=True):
+    """A directory or file of the agent's host, seen inside a container. (Mesos: Volume, SourceType HOST_PATH)"""
+
+    host_path: str
+    """An absolute path. The agent decides which paths are allowed."""
+    container_path: str
+    """Absolute, in the container's own root."""
+    read_only: bool = False
+    name: Text = ""
+    """An existing volume of Docker Engine, in place of `host_path`, which is then empty. (Mesos: DOCKER_VOLUME)"""
+    driver: Text = ""
+    """The driver that the named volume must have; empty: any."""
+
+
+class VolumeMount(Value, frozen=True):
+    """Where a command sees a persistent volume: one among its resources, or a shared volume of its offer."""
+
+    role: Id[str]
+    volume_id: Id[str]
+    path: Id[str]
+    """A file name in the sandbox or, with an image, any path."""
+    read_only: bool = False
+    """Needs an image."""
+
+
+class PortMapping(Value, frozen=True):
+    """A host port that is forwarded to a container. (Mesos: NetworkInfo.PortMapping)"""
+
+    host_port: int
+    """Must be among the `ports` resources that the task or its executor took from the offer."""
+    container_port: int
+    """Where the container listens, on its own address."""
+    protocol: str = "tcp"
+    """`tcp` or `udp`."""
+
+
+class ContainerSpec(Value, frozen=True):
+    """A command's container: root file system, volumes and network. (Mesos: ContainerInfo)"""
+
+    image: str = ""
+    """The root file system, in the syntax of validation/image_reference.py; empty: the agent host's own."""
+    type: str = ""
+    """`linux` (namespaces and cgroups of our own), `docker` (Docker Engine), or empty: whichever the agent prefers."""
+    volumes: Many[Volume] = ()
+    network: str = "host"
+    """`host`: the host's network. `bridge`: its own address on the agent's bridge, with full outbound access and
+    inbound access through `ports`. `own`: a namespace with only loopback or, for type `docker`, the network that the
+    Engine provides. `none`: no network."""
+    pull: str = "missing"
+    """When to pull the image: `missing` (if not yet on the agent), `always`, `never`."""
+    read_only_root: bool = False
+    ports: Many[PortMapping] = ()
+    """For network `bridge`: the ports published on the host's addresses."""
+    entrypoint: Few[Text] | None = None
+    """Replaces the image's entrypoint and is followed by the command's arguments; the image's Cmd is then ignored.
+    Empty: run the command itself. None: use the image's entrypoint."""
+    hostname: Id[str] = ""
+    """The host name inside the container; empty: the agent's, or the one that Docker Engine chooses."""
+    dropped_capabilities: Few[Id[str]] = ()
+    """Capabilities to remove from Docker's default set, named as in capabilities(7); `ALL` removes all."""
+
+
+class SecretUse(Value, frozen=True):
+    """A variable or a file in which a command also finds one of its secrets. (Mesos: Secret.Reference)"""
+
+    name: Id[str]
+    variable: Id[str] = ""
+    path: Id[str] = ""
+    """A file name in the sandbox or, with an image, any path."""
+
+
+# -- commands ----------------------------------------------------------------------------------------------------------
+
+
+class Uri(Value, frozen=True):
+    """A file to put into the sandbox before the task starts. It is on the agent, on a web server, or in `data`."""
+
+    path: str
+    """An absolute path or `file://` URL on the agent, or an `http(s)://` URL; with `data` the file's name."""
+    output_file: str = ""
+    """Its name in the sandbox, a relative path; empty: the last part of `path`."""
+    executable: bool = False
+    extract: bool = False
+    """Unpack a .tar, .tar.gz, .tgz, .tar.bz2, .tar.xz or .zip in the sandbox."""
+    data: bytes | None = None
+    """The file's content; None: the file is on the agent."""
+    sha256: str = ""
+    """The expected digest of the content, in hexadecimal; a mismatch fails the task. Empty: not checked."""
+    cache: bool = False
+    """Keep a download in the agent's cache. The server is not asked again while the entry lasts."""
+    auto_extract: bool = False
+    """Store the file and, if its name in the sandbox is that of an archive, also unpack it there. (Mesos: extract)"""
+
+    @property
+    def is_download(self) -> bool:
+        return self.data is None and self.path.startswith(("http://", "https://"))
+
+
+class GroupVolume(Value, frozen=True):
+    """A directory, empty at first, that tasks of one group share. (Mesos: Volume, SourceType SANDBOX_PATH of PARENT)"""
+
+    name: Id[str]
+    """Tasks that use the same name get the same directory."""
+    path: Id[str]
+    """Where the task sees it: a file name in its sandbox or, with an image, any path."""
+    read_only: bool = False
+    """Needs an image."""
+
+
+class RLimit(Value, frozen=True):
+    """A kernel limit on each process of a command. `soft` is enforced; the process may raise it up to `hard`. (Mesos:
+    RLimitInfo.RLimit)"""
+
+    kind: str
+    """A getrlimit(2) name in lower case, without RLIMIT_; see validation/rlimits.py."""
+    soft: int
+    """In the kind's own unit; UNLIMITED: none."""
+    hard: int
+    """May exceed the agent's own hard limit only if the agent has the privilege to raise it."""
+
+
+class OutputLimit(Value, frozen=True):
+    """How much of a command's stdout and of its stderr is kept. 0: use the agent's setting."""
+
+    file_bytes: int = 0
+    """The size at which the file is rotated."""
+    files: int = 0
+    """The number of files kept, including the current one. The oldest is deleted first."""
+
+
+class OutputFile(Value, frozen=True):
+    """A file outside the sandbox for a command's output. The command's own process creates it before the exec, but only
+    if it sees `marker`. Otherwise, and in Docker Engine, the output stays in the sandbox."""
+
+    streams: Few[Literal["stdout", "stderr"]]
+    directory: Text
+    """An absolute path."""
+    name: Text
+    """The file's path below `directory`. Missing folders are created, and an earlier file is replaced."""
+    marker: Id[str]
+    """The name of a subdirectory of `directory`, which proves that this is the directory that the submitter means."""
+    receipt: Text
+    """The name of an empty file that is created in the marker if the output is redirected."""
+
+
+class Command(Value, frozen=True):
+    """What to execute: an argument vector, or one string for `/bin/sh -c` when `shell` was asked for."""
+
+    argv: Strings
+    """Appended to the image's entrypoint, if any. May be empty if the image defines what to run."""
+    shell: bool = False
+    """True: `argv` has exactly one item, given to /bin/sh -c. Costs one more exec."""
+    env: Variables = {}
+    uris: Many[Uri] = ()
+    user: str = ""
+    """Unix user to run as; empty: the framework's, else the agent's own. Another user needs an agent run by root."""
+    container: ContainerSpec | None = None
+    """None: run on the agent's host, with the agent's default isolation."""
+    rlimits: Many[RLimit] = ()
+    """At most one per kind. Other kinds are inherited from the agent."""
+    output: OutputLimit = OutputLimit()
+    input: bool = False
+    """Its standard input is a pipe that its framework writes to (see WriteFile); else it is empty. (Mesos: none)"""
+    cwd: str = ""
+    """The working directory. An absolute path is on the agent's host or in the container's root; a relative path is in
+    the sandbox. Empty: the sandbox, or the image's setting. The task fails if the directory does not exist."""
+    terminal: bool = False
+    """The standard streams are a pseudo-terminal, to which clients can attach. All output goes to the file `stdout`.
+    Excludes `input`. (Mesos: ContainerInfo.tty_info)"""
+    group_volumes: Few[GroupVolume] = ()
+    mounts: Few[VolumeMount] = ()
+    """The shared volumes that it uses, and those of its own that it sees elsewhere than at their `path`."""
+    secrets: Few[Id[str]] = ()
+    """Names of secrets of the task's role. Each is a file in the directory that MESOS_ACTOR_SECRETS names."""
+    secret_uses: Few[SecretUse] = ()
+    output_files: Few[OutputFile] = ()
+    """Has no effect with `terminal`."""
+
+    @property
+    def image(self) -> str:
+        """The container's image; empty if there is none."""
+        return "" if self.container is None else self.container.image
+
+    @property
+    def is_on_host_network(self) -> bool:
+        """Whether it asks for the host's network. The access table may give it another."""
+        return self.container is None or self.container.network == "host"
+
+
+# -- tasks, offers, frameworks and agents ------------------------------------------------------------------------------
 
 DEFAULT_KILL_GRACE_MS = 3_000
 """Time from TERM to KILL for a command task, unless the task or the kill sets it (Mesos: built-in executors, 3 s)."""

@@ -34,12 +34,11 @@ from ..task_state import TaskState
 from .access import AccessTable
 from .base import Message, Value
 from .bounds import Counts, Few, Id, Many, Text, Variables
-from .discovery import Discovery
 from .hosts import Cordon, Maintenance
+from .jobs import Progress
 from .operations import ResourceState
-from .progress import Progress
 from .quotas import Quota
-from .values import AgentInfo, Condition, Demand, FrameworkInfo
+from .values import AgentInfo, Condition, Demand, Discovery, FrameworkInfo
 
 HIDDEN = FrameworkId("hidden")
 """On a client's page: the framework of all work that the client may not see. Older leaders send its rows."""

@@ -5,8 +5,7 @@ from __future__ import annotations
 import re
 
 from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS
-from ..messages.check_values import COMMAND, KINDS, Check
-from ..messages.values import ContainerSpec, Task
+from ..messages.values import COMMAND, KINDS, Check, ContainerSpec, Task
 from ..resources.text import shown
 
 MIN_INTERVAL_MS = 100

@@ -5,8 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from ..messages.bounds import MAX_LABELS_BYTES
-from ..messages.discovery import VISIBILITIES, Discovery
-from ..messages.values import Task
+from ..messages.values import VISIBILITIES, Discovery, Task
 from ..resources.text import shown
 
 MAX_SHUTDOWN_DELAY_MS = 600_000

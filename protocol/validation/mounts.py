@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
-from ..messages.container_values import VolumeMount
-from ..messages.values import Command
+from ..messages.values import Command, VolumeMount
 from ..resources.bundle import Resource, Resources
 from ..resources.details import mount_path_error
 from ..resources.text import shown

@@ -7,8 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from ..container_settings import ContainerSettings
-from ..messages.check_values import COMMAND, HTTP, HTTPS, TCP
-from ..messages.values import NO_LIMITS, UNLIMITED, RLimit, Task, TaskLimits
+from ..messages.values import COMMAND, HTTP, HTTPS, NO_LIMITS, TCP, UNLIMITED, RLimit, Task, TaskLimits
 from ..resources import ranges
 from ..resources.bundle import Resources
 from ..resources.text import scalar_text

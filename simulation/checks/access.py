@@ -9,12 +9,11 @@ from typing import ClassVar
 import msgspec
 
 from ...protocol.ids import FrameworkId, Principal, Role
-from ...protocol.messages.access import AccessRule, AccessTable
+from ...protocol.messages.access import AccessRule, AccessTable, PutSecret
 from ...protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.containers import FileData, LaunchContainer, ReadFile
-from ...protocol.messages.listings import FileList, ListFiles
+from ...protocol.messages.containers import FileData, FileList, LaunchContainer, ListFiles, ReadFile
 from ...protocol.messages.registry import (
     FIRST_VERSION,
     AccessRecord,
@@ -44,7 +43,6 @@ from ...protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from ...protocol.messages.secrets import PutSecret
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.messages.watching import Changes
 from ...protocol.ownership import LOCAL, TRUSTED, may_act_for

@@ -10,12 +10,11 @@ from ...actors.master_parts.tables.entries import TaskEntry
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
 from ...protocol.messages.agents import RegisterAgent, RunTasks
 from ...protocol.messages.base import Message
-from ...protocol.messages.check_values import GENERAL, HEALTH, Check
 from ...protocol.messages.checks import ProbeResult, StartCheck
 from ...protocol.messages.containers import ContainerExited, ContainersRecovered, LaunchContainer
 from ...protocol.messages.executors import LaunchTasks
 from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
-from ...protocol.messages.values import Status
+from ...protocol.messages.values import GENERAL, HEALTH, Check, Status
 from ...protocol.task_state import TERMINAL, TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event

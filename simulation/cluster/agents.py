@@ -18,8 +18,8 @@ from ...isolation.disk.fullness import Space
 from ...protocol import environment
 from ...protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, TaskId
 from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.location import Location
 from ...protocol.messages.operations import VolumeDirectory
+from ...protocol.messages.records import Location
 from ...protocol.messages.values import Task
 from ..world.agent_ports import FakeDisk, FakeExec, FakeProber, FakeVolumes, Probes, passes_by_default
 from ..world.containers import FakeSandbox, Fate, Run, StoppableContainerizer, Survivors

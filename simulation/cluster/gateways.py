@@ -15,8 +15,7 @@ from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
 from ...features.page.local import PageServer
 from ...protocol.ids import Address, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.gateway import HostLoad, MeasureHost
-from ...protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from ...protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ..world.world import World

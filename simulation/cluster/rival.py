@@ -11,13 +11,12 @@ from msgspec.structs import replace
 from ...actors.actor import Actor, Context
 from ...actors.master_parts.inspection.explanations import SOURCES
 from ...protocol.ids import Address, FrameworkId, OperationId, Principal, Role, TaskId, Term
-from ...protocol.messages.access import AccessRule, AccessTable, ChangeAccess
+from ...protocol.messages.access import AccessRule, AccessTable, ChangeAccess, RemoveSecret
 from ...protocol.messages.agents import UpdateAccess
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, KillByOperator, OnBehalf, Query, SetRoleWeight
 from ...protocol.messages.containers import ReadFile
 from ...protocol.messages.scheduler import Accept, Acknowledge, Offers, Subscribe, Subscribed, Teardown, Update
-from ...protocol.messages.secrets import RemoveSecret
 from ...protocol.messages.values import Command, FrameworkInfo, Launch, Task
 from ...protocol.resources.bundle import Resources
 from .cluster import SimCluster

@@ -11,7 +11,6 @@ from ...isolation.checks.port import Probe
 from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
-from ...protocol.messages.check_values import HTTP, HTTPS
 from ...protocol.messages.checks import StartCheck
 from ...protocol.messages.containers import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
 from ...protocol.messages.exec_sessions import (
@@ -26,6 +25,7 @@ from ...protocol.messages.exec_sessions import (
     WriteExec,
 )
 from ...protocol.messages.operations import TendVolume, VolumeDirectory, VolumeTended
+from ...protocol.messages.values import HTTP, HTTPS
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from .http import AnsweringPort

@@ -23,11 +23,14 @@ from ...protocol.messages.containers import (
     ContainersRecovered,
     ContainerStarted,
     ContainerUsage,
+    DirectoryEntry,
     FileData,
+    FileList,
     ForgetContainer,
     GarbageCollected,
     KillContainer,
     LaunchContainer,
+    ListFiles,
     MeasureContainers,
     ReadFile,
     RecoverContainers,
@@ -36,7 +39,6 @@ from ...protocol.messages.containers import (
     Usage,
     WriteFile,
 )
-from ...protocol.messages.listings import DirectoryEntry, FileList, ListFiles
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ...protocol.validation.network import published_error

@@ -11,11 +11,23 @@ import msgspec
 from msgspec.structs import replace
 
 from ...protocol.ids import Address, Principal, local
-from ...protocol.messages.agent_api import AbortResponse, AwaitDrain, HttpDrained, InspectPath, PathContents
 from ...protocol.messages.base import Message
-from ...protocol.messages.gateway import HostLoad, MeasureHost
-from ...protocol.messages.http import ClosePeer, HttpChunks, HttpGone, HttpRequest, HttpResponse, PeerMessage
-from ...protocol.messages.listings import DirectoryEntry
+from ...protocol.messages.containers import DirectoryEntry
+from ...protocol.messages.http import (
+    AbortResponse,
+    AwaitDrain,
+    ClosePeer,
+    HostLoad,
+    HttpChunks,
+    HttpDrained,
+    HttpGone,
+    HttpRequest,
+    HttpResponse,
+    InspectPath,
+    MeasureHost,
+    PathContents,
+    PeerMessage,
+)
 from ...protocol.ports import Outlet
 from .containers import Survivors
 

@@ -75,8 +75,7 @@ from mesos_actor.protocol.messages.executors import (
     RegisterExecutor,
     ShutdownYourself,
 )
-from mesos_actor.protocol.messages.location import Location
-from mesos_actor.protocol.messages.records import AgentIdentityRecord, StreamRecord, TaskRecord
+from mesos_actor.protocol.messages.records import AgentIdentityRecord, Location, StreamRecord, TaskRecord
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor, Update
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Status, Task
 from mesos_actor.protocol.resources.bundle import Resource, Resources

@@ -11,7 +11,7 @@ import pytest
 
 import mesos_actor
 from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
+from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.runtime import client
 from mesos_actor.runtime.connection import Connection
 from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, until

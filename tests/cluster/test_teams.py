@@ -18,7 +18,7 @@ import pytest
 import mesos_actor
 from mesos_actor.features.gateway.shell.credentials import create_secret
 from mesos_actor.protocol.ids import Role
-from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
+from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.transport.security import create_client_key, user_key

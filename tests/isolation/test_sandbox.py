@@ -23,9 +23,9 @@ from mesos_actor.isolation.sandbox import MAX_READ_BYTES, REMOVED, FileSandbox
 from mesos_actor.isolation.sandbox_browser import inspect_path
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal
-from mesos_actor.protocol.messages.agent_api import InspectPath
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
+from mesos_actor.protocol.messages.http import InspectPath
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
 
 # Listing and reading a sandbox never leaves it, and never blocks.

@@ -13,9 +13,9 @@ from mesos_actor.protocol.access import RIGHTS, Access
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ExecutorId, Principal, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, AccessTable
-from mesos_actor.protocol.messages.check_values import Check
 from mesos_actor.protocol.messages.values import (
     UNLIMITED,
+    Check,
     Command,
     ExecutorInfo,
     FrameworkInfo,

@@ -13,8 +13,17 @@ import pytest
 from mesos_actor.features.mesos_api.encoding.codec import read_json
 from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import ExecutorId, TaskId
-from mesos_actor.protocol.messages.discovery import Discovery, NamedPort
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, RLimit, Status, Task, TaskSummary, Uri
+from mesos_actor.protocol.messages.values import (
+    Command,
+    Discovery,
+    ExecutorInfo,
+    NamedPort,
+    RLimit,
+    Status,
+    Task,
+    TaskSummary,
+    Uri,
+)
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Source, TaskState
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.protocol.location import copied, known
-from mesos_actor.protocol.messages.location import Location
+from mesos_actor.protocol.messages.records import Location
 
 HERE = Location("h", "i", ("a", "b"), "s", "/work", 7)
 

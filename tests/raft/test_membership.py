@@ -10,8 +10,8 @@ import pytest
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, StorageError
 from mesos_actor.protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term
 from mesos_actor.protocol.messages.clients import SetRoleWeight
-from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.raft import AppendEntries, Hello, LogEntry, Origin, RequestVote, Vote
+from mesos_actor.protocol.messages.records import Location
 from mesos_actor.protocol.messages.registry import ClusterRecord, FrameworkRecord, WeightRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.backup import Backup, decode_backup, encode_backup

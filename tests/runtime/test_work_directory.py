@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.protocol.messages.location import Location
 from mesos_actor.protocol.messages.operations import ResourcesRecord, VolumeDirectory
-from mesos_actor.protocol.messages.records import AgentIdentityRecord
+from mesos_actor.protocol.messages.records import AgentIdentityRecord, Location
 from mesos_actor.runtime.work_directory import check_copied_volumes, check_owner, forget_copied_launcher, location_of
 
 

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import ast
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
 from tests.structure.sources import ROOT, modules, nodes, tree
 
 MODULE_LINES = 800
+FOLDER_MODULES = 25
 FUNCTION_LINES = 70
 HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
@@ -63,3 +65,9 @@ def test_every_source_folder_keeps_its_budget() -> None:
     lines = {folder: sum(path.read_text().count("\n") for path in modules(folder)) for folder in BUDGETS}
 
     assert {folder: count for folder, count in lines.items() if count > BUDGETS[folder]} == {}
+
+
+def test_no_source_folder_is_crowded() -> None:
+    counts = Counter(str(path.parent.relative_to(ROOT)) for path in modules(*BUDGETS))
+
+    assert {folder: count for folder, count in counts.items() if count > FOLDER_MODULES} == {}

@@ -14,7 +14,7 @@ from itertools import chain, islice
 from typing import Any
 
 from ....protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
-from ....protocol.messages.discovery import NamedPort
+from ....protocol.messages.values import NamedPort
 from ....protocol.resources.entry import MAX_ROLE_CHARS
 from ....protocol.task_state import TaskState
 from ...access.framework_index import ending_of

@@ -28,8 +28,7 @@ from ....protocol.ids import (
 )
 from ....protocol.messages.agents import UpdateAccess
 from ....protocol.messages.hosts import Cordon, Drain
-from ....protocol.messages.jobs import Job
-from ....protocol.messages.progress import Progress
+from ....protocol.messages.jobs import Job, Progress
 from ....protocol.messages.registry import FrameworkRecord
 from ....protocol.messages.values import (
     AgentInfo,

@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from ....protocol.ids import Role
-from ....protocol.messages.secrets import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
+from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import local_time

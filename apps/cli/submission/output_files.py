@@ -23,8 +23,8 @@ from ....features.jobs.batch.output_names import DISCARD, output_files, pattern_
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import BatchSpec
 from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
-from ....protocol.messages.command_values import OutputFile
 from ....protocol.messages.history import QueryHistory
+from ....protocol.messages.values import OutputFile
 from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client, Row, new_id
 from ....runtime.connection import Connection

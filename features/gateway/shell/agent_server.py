@@ -10,9 +10,8 @@ from collections.abc import Callable, Mapping
 
 from ....protocol.errors import ConfigError
 from ....protocol.ids import Address, ContainerId, Principal, local
-from ....protocol.messages.agent_api import AbortResponse, AwaitDrain, HttpDrained, ResumeBody
 from ....protocol.messages.base import Message
-from ....protocol.messages.http import HttpResponse
+from ....protocol.messages.http import AbortResponse, AwaitDrain, HttpDrained, HttpResponse, ResumeBody
 from ....protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send

@@ -9,7 +9,7 @@ import psutil
 
 from ....protocol.ids import Address, Principal
 from ....protocol.messages.base import Message
-from ....protocol.messages.gateway import HostLoad, MeasureHost
+from ....protocol.messages.http import HostLoad, MeasureHost
 from ....protocol.ports import Outlet
 from ....protocol.senders import Sender, may_send
 

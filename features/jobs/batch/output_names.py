@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping
 from typing import Literal
 
-from ....protocol.messages.command_values import OutputFile
+from ....protocol.messages.values import OutputFile
 
 LETTERS = {"a": "index", "A": "framework", "j": "framework", "t": "task", "x": "group"}
 OF_EACH = frozenset("at")

@@ -21,8 +21,17 @@ from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.ids import Address, FrameworkId, Node, OperationId
 from ....protocol.messages.base import Message
 from ....protocol.messages.bounds import MAX_ID_CHARS
-from ....protocol.messages.jobs import JobPage, ReadJob, SchedulerEnded, StopScheduler, WriteJob
-from ....protocol.messages.progress import Fault, Pending, Progress, ReportProgress
+from ....protocol.messages.jobs import (
+    Fault,
+    JobPage,
+    Pending,
+    Progress,
+    ReadJob,
+    ReportProgress,
+    SchedulerEnded,
+    StopScheduler,
+    WriteJob,
+)
 from ....protocol.messages.records import SubscriptionRecord, UserRecord
 from ....protocol.messages.scheduler import Instruction, OperationResult, Refused, Subscribe
 from ....protocol.senders import Sender

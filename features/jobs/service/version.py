@@ -10,8 +10,7 @@ import msgspec
 from ....actors.constraints import first_unmet
 from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
-from ....protocol.messages.discovery import Discovery, NamedPort
-from ....protocol.messages.values import Offer, Task
+from ....protocol.messages.values import Discovery, NamedPort, Offer, Task
 from ....protocol.resources.bundle import Resources
 from ..batch.order import INDEX
 from ..placement import fill

@@ -5,8 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from ....protocol.errors import InvalidInput
-from ....protocol.messages.check_values import COMMAND, HTTP, HTTPS, TCP, Check
-from ....protocol.messages.values import Command
+from ....protocol.messages.values import COMMAND, HTTP, HTTPS, TCP, Check, Command
 from ....protocol.resources.text import shown
 from ....protocol.validation.checks import RANGES, check_error
 from .checks import check_text

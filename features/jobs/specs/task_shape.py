@@ -8,8 +8,7 @@ import msgspec
 
 from ....actors.constraints import KEEPS_LIMITS, MAX_CONSTRAINTS, Constraint, parse_constraint
 from ....protocol.errors import InvalidInput
-from ....protocol.messages.check_values import HEALTH, READINESS
-from ....protocol.messages.values import NO_LIMITS, Command, Task, TaskLimits, Uri
+from ....protocol.messages.values import HEALTH, NO_LIMITS, READINESS, Command, Task, TaskLimits, Uri
 from ....protocol.resources.bundle import Resource, Resources
 from ....protocol.resources.text import SIZED_NAMES, milli_of, parse_amount, shown
 from ....protocol.validation.limit_text import parse_limits, parse_rlimits

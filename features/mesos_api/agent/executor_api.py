@@ -13,10 +13,9 @@ from ....actors.agent_parts.executors import Executors
 from ....actors.agent_parts.workload import Executor
 from ....actors.composition import timer
 from ....protocol.ids import Address, ContainerId, Principal, TaskId
-from ....protocol.messages.agent_api import AwaitDrain
 from ....protocol.messages.base import Message
 from ....protocol.messages.executors import ExecutorUpdate, ShutdownYourself
-from ....protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
+from ....protocol.messages.http import AwaitDrain, HttpChunks, HttpRequest, HttpResponse
 from ....protocol.messages.scheduler import FromExecutor, ToExecutor
 from ....protocol.ownership import EXECUTOR_PRINCIPAL
 from ...gateway.answers import HTTP, JSON, STATUS_TEXTS, CallError, WrongMethod, answer

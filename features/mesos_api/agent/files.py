@@ -17,9 +17,16 @@ from msgspec.structs import replace
 from ....actors.actor import Context, handles
 from ....actors.agent_parts.client_requests import MAX_READ_BYTES, may_read
 from ....protocol.ids import Address, ContainerId, FrameworkId, Principal, local
-from ....protocol.messages.agent_api import AbortResponse, AwaitDrain, InspectPath, PathContents
-from ....protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
-from ....protocol.messages.listings import DirectoryEntry
+from ....protocol.messages.containers import DirectoryEntry
+from ....protocol.messages.http import (
+    AbortResponse,
+    AwaitDrain,
+    HttpChunks,
+    HttpRequest,
+    HttpResponse,
+    InspectPath,
+    PathContents,
+)
 from ....protocol.senders import Sender
 from ...gateway.answers import HTTP, STATUS_TEXTS, CallError, refuse
 from ...gateway.routes import query_of

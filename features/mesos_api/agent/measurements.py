@@ -15,7 +15,7 @@ from ....actors.conditions import Conditions
 from ....actors.metrics.series import Metrics, resource_series, series
 from ....protocol.ids import Address, ContainerId, Principal, local
 from ....protocol.messages.containers import Usage
-from ....protocol.messages.gateway import HostLoad, MeasureHost
+from ....protocol.messages.http import HostLoad, MeasureHost
 from ....protocol.resources.bundle import MILLI
 from ....protocol.senders import Sender
 from ...gateway.answers import STATUS_TEXTS, CallError

@@ -20,7 +20,6 @@ from ....actors.agent_parts.exec_sessions import KILLED, NO_ID, ExecRefused, Exe
 from ....actors.agent_parts.workload import Executor, TaskRun
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Address, ContainerId, Principal, id_error
-from ....protocol.messages.agent_api import AwaitDrain, ResumeBody
 from ....protocol.messages.containers import ContainerExited
 from ....protocol.messages.exec_sessions import (
     CHUNK_BYTES,
@@ -33,7 +32,7 @@ from ....protocol.messages.exec_sessions import (
     Window,
     WriteExec,
 )
-from ....protocol.messages.http import Headers, HttpBody, HttpChunks, HttpRequest, HttpResponse
+from ....protocol.messages.http import AwaitDrain, Headers, HttpBody, HttpChunks, HttpRequest, HttpResponse, ResumeBody
 from ....protocol.senders import Sender
 from ...gateway.answers import HTTP, JSON, CallError, answer, refuse
 from ..conversion.translation import Json, command_of

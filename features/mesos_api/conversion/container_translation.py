@@ -10,8 +10,16 @@ from msgspec.structs import asdict, replace
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_ID_CHARS
-from ....protocol.messages.container_values import SecretUse
-from ....protocol.messages.values import UNLIMITED, Command, ContainerSpec, GroupVolume, PortMapping, RLimit, Volume
+from ....protocol.messages.values import (
+    UNLIMITED,
+    Command,
+    ContainerSpec,
+    GroupVolume,
+    PortMapping,
+    RLimit,
+    SecretUse,
+    Volume,
+)
 from ....protocol.validation import capabilities
 from ....protocol.validation.network import BRIDGE, MAX_PORTS
 from ....protocol.validation.rlimits import rlimits_error

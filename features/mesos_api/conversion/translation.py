@@ -17,14 +17,22 @@ import msgspec
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Address, ExecutorId, Principal, Role, TaskId, host_of, id_error
-from ....protocol.messages.check_values import COMMAND, GENERAL, HEALTH, HTTP, HTTPS, TCP, Check, CheckStatus
-from ....protocol.messages.discovery import Discovery, NamedPort
 from ....protocol.messages.values import (
+    COMMAND,
     DEFAULT_KILL_GRACE_MS,
+    GENERAL,
+    HEALTH,
+    HTTP,
+    HTTPS,
+    TCP,
     UNLIMITED,
+    Check,
+    CheckStatus,
     Command,
+    Discovery,
     ExecutorInfo,
     FrameworkInfo,
+    NamedPort,
     Offer,
     Status,
     Task,

@@ -8,8 +8,7 @@ from ....actors.actor import SECOND_US, Context, handles
 from ....actors.composition import timer
 from ....actors.metrics.series import Metrics, mesos_named, series
 from ....protocol.ids import Address, OperationId, local, node_of
-from ....protocol.messages.gateway import HostLoad, MeasureHost
-from ....protocol.messages.http import HttpRequest
+from ....protocol.messages.http import HostLoad, HttpRequest, MeasureHost
 from ....protocol.messages.watching import MeasureTerm, TermMeasured
 from ....protocol.resources.bundle import Attributes
 from ....protocol.senders import Sender

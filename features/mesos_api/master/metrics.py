@@ -25,7 +25,7 @@ from ....actors.metrics.series import (
 )
 from ....actors.sharing.consumption import consumption
 from ....protocol.ids import FrameworkId
-from ....protocol.messages.gateway import HostLoad
+from ....protocol.messages.http import HostLoad
 from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
 from ....protocol.resources.bundle import MILLI, Resources
 from ....protocol.task_state import TERMINAL, TaskState

@@ -31,9 +31,8 @@ from ....protocol.ids import (
 )
 from ....protocol.messages.base import Message
 from ....protocol.messages.bounds import MAX_FEW, MAX_NAME_CHARS
-from ....protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
 from ....protocol.messages.hosts import AnswerInverseOffer, InverseOffers
-from ....protocol.messages.http import HttpGone
+from ....protocol.messages.http import FrameworkCall, FrameworkOpened, FrameworkOver, HttpGone
 from ....protocol.messages.operations import AcknowledgeOperation, OperationStatus, OperationUpdate, ReconcileOperations
 from ....protocol.messages.scheduler import (
     Accept,

@@ -13,8 +13,7 @@ from functools import partial
 
 from ....actors.actor import Context
 from ....protocol.ids import Address
-from ....protocol.messages.gateway import FrameworkCall
-from ....protocol.messages.http import ClosePeer, HttpGone, HttpRequest, PeerGone
+from ....protocol.messages.http import ClosePeer, FrameworkCall, HttpGone, HttpRequest, PeerGone
 from ....protocol.ownership import may_act_for
 from ...gateway.answers import CallError, answer
 from ...gateway.routes import SCHEDULER, Route

@@ -10,8 +10,15 @@ from typing import NamedTuple
 
 from ....actors.actor import Context
 from ....protocol.ids import Address, FrameworkId, Principal
-from ....protocol.messages.gateway import FrameworkCall, FrameworkOpened, FrameworkOver
-from ....protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from ....protocol.messages.http import (
+    FrameworkCall,
+    FrameworkOpened,
+    FrameworkOver,
+    HttpChunks,
+    HttpGone,
+    HttpRequest,
+    HttpResponse,
+)
 from ...gateway.answers import HTTP, CallError, answer
 from ..conversion.translation import Json, shown_uuid
 from ..encoding.codec import READERS, accepted_kind, check_post

@@ -6,10 +6,10 @@ from mesos_actor.actors.access import secrets
 from mesos_actor.actors.access.auditor import MAX_OPERATOR_WRITES
 from mesos_actor.protocol.audit import MAX_OWN_LINES
 from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import AppendAudit
 from mesos_actor.protocol.messages.scheduler import Refused
-from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
 from tests.actors.master_world import World
 
 CLIENT = "peer:c/client"

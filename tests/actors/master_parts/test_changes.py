@@ -9,8 +9,8 @@ from mesos_actor.actors.master_parts.change_feed import changes as change_rows
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import OperationId, Term
 from mesos_actor.protocol.messages.access import AccessTable
-from mesos_actor.protocol.messages.discovery import Discovery
 from mesos_actor.protocol.messages.scheduler import Refused
+from mesos_actor.protocol.messages.values import Discovery
 from mesos_actor.protocol.messages.watching import Changes, Watch
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.master_world import World, task

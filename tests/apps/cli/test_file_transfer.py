@@ -13,8 +13,7 @@ from mesos_actor.apps.cli.file_transfer import copy_out
 from mesos_actor.isolation import sandbox as sandbox_listing
 from mesos_actor.isolation.sandbox import ReadError, read_piece
 from mesos_actor.protocol.errors import MesosActorError, NotFound
-from mesos_actor.protocol.messages.containers import FileData, ReadFile
-from mesos_actor.protocol.messages.listings import FileList, ListFiles
+from mesos_actor.protocol.messages.containers import FileData, FileList, ListFiles, ReadFile
 from mesos_actor.runtime import agent_client as sandbox_client
 from mesos_actor.runtime.agent_client import SandboxClient
 

@@ -10,8 +10,7 @@ from mesos_actor.actors.actor import CancelTimer, Context, Log, Send, SetTimer
 from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
 from mesos_actor.protocol.ids import Address, Node, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
-from mesos_actor.protocol.messages.http import HttpChunks, HttpGone, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
 from tests.actors.master_world import World
 
 MASTER = Address("tcp://m:1/master")

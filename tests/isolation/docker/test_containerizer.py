@@ -21,6 +21,7 @@ from mesos_actor.isolation.output.files import OutputFiles, open_sandbox
 from mesos_actor.isolation.pipeline.fetch import Downloads
 from mesos_actor.isolation.pipeline.helper_process import FetchError
 from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import (
     STDIN,
     ContainerExited,
@@ -35,7 +36,6 @@ from mesos_actor.protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
-from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, TaskLimits, Uri, Volume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.docker.pretended_engine import PretendedContainer, PretendedEngine

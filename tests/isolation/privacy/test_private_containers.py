@@ -26,13 +26,13 @@ from mesos_actor.isolation.privacy import plan as own_view
 from mesos_actor.isolation.privacy import secret_files as cleanup
 from mesos_actor.isolation.privacy.secret_files import PrivacyCleanup
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
+from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainerFailed,
     ForgetContainer,
     LaunchContainer,
 )
-from mesos_actor.protocol.messages.secrets import SecretValue
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, Uri
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.test_teams import can_hide

@@ -10,8 +10,7 @@ from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ReadFile
-from mesos_actor.protocol.messages.listings import ListFiles
+from mesos_actor.protocol.messages.containers import ListFiles, ReadFile
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import cluster
 

@@ -15,7 +15,7 @@ from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.actors.master_parts.registry_client import MAX_REQUESTS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
-from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, PutSecret, SecretValue
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import KillByOperator, Query
 from mesos_actor.protocol.messages.containers import STDIN, ReadFile, WriteFile
@@ -31,7 +31,6 @@ from mesos_actor.protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from mesos_actor.protocol.messages.secrets import PutSecret, SecretValue
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Launch, Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.raft import operator_requests, registry_state

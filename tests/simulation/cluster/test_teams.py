@@ -25,7 +25,7 @@ from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
-from mesos_actor.protocol.messages.access import ChangeAccess
+from mesos_actor.protocol.messages.access import ChangeAccess, PutSecret, RemoveSecret, SecretValue
 from mesos_actor.protocol.messages.agents import RegisterAgent
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, Query, QueryResult, SetRoleWeight
@@ -36,7 +36,6 @@ from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Teardown
-from mesos_actor.protocol.messages.secrets import PutSecret, RemoveSecret, SecretValue
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources

@@ -14,7 +14,7 @@ from mesos_actor.features.dns.shell import cache
 from mesos_actor.features.dns.shell.server import serving
 from mesos_actor.features.dns.shell.zone import Zone
 from mesos_actor.protocol.errors import Unavailable
-from mesos_actor.protocol.messages.discovery import NamedPort
+from mesos_actor.protocol.messages.values import NamedPort
 
 
 def on(*hosts: str) -> EndpointList:

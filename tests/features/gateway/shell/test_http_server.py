@@ -14,8 +14,15 @@ from mesos_actor.features.gateway.shell.host import HostLoadPort
 from mesos_actor.features.gateway.shell.http_server import HttpServer
 from mesos_actor.protocol.ids import Address, Node, Principal, local
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.gateway import HostLoad, MeasureHost
-from mesos_actor.protocol.messages.http import HttpBody, HttpChunks, HttpGone, HttpRequest, HttpResponse
+from mesos_actor.protocol.messages.http import (
+    HostLoad,
+    HttpBody,
+    HttpChunks,
+    HttpGone,
+    HttpRequest,
+    HttpResponse,
+    MeasureHost,
+)
 
 ME = Principal("me")
 

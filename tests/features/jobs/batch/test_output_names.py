@@ -7,7 +7,7 @@ import pytest
 from mesos_actor.features.jobs.batch.output_names import file_name, output_files, pattern_error
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.command_values import OutputFile
+from mesos_actor.protocol.messages.values import OutputFile
 
 VALUES = {"index": "3", "framework": "f-1", "task": "map.3.1", "group": "map"}
 

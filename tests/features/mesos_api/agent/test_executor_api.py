@@ -14,7 +14,7 @@ from mesos_actor.features.mesos_api.agent import executor_api
 from mesos_actor.features.mesos_api.agent import executor_events as event_backlog
 from mesos_actor.features.mesos_api.encoding.codec import write_protobuf
 from mesos_actor.protocol.ids import ContainerId
-from mesos_actor.protocol.messages.agent_api import HttpDrained
+from mesos_actor.protocol.messages.http import HttpDrained
 from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.simulation.world.world import InvariantViolation
 from tests.features.mesos_api.agent.http_scene import Scene, on_executor

@@ -12,7 +12,7 @@ from mesos_actor.features.mesos_api.conversion.translation import (
     check_status_of,
 )
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.check_values import GENERAL, HEALTH, Check, CheckStatus
+from mesos_actor.protocol.messages.values import GENERAL, HEALTH, Check, CheckStatus
 from tests.features.mesos_api.mesos_client import Client
 
 

@@ -54,8 +54,6 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     """A leader steps down after this long without replies from a majority."""
     lost_link_ms: int = 100
     """A follower whose link to the leader broke (kill -9 closes it at once) requests votes within this time."""
-    teams_election_ms: int = 3_000
-    """Replaces `election_min_ms` for a known leader of several teams, because one team can make its steps long."""
 
 
 class Hooks(Protocol):

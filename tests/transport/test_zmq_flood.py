@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, Term, address
 from mesos_actor.protocol.messages.agents import Ping
-from mesos_actor.protocol.messages.gateway import FrameworkCall
+from mesos_actor.protocol.messages.http import FrameworkCall
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Refused, Teardown
 from mesos_actor.transport import zmq_sending
 from mesos_actor.transport.codec import (

@@ -8,6 +8,7 @@ killed.
 from __future__ import annotations
 
 import contextlib
+import errno
 import json
 import os
 import random
@@ -187,8 +188,13 @@ class ClusterProcesses:
 
     def _kill(self, pid: int, is_ours: Callable[[int], bool]) -> None:
         """Kill through a pidfd, so that pid reuse between the check and the signal is harmless."""
-        with contextlib.suppress(ProcessLookupError):
+        try:
             descriptor = os.pidfd_open(pid)
+        except OSError as error:
+            if error.errno in (errno.ESRCH, errno.EINVAL):  # older kernels say the latter while it is being reaped
+                return
+            raise
+        with contextlib.suppress(ProcessLookupError):
             try:
                 if is_ours(pid):
                     for child in read_process(pid, f"task/{pid}/children").split():

@@ -40,7 +40,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     destination is the host's loopback.
 
     A tracked connection can outlive its container, and the address may then be another team's. So teams are compared
-    for every packet. It can also outlive a port's owner and keep its translation, until connections.py deletes it. So a
+    for every packet. It can also outlive a port's owner and keep its translation, until the sweep deletes it. So a
     datagram or a connection's first packet reaches a team only through a port that the team has now.
 
     Those packets of a routed container also get its segment's mark, which it cannot forge. So any host can refuse them

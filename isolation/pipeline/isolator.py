@@ -183,7 +183,7 @@ class _ContextKeeper(BaseIsolator):
 
 
 class Isolation:
-    """Calls a list of isolators in order. With a `work_dir`, stores their contributions (exec_contexts.py)."""
+    """Calls a list of isolators in order. With a `work_dir`, stores their contributions (records.py)."""
 
     def __init__(self, isolators: Sequence[BaseIsolator] = (), work_dir: Path | None = None) -> None:
         self._isolators = (*isolators, _ContextKeeper(work_dir)) if isolators and work_dir else tuple(isolators)

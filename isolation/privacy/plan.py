@@ -22,7 +22,7 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.validation import capabilities
 from ..cgroups.tree import tree_of
 from ..inside import real_path
-from ..pipeline import volumes as volume_paths
+from ..pipeline import volumes
 from ..pipeline.command import directory_of
 from ..pipeline.fetch import MEMORY_DIRECTORY, Hidden
 from ..pipeline.isolator import Contribution
@@ -101,15 +101,15 @@ def with_privacy(
         env[environment.SECRETS] = SECRETS_INSIDE if launch.command.image else own
         if launch.command.image:
             mounts = secret_mounts(launch, own, added.sandbox)
-            volumes = ({"source": source, "within": "", "target": at, "read_only": True} for source, at in mounts)
-            confine["volumes"] = [*confine.get("volumes", ()), *volumes]
+            added_volumes = ({"source": source, "within": "", "target": at, "read_only": True} for source, at in mounts)
+            confine["volumes"] = [*confine.get("volumes", ()), *added_volumes]
         else:
             _link_secrets(launch, own, sandbox)
     fields = dict(added.fields)
     if launch.private and not launch.command.image:
         if launch.command.group_volumes:  # they are in the first task's sandbox
             kept.append(str(Path(sandbox).with_name(directory_name("group_container", launch.group_container))))
-        kept += (str(volume_paths.directory_of(work_dir, volume.directory)) for volume in launch.volumes)
+        kept += (str(volumes.directory_of(work_dir, volume.directory)) for volume in launch.volumes)
         directory = directory_of(launch.command, sandbox) or sandbox
         if user_id in (0, os.geteuid()):
             everything = (*hidden, Hidden.of(sandboxes_of(work_dir)), Hidden.of(files.directory()))

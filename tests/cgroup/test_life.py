@@ -229,6 +229,7 @@ def rootless() -> dict[str, Any]:
     empty = cgroup.wait_empty(60)
     usage = cgroup.usage()
     assert usage is not None
+    group_kills = counter(read_file(f"{cgroup.directory}/memory.events"), b"oom_group_kill")
     cgroup.destroy()
     return {
         "tree": tree.directory,
@@ -236,7 +237,7 @@ def rootless() -> dict[str, Any]:
         "controllers": tree.controllers,
         "status": status,
         "empty": empty,
-        "oom_group_kills": counter(read_file(f"{cgroup.directory}/memory.events"), b"oom_group_kill"),
+        "oom_group_kills": group_kills,
         "throttled": usage.throttled_us > 0,
         "names": tree.names(),
         "again": make_tree().directory,

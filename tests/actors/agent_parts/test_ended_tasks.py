@@ -7,14 +7,14 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from mesos_actor.actors.agent_parts import workload as ended_tasks
+from mesos_actor.actors.agent_parts import workload
 from mesos_actor.actors.agent_parts.workload import EndedTasks
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, Role, TaskId
 from mesos_actor.protocol.messages.values import TaskReport
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 
-LONG = "x" * ended_tasks.PORTION_BYTES
+LONG = "x" * workload.PORTION_BYTES
 
 
 def ended(number: int, text: str = "") -> TaskReport:

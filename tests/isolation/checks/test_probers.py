@@ -20,7 +20,7 @@ from unittest.mock import Mock
 import psutil
 import pytest
 
-from mesos_actor.isolation.checks import probers as sockets
+from mesos_actor.isolation.checks import probers
 from mesos_actor.isolation.checks.factory import checks_port
 from mesos_actor.isolation.checks.port import Outcome
 from mesos_actor.isolation.checks.probers import (
@@ -139,7 +139,7 @@ def test_a_probe_connects_in_the_tasks_namespace(monkeypatch: pytest.MonkeyPatch
     if subprocess.run(["unshare", "-Urn", "true"], check=False).returncode:
         pytest.skip("this host allows no user namespaces")
     if uses_helper:
-        monkeypatch.setattr(sockets, "setns", Mock(side_effect=PermissionError))
+        monkeypatch.setattr(probers, "setns", Mock(side_effect=PermissionError))
     argv = ["unshare", "-Urn", sys.executable, "-c", LISTENER]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as task:
         assert task.stdout is not None and task.stdout.readline() == b"listening\n"

@@ -22,8 +22,7 @@ from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.pipeline.records import ExecContexts
-from mesos_actor.isolation.privacy import plan as own_view
-from mesos_actor.isolation.privacy import secret_files as cleanup
+from mesos_actor.isolation.privacy import plan, secret_files
 from mesos_actor.isolation.privacy.secret_files import PrivacyCleanup
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.access import SecretValue
@@ -86,7 +85,7 @@ class Bench(RealBench):
 def bench(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
     with tempfile.TemporaryDirectory(dir="/tmp") as top:  # other users cannot enter pytest's directories
         Path(top).chmod(0o711)
-        monkeypatch.setattr(own_view, "_program", lambda: (top,))  # else a task's own /tmp would hide everything
+        monkeypatch.setattr(plan, "_program", lambda: (top,))  # else a task's own /tmp would hide everything
         earlier, made = set(threading.enumerate()), Bench(Path(top))
         yield made
         launcher = made.inner.launcher_pid
@@ -131,7 +130,7 @@ def test_a_clients_task_is_private_without_a_table_if_the_host_can(
     bench: Bench, monkeypatch: pytest.MonkeyPatch, problem: str | None, found: str
 ) -> None:
     if problem is not None:
-        monkeypatch.setattr(cleanup, "hiding_error", lambda _: problem)
+        monkeypatch.setattr(secret_files, "hiding_error", lambda _: problem)
     command = Command(("cat", f"{bench.keys}/key"))
     bench.send(LaunchContainer(ContainerId("c"), FrameworkId("f"), command, Resources(), prefers_private=True))
 

@@ -25,11 +25,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from rich.console import Console
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeElapsedColumn
-
 import mesos_actor
 from mesos_actor import Offer, Status, Task, TaskState
+from mesos_actor.apps.terminal.style import Style
 from mesos_actor.features.gateway.shell.credentials import create_secret
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
@@ -50,11 +48,9 @@ START_LIMIT_S = 30
 JOB_LIMIT_S = 300
 SAMPLE_S = 0.1
 
-console = Console(highlight=False)
-
 
 def say(text: str) -> None:
-    console.print(text, markup=False, soft_wrap=True)
+    print(text, flush=True)
 
 
 # -- the cluster ------------------------------------------------------------------------------------------------------
@@ -172,17 +168,17 @@ class Web(Service):
         self._proceed()
 
 
-async def run_pymesos(cluster: Cluster, client: Client, clients: str) -> None:
+async def run_pymesos(cluster: Cluster, client: Client, clients: str, board: Board) -> None:
     """Run examples/mesos/pymesos_scheduler.py against a follower, whose gateway outlives the leader."""
     leader = await client.leader()
     master = next(one for one in cluster.masters.split(",") if f"//{one}/" not in leader)
     secret = create_secret(cluster.key_dir / "authorized", "pymesos")
     env = os.environ | {"PYTHONPATH": clients, "MESOS_PRINCIPAL": "pymesos", "MESOS_SECRET": secret}
-    say(f"pymesos: a scheduler written for Apache Mesos subscribes at http://{master}")
+    board.line(f"pymesos: a scheduler written for Apache Mesos subscribes at http://{master}")
     command = [sys.executable, str(HERE / "mesos" / "pymesos_scheduler.py"), master, str(MESOS_TASKS), "sleep 3"]
     output = await asyncio.to_thread(subprocess.check_output, command, env=env, timeout=JOB_LIMIT_S)
     ends = Counter(states[-1] for states in json.loads(output))
-    say("pymesos: " + ", ".join(f"{count} {state}" for state, count in ends.items()))
+    board.line("pymesos: " + ", ".join(f"{count} {state}" for state, count in ends.items()))
     if not ends or ends.keys() - {"TASK_FINISHED", "TASK_LOST"}:  # a launch can be lost with the leader
         raise RuntimeError("the tasks of pymesos did not finish")
 
@@ -191,22 +187,25 @@ class Board:
     """Progress: bars on a terminal, lines in a pipe."""
 
     def __init__(self) -> None:
-        columns = (TextColumn("{task.description:>12}"), BarColumn(40), MofNCompleteColumn(), TimeElapsedColumn())
-        self.bars = Progress(*columns, console=console) if console.is_terminal else None
-        self.rows: dict[str, TaskID] = {}
+        self.bars: dict[str, str] = {}
         self.told: dict[str, int] = {}
 
     def show(self, name: str, done: int, total: int) -> None:
-        if self.bars is not None:
-            if name not in self.rows:
-                self.rows[name] = self.bars.add_task(name, total=total)
-            self.bars.update(self.rows[name], completed=done)
+        if sys.stdout.isatty():
+            self._erase()
+            self.bars[name] = f"{name:>12} {Style.of(sys.stdout).bar(done / total, 40)} {done}/{total}"
+            say("\n".join(self.bars.values()))
         elif self.told.get(name) != done * 10 // total:
             self.told[name] = done * 10 // total
             say(f"{name}: {done} of {total}")
 
     def line(self, text: str) -> None:
-        say(text)
+        """Print a line above the bars."""
+        self._erase()
+        say("\n".join((text, *self.bars.values())))
+
+    def _erase(self) -> None:
+        print("\x1b[A\x1b[K" * len(self.bars), end="")
 
 
 # -- the job ----------------------------------------------------------------------------------------------------------
@@ -371,15 +370,13 @@ async def share_the_cluster(
     async with Client(addresses, keys) as client:
         (status,) = await client.query("status")
         sampler = asyncio.create_task(sample_shares(client, samples))
-        if board.bars is not None:
-            board.bars.start()
         try:
             async with (
                 mesos_actor.running(web, masters, key_dir=key_dir),
                 mesos_actor.running(batch, masters, key_dir=key_dir),
             ):
                 killers = kill_one_copy(web, batch, board), kill_the_leader(cluster, client, batch, board)
-                pymesos = run_pymesos(cluster, client, clients)
+                pymesos = run_pymesos(cluster, client, clients, board)
                 await asyncio.wait_for(asyncio.gather(batch.over.wait(), pymesos, *killers), JOB_LIMIT_S)
                 web.post("remove")
                 while not web.state.finished:
@@ -387,8 +384,6 @@ async def share_the_cluster(
                     await asyncio.wait_for(web.changed.wait(), START_LIMIT_S)
         finally:
             sampler.cancel()
-            if board.bars is not None:
-                board.bars.stop()
     return batch, samples, round(1000 * status["resources"]["cpus"])
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import importlib
 
-from mesos_actor._version import __version__
+from mesos_actor._version import __version__ as __version__
 
 TYPE_CHECKING = False
 """Replaces `typing.TYPE_CHECKING`: importing `typing` would cost each of our small processes 1 MiB."""
@@ -15,261 +15,127 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-    from mesos_actor.actors.constraints import site_of
-    from mesos_actor.actors.executor import Executor, ExecutorActor
-    from mesos_actor.actors.framework import Framework, KnownTask, command_task, executor_task
-    from mesos_actor.actors.framework_parts.driver import FrameworkActor
-    from mesos_actor.features.calls.shell.executor import ClusterExecutor, WorkerLost
-    from mesos_actor.features.commands.results import JobFailed, JobLocation, JobResult, JobState
-    from mesos_actor.features.commands.shell.client import Commands
-    from mesos_actor.features.commands.shell.detached import DetachedJobs
-    from mesos_actor.features.commands.shell.job import Job
-    from mesos_actor.features.jobs.scoring import Placement
-    from mesos_actor.features.user_actors.api import (
-        Actor,
-        ActorCrashed,
-        ActorError,
-        Answer,
-        DeadLetter,
-        Group,
-        NotDelivered,
-        OutcomeUnknown,
-        Ref,
-        Rejected,
-    )
-    from mesos_actor.features.user_actors.cluster import BaseCluster
-    from mesos_actor.features.user_actors.frames import ActorInfo
-    from mesos_actor.features.user_actors.shell.cluster import Cluster
-    from mesos_actor.features.user_actors.shell.in_process import InProcessCluster
-    from mesos_actor.protocol.errors import (
-        ConfigError,
-        InvalidInput,
-        LocalError,
-        MesosActorError,
-        PeerError,
-        Unavailable,
-    )
-    from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role, TaskId
-    from mesos_actor.protocol.messages.scheduler import Instruction, OperationResult
-    from mesos_actor.protocol.messages.values import (
-        UNLIMITED,
-        Check,
-        CheckStatus,
-        Command,
-        ContainerSpec,
-        Demand,
-        Discovery,
-        ExecutorInfo,
-        GroupVolume,
-        HugePages,
-        Launch,
-        NamedPort,
-        Offer,
-        OutputLimit,
-        PortMapping,
-        RLimit,
-        Statistics,
-        Status,
-        Task,
-        TaskLimits,
-        Uri,
-        Volume,
-        VolumeMount,
-    )
-    from mesos_actor.protocol.resources.bundle import Attributes, Resource, Resources
-    from mesos_actor.protocol.resources.operations import (
-        ResourceOperation,
-        create_volume,
-        destroy_volume,
-        reserve,
-        resize_volume,
-        unreserve,
-    )
-    from mesos_actor.protocol.task_state import Reason, Source, TaskState, is_terminal
-    from mesos_actor.protocol.validation.mounts import mount_of
-    from mesos_actor.runtime.session import Session, run, run_executor, running
+    from mesos_actor.actors.constraints import site_of as site_of
+    from mesos_actor.actors.executor import Executor as Executor
+    from mesos_actor.actors.executor import ExecutorActor as ExecutorActor
+    from mesos_actor.actors.framework import Framework as Framework
+    from mesos_actor.actors.framework import KnownTask as KnownTask
+    from mesos_actor.actors.framework import command_task as command_task
+    from mesos_actor.actors.framework import executor_task as executor_task
+    from mesos_actor.actors.framework_parts.driver import FrameworkActor as FrameworkActor
+    from mesos_actor.features.calls.shell.executor import ClusterExecutor as ClusterExecutor
+    from mesos_actor.features.calls.shell.executor import WorkerLost as WorkerLost
+    from mesos_actor.features.commands.results import JobFailed as JobFailed
+    from mesos_actor.features.commands.results import JobLocation as JobLocation
+    from mesos_actor.features.commands.results import JobResult as JobResult
+    from mesos_actor.features.commands.results import JobState as JobState
+    from mesos_actor.features.commands.shell.client import Commands as Commands
+    from mesos_actor.features.commands.shell.detached import DetachedJobs as DetachedJobs
+    from mesos_actor.features.commands.shell.job import Job as Job
+    from mesos_actor.features.jobs.scoring import Placement as Placement
+    from mesos_actor.features.user_actors.api import Actor as Actor
+    from mesos_actor.features.user_actors.api import ActorCrashed as ActorCrashed
+    from mesos_actor.features.user_actors.api import ActorError as ActorError
+    from mesos_actor.features.user_actors.api import Answer as Answer
+    from mesos_actor.features.user_actors.api import DeadLetter as DeadLetter
+    from mesos_actor.features.user_actors.api import Group as Group
+    from mesos_actor.features.user_actors.api import NotDelivered as NotDelivered
+    from mesos_actor.features.user_actors.api import OutcomeUnknown as OutcomeUnknown
+    from mesos_actor.features.user_actors.api import Ref as Ref
+    from mesos_actor.features.user_actors.api import Rejected as Rejected
+    from mesos_actor.features.user_actors.cluster import BaseCluster as BaseCluster
+    from mesos_actor.features.user_actors.frames import ActorInfo as ActorInfo
+    from mesos_actor.features.user_actors.shell.cluster import Cluster as Cluster
+    from mesos_actor.features.user_actors.shell.in_process import InProcessCluster as InProcessCluster
+    from mesos_actor.protocol.errors import ConfigError as ConfigError
+    from mesos_actor.protocol.errors import InvalidInput as InvalidInput
+    from mesos_actor.protocol.errors import LocalError as LocalError
+    from mesos_actor.protocol.errors import MesosActorError as MesosActorError
+    from mesos_actor.protocol.errors import PeerError as PeerError
+    from mesos_actor.protocol.errors import Unavailable as Unavailable
+    from mesos_actor.protocol.ids import AgentId as AgentId
+    from mesos_actor.protocol.ids import ExecutorId as ExecutorId
+    from mesos_actor.protocol.ids import FrameworkId as FrameworkId
+    from mesos_actor.protocol.ids import OfferId as OfferId
+    from mesos_actor.protocol.ids import Role as Role
+    from mesos_actor.protocol.ids import TaskId as TaskId
+    from mesos_actor.protocol.messages.scheduler import Instruction as Instruction
+    from mesos_actor.protocol.messages.scheduler import OperationResult as OperationResult
+    from mesos_actor.protocol.messages.values import UNLIMITED as UNLIMITED
+    from mesos_actor.protocol.messages.values import Check as Check
+    from mesos_actor.protocol.messages.values import CheckStatus as CheckStatus
+    from mesos_actor.protocol.messages.values import Command as Command
+    from mesos_actor.protocol.messages.values import ContainerSpec as ContainerSpec
+    from mesos_actor.protocol.messages.values import Demand as Demand
+    from mesos_actor.protocol.messages.values import Discovery as Discovery
+    from mesos_actor.protocol.messages.values import ExecutorInfo as ExecutorInfo
+    from mesos_actor.protocol.messages.values import GroupVolume as GroupVolume
+    from mesos_actor.protocol.messages.values import HugePages as HugePages
+    from mesos_actor.protocol.messages.values import Launch as Launch
+    from mesos_actor.protocol.messages.values import NamedPort as NamedPort
+    from mesos_actor.protocol.messages.values import Offer as Offer
+    from mesos_actor.protocol.messages.values import OutputLimit as OutputLimit
+    from mesos_actor.protocol.messages.values import PortMapping as PortMapping
+    from mesos_actor.protocol.messages.values import RLimit as RLimit
+    from mesos_actor.protocol.messages.values import Statistics as Statistics
+    from mesos_actor.protocol.messages.values import Status as Status
+    from mesos_actor.protocol.messages.values import Task as Task
+    from mesos_actor.protocol.messages.values import TaskLimits as TaskLimits
+    from mesos_actor.protocol.messages.values import Uri as Uri
+    from mesos_actor.protocol.messages.values import Volume as Volume
+    from mesos_actor.protocol.messages.values import VolumeMount as VolumeMount
+    from mesos_actor.protocol.resources.bundle import Attributes as Attributes
+    from mesos_actor.protocol.resources.bundle import Resource as Resource
+    from mesos_actor.protocol.resources.bundle import Resources as Resources
+    from mesos_actor.protocol.resources.operations import ResourceOperation as ResourceOperation
+    from mesos_actor.protocol.resources.operations import create_volume as create_volume
+    from mesos_actor.protocol.resources.operations import destroy_volume as destroy_volume
+    from mesos_actor.protocol.resources.operations import reserve as reserve
+    from mesos_actor.protocol.resources.operations import resize_volume as resize_volume
+    from mesos_actor.protocol.resources.operations import unreserve as unreserve
+    from mesos_actor.protocol.task_state import Reason as Reason
+    from mesos_actor.protocol.task_state import Source as Source
+    from mesos_actor.protocol.task_state import TaskState as TaskState
+    from mesos_actor.protocol.task_state import is_terminal as is_terminal
+    from mesos_actor.protocol.validation.mounts import mount_of as mount_of
+    from mesos_actor.runtime.session import Session as Session
+    from mesos_actor.runtime.session import run as run
+    from mesos_actor.runtime.session import run_executor as run_executor
+    from mesos_actor.runtime.session import running as running
 
-_HOMES = {
-    "KnownTask": "mesos_actor.actors.framework",
-    "Role": "mesos_actor.protocol.ids",
-    "TaskId": "mesos_actor.protocol.ids",
-    "OfferId": "mesos_actor.protocol.ids",
-    "FrameworkId": "mesos_actor.protocol.ids",
-    "ExecutorId": "mesos_actor.protocol.ids",
-    "AgentId": "mesos_actor.protocol.ids",
-    "WorkerLost": "mesos_actor.features.calls.shell.executor",
-    "ClusterExecutor": "mesos_actor.features.calls.shell.executor",
-    "DetachedJobs": "mesos_actor.features.commands.shell.detached",
-    "Commands": "mesos_actor.features.commands.shell.client",
-    "Job": "mesos_actor.features.commands.shell.job",
-    "JobFailed": "mesos_actor.features.commands.results",
-    "JobLocation": "mesos_actor.features.commands.results",
-    "JobResult": "mesos_actor.features.commands.results",
-    "JobState": "mesos_actor.features.commands.results",
-    "Actor": "mesos_actor.features.user_actors.api",
-    "Answer": "mesos_actor.features.user_actors.api",
-    "DeadLetter": "mesos_actor.features.user_actors.api",
-    "Group": "mesos_actor.features.user_actors.api",
-    "Ref": "mesos_actor.features.user_actors.api",
-    "ActorCrashed": "mesos_actor.features.user_actors.api",
-    "ActorError": "mesos_actor.features.user_actors.api",
-    "NotDelivered": "mesos_actor.features.user_actors.api",
-    "OutcomeUnknown": "mesos_actor.features.user_actors.api",
-    "Rejected": "mesos_actor.features.user_actors.api",
-    "BaseCluster": "mesos_actor.features.user_actors.cluster",
-    "ActorInfo": "mesos_actor.features.user_actors.frames",
-    "Cluster": "mesos_actor.features.user_actors.shell.cluster",
-    "InProcessCluster": "mesos_actor.features.user_actors.shell.in_process",
-    "Session": "mesos_actor.runtime.session",
-    "run_executor": "mesos_actor.runtime.session",
-    "running": "mesos_actor.runtime.session",
-    "run": "mesos_actor.runtime.session",
-    "Executor": "mesos_actor.actors.executor",
-    "ExecutorActor": "mesos_actor.actors.executor",
-    "Framework": "mesos_actor.actors.framework",
-    "command_task": "mesos_actor.actors.framework",
-    "executor_task": "mesos_actor.actors.framework",
-    "FrameworkActor": "mesos_actor.actors.framework_parts.driver",
-    "Check": "mesos_actor.protocol.messages.values",
-    "CheckStatus": "mesos_actor.protocol.messages.values",
-    "Command": "mesos_actor.protocol.messages.values",
-    "ContainerSpec": "mesos_actor.protocol.messages.values",
-    "Demand": "mesos_actor.protocol.messages.values",
-    "ExecutorInfo": "mesos_actor.protocol.messages.values",
-    "GroupVolume": "mesos_actor.protocol.messages.values",
-    "HugePages": "mesos_actor.protocol.messages.values",
-    "Offer": "mesos_actor.protocol.messages.values",
-    "OutputLimit": "mesos_actor.protocol.messages.values",
-    "RLimit": "mesos_actor.protocol.messages.values",
-    "Placement": "mesos_actor.features.jobs.scoring",
-    "site_of": "mesos_actor.actors.constraints",
-    "Discovery": "mesos_actor.protocol.messages.values",
-    "NamedPort": "mesos_actor.protocol.messages.values",
-    "PortMapping": "mesos_actor.protocol.messages.values",
-    "Status": "mesos_actor.protocol.messages.values",
-    "Statistics": "mesos_actor.protocol.messages.values",
-    "Task": "mesos_actor.protocol.messages.values",
-    "TaskLimits": "mesos_actor.protocol.messages.values",
-    "UNLIMITED": "mesos_actor.protocol.messages.values",
-    "Uri": "mesos_actor.protocol.messages.values",
-    "Volume": "mesos_actor.protocol.messages.values",
-    "Instruction": "mesos_actor.protocol.messages.scheduler",
-    "OperationResult": "mesos_actor.protocol.messages.scheduler",
-    "Reason": "mesos_actor.protocol.task_state",
-    "Source": "mesos_actor.protocol.task_state",
-    "TaskState": "mesos_actor.protocol.task_state",
-    "is_terminal": "mesos_actor.protocol.task_state",
-    "ConfigError": "mesos_actor.protocol.errors",
-    "InvalidInput": "mesos_actor.protocol.errors",
-    "LocalError": "mesos_actor.protocol.errors",
-    "MesosActorError": "mesos_actor.protocol.errors",
-    "PeerError": "mesos_actor.protocol.errors",
-    "Unavailable": "mesos_actor.protocol.errors",
-    "Attributes": "mesos_actor.protocol.resources.bundle",
-    "Resource": "mesos_actor.protocol.resources.bundle",
-    "Resources": "mesos_actor.protocol.resources.bundle",
-    "ResourceOperation": "mesos_actor.protocol.resources.operations",
-    "create_volume": "mesos_actor.protocol.resources.operations",
-    "destroy_volume": "mesos_actor.protocol.resources.operations",
-    "reserve": "mesos_actor.protocol.resources.operations",
-    "resize_volume": "mesos_actor.protocol.resources.operations",
-    "unreserve": "mesos_actor.protocol.resources.operations",
-    "mount_of": "mesos_actor.protocol.validation.mounts",
-    "Launch": "mesos_actor.protocol.messages.values",
-    "VolumeMount": "mesos_actor.protocol.messages.values",
+_NAMES = {
+    "actors.constraints": "site_of",
+    "actors.executor": "Executor ExecutorActor",
+    "actors.framework": "Framework KnownTask command_task executor_task",
+    "actors.framework_parts.driver": "FrameworkActor",
+    "features.calls.shell.executor": "ClusterExecutor WorkerLost",
+    "features.commands.results": "JobFailed JobLocation JobResult JobState",
+    "features.commands.shell.client": "Commands",
+    "features.commands.shell.detached": "DetachedJobs",
+    "features.commands.shell.job": "Job",
+    "features.jobs.scoring": "Placement",
+    "features.user_actors.api": (
+        "Actor ActorCrashed ActorError Answer DeadLetter Group NotDelivered OutcomeUnknown Ref Rejected"
+    ),
+    "features.user_actors.cluster": "BaseCluster",
+    "features.user_actors.frames": "ActorInfo",
+    "features.user_actors.shell.cluster": "Cluster",
+    "features.user_actors.shell.in_process": "InProcessCluster",
+    "protocol.errors": "ConfigError InvalidInput LocalError MesosActorError PeerError Unavailable",
+    "protocol.ids": "AgentId ExecutorId FrameworkId OfferId Role TaskId",
+    "protocol.messages.scheduler": "Instruction OperationResult",
+    "protocol.messages.values": (
+        "UNLIMITED Check CheckStatus Command ContainerSpec Demand Discovery ExecutorInfo GroupVolume HugePages Launch "
+        "NamedPort Offer OutputLimit PortMapping RLimit Statistics Status Task TaskLimits Uri Volume VolumeMount"
+    ),
+    "protocol.resources.bundle": "Attributes Resource Resources",
+    "protocol.resources.operations": "ResourceOperation create_volume destroy_volume reserve resize_volume unreserve",
+    "protocol.task_state": "Reason Source TaskState is_terminal",
+    "protocol.validation.mounts": "mount_of",
+    "runtime.session": "Session run run_executor running",
 }
-"""The module that defines each public name."""
-
-__all__ = [
-    "UNLIMITED",
-    "Actor",
-    "ActorCrashed",
-    "ActorError",
-    "ActorInfo",
-    "AgentId",
-    "Answer",
-    "Attributes",
-    "BaseCluster",
-    "Check",
-    "CheckStatus",
-    "Cluster",
-    "ClusterExecutor",
-    "Command",
-    "Commands",
-    "ConfigError",
-    "ContainerSpec",
-    "DeadLetter",
-    "Demand",
-    "DetachedJobs",
-    "Discovery",
-    "Executor",
-    "ExecutorActor",
-    "ExecutorId",
-    "ExecutorInfo",
-    "Framework",
-    "FrameworkActor",
-    "FrameworkId",
-    "Group",
-    "GroupVolume",
-    "HugePages",
-    "InProcessCluster",
-    "Instruction",
-    "InvalidInput",
-    "Job",
-    "JobFailed",
-    "JobLocation",
-    "JobResult",
-    "JobState",
-    "KnownTask",
-    "Launch",
-    "LocalError",
-    "MesosActorError",
-    "NamedPort",
-    "NotDelivered",
-    "Offer",
-    "OfferId",
-    "OperationResult",
-    "OutcomeUnknown",
-    "OutputLimit",
-    "PeerError",
-    "Placement",
-    "PortMapping",
-    "RLimit",
-    "Reason",
-    "Ref",
-    "Rejected",
-    "Resource",
-    "ResourceOperation",
-    "Resources",
-    "Role",
-    "Session",
-    "Source",
-    "Statistics",
-    "Status",
-    "Task",
-    "TaskId",
-    "TaskLimits",
-    "TaskState",
-    "Unavailable",
-    "Uri",
-    "Volume",
-    "VolumeMount",
-    "WorkerLost",
-    "__version__",
-    "command_task",
-    "create_volume",
-    "destroy_volume",
-    "executor_task",
-    "is_terminal",
-    "mount_of",
-    "reserve",
-    "resize_volume",
-    "run",
-    "run_executor",
-    "running",
-    "site_of",
-    "unreserve",
-]
+"""Module -> its public names. The imports above tell type checkers the same."""
+_HOMES = {name: f"mesos_actor.{module}" for module, names in _NAMES.items() for name in names.split()}
 
 
 def __getattr__(name: str) -> Any:
@@ -280,4 +146,8 @@ def __getattr__(name: str) -> Any:
 
 
 def __dir__() -> list[str]:
-    return sorted(__all__)
+    return sorted([*_HOMES, "__version__"])
+
+
+if not TYPE_CHECKING:
+    __all__ = list(__dir__())

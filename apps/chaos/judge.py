@@ -12,8 +12,7 @@ from pathlib import Path
 import msgspec
 
 from ...protocol.task_state import TaskState
-from .ledger import NEVER_RAN, RAN_DIRECTORY, STATE_ONLY, TaskRecord, Told, exit_status, parts
-from .load import FLAKY_STATUS, History
+from .load import FLAKY_STATUS, NEVER_RAN, RAN_DIRECTORY, STATE_ONLY, History, TaskRecord, Told, exit_status, parts
 
 Runs = Callable[[str], int]
 

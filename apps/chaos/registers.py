@@ -21,6 +21,8 @@ from ...runtime.credentials import credentials
 from ...runtime.registry_client import read_registry
 from ...simulation.linearizability import Call, TooHard, contradiction
 
+TIMEOUT_S = 4.0
+
 
 class Op(msgspec.Struct, frozen=True):
     """One write or read of a role's weight, with monotonic times. Failed reads are not recorded. A write is `fail` if
@@ -37,10 +39,9 @@ class Op(msgspec.Struct, frozen=True):
 class Weights:
     """Runs one writer of increasing values per role, and one reader of all roles. Requests go to any master."""
 
-    def __init__(self, masters: str, key_dir: str, roles: int, rng: random.Random, timeout_s: float = 4.0) -> None:
+    def __init__(self, masters: str, key_dir: str, roles: int, rng: random.Random) -> None:
         self.addresses, self.keys = credentials(masters, key_dir, False)
         self.roles = [f"w{number}" for number in range(roles)]
-        self.timeout_s = timeout_s
         self.rng = rng
         self.history: list[Op] = []
         self.tasks: list[asyncio.Task[None]] = []
@@ -49,7 +50,7 @@ class Weights:
 
     async def __aenter__(self) -> Weights:
         for first in self.addresses:
-            client = Client((first, *(one for one in self.addresses if one != first)), self.keys, self.timeout_s)
+            client = Client((first, *(one for one in self.addresses if one != first)), self.keys, TIMEOUT_S)
             self.clients.append(await client.__aenter__())
         self.tasks = [asyncio.create_task(self.write(role)) for role in self.roles]
         self.tasks.append(asyncio.create_task(self.read()))

@@ -11,7 +11,7 @@ import msgspec
 
 from .faults import STOPPED_S, Fault, Faults
 from .judge import RunVerdict
-from .leads import Leads, doubles
+from .processes import Leads, doubles
 from .registers import Op
 
 SHOWN = 10

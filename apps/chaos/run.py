@@ -25,14 +25,11 @@ from ...runtime.connection import Connection
 from ...runtime.local_processes import LOOK_AGAIN_S, QUICK, ClusterProcesses, free_ports, read_process
 from ...runtime.registry_client import describe, leader_of, read_registry
 from . import hosts
-from .drains import HostOperator
-from .faults import WEIGHTS, Fault, Faults, has_history
+from .faults import WEIGHTS, Fault, Faults, HostOperator, has_history
 from .flood import make_key
 from .judge import judge, runs_in
-from .leads import Leads
-from .ledger import RAN_DIRECTORY, STOP_FILE
-from .load import read_histories
-from .processes import Kind, ManagedProcess, Trouble
+from .load import RAN_DIRECTORY, STOP_FILE, read_histories
+from .processes import Kind, Leads, ManagedProcess, Trouble
 from .registers import Weights, register_errors
 from .report import Findings, Report, make_report
 

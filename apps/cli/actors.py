@@ -9,8 +9,9 @@ import typer
 from ...protocol.errors import InvalidInput, NotFound
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .options import CLUSTER, AsJson
+from .options import CLUSTER, AsJson, Group
 from .output import Column, Row, note, print_rows
+from .submission import jobs
 
 Namespace = Annotated[str, typer.Option(help="Only this namespace: its name, or the id of its framework.")]
 ACTORS = (
@@ -23,14 +24,6 @@ ACTORS = (
     Column("TASK", "task_id", optional=1),
     Column("REASON", lambda row: row["reason"].rpartition("\n")[2], prose=True),
 )
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    actors = typer.Typer(help="List and stop the actors that Python programs have spawned.", no_args_is_help=True)
-    actors.command(name="list")(list_actors)
-    actors.command()(stop)
-    app.add_typer(actors, name="actors")
 
 
 @listing
@@ -48,8 +41,6 @@ def stop(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""
-    from .submission import jobs
-
     found = [row["framework_id"] for row in _actors(cluster, namespace) if row["name"] == name]
     if not found:
         raise NotFound(f"there is no actor {name!r}; see: mesos-actor actors list")
@@ -60,17 +51,18 @@ def stop(
 
 
 def _actors(cluster: Connection, namespace: str) -> list[Row]:
-    from .submission.jobs import describe
-
     def name_of(job: Row) -> str:
         return str(job["name"]).removeprefix("actors-")
 
-    live = (job for job in cluster.query("frameworks") if job.get("job", {}).get("kind") == "actors")
-    jobs = [job for job in live if job["state"] != "removed" and namespace in ("", name_of(job), job["framework_id"])]
+    live = (job for job in jobs.named(cluster, "") if job.get("job", {}).get("kind") == "actors")
+    found = [job for job in live if namespace in ("", name_of(job), job["framework_id"])]
     rows: list[Row] = []
-    for job, shown in zip(jobs, describe(cluster, jobs), strict=True):
+    for job, shown in zip(found, jobs.describe(cluster, found), strict=True):
         known = {"namespace": name_of(job), "framework_id": job["framework_id"]}
         rows += [known | one for one in shown.get("actors", ())]
         if shown.get("away"):
             note(shown["away"])
     return rows
+
+
+actors = Group("List and stop the actors that Python programs have spawned.", list_actors, stop)

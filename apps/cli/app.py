@@ -3,70 +3,143 @@
 from __future__ import annotations
 
 import importlib
+import inspect
 import os
+import re
 import sys
 from collections.abc import Sequence
+from typing import Any, NamedTuple, TypeVar
 
 import typer
 from typer.completion import completion_init  # type: ignore[attr-defined]
+from typer.core import TyperGroup
 from typer.exceptions import Abort, TyperException
-from typer.models import CommandInfo
 
 from ...protocol.errors import ConfigError
-from ..terminal.help_page import Commands
 from .exit_status import Exit, exit_on_error
-from .options import with_connection_options
+from .options import COMPLETE_VARIABLE, Command, DashAwareCommand, Group, with_connection_options
 from .output import fail
 
-COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
-"""Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
+
+def summary(command: Any) -> str:
+    """Return the first sentence of a command's help."""
+    paragraph = " ".join(inspect.cleandoc(command.short_help or command.help or "").split("\n\n")[0].split())
+    return re.split(r"(?<=\.) ", paragraph)[0]
+
+
+class Commands(TyperGroup):
+    """A group that lists its commands without cutting their summaries. The top group lists them in sections."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        # Typer reports a missing subcommand as an error whose text is the help, and errors are printed on one line.
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:
+            print(ctx.get_help(), file=sys.stderr)
+            ctx.exit(2)
+        return super().parse_args(ctx, args)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        if ctx.parent is not None and args[0] not in self.commands and not ctx.resilient_parsing:
+            ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
+        return super().resolve_command(ctx, args)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        if ctx.parent is None:
+            sections = {title: {name: one.summary for name, one in some.items()} for title, some in SECTIONS.items()}
+        else:
+            sections = {"Commands": {name: summary(command) for name, command in self.commands.items()}}
+        width = max(len(name) for texts in sections.values() for name in texts)
+        for title, texts in sections.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), text) for name, text in texts.items()])
+
+
+T = TypeVar("T")
 
 CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE"}
 """The variables that options.py reads."""
-MODULES: dict[str, tuple[str, ...]] = {
-    "operators.serve": ("start", "init"),
-    "work": ("run", "submit", "wait", "kill", "teardown", "logs"),
-    "files": ("files",),
-    "exec_command": ("exec", "attach", "signal"),
-    "show": ("status", "agents", "frameworks", "tasks", "offers", "roles", "why", "top"),
-    "page": ("page",),
-    "events": ("events",),
-    "history": ("history", "trace"),
-    "operators.hosts": ("cordon", "drain", "uncordon", "maintenance"),
-    "operators.access": ("access", "audit"),
-    "operators.volumes": ("reserve", "unreserve", "reservations", "volume"),
-    "operators.keys": ("keys",),
-    "operators.secret": ("secret",),
-    "discovery": ("endpoints", "dns"),
-    "operators.masters": ("masters",),
-    "operators.reload": ("reload",),
-    "operators.registry": ("registry",),
-    "simulate": ("sim", "replay"),
-    "cron": ("cron",),
-    "actors": ("actors",),
-    "operators.quota": ("quota",),
-    "operate": (),  # the default: a command that is not listed is looked for here
-    "chaos": ("chaos",),
+
+
+class Entry(NamedTuple):
+    """A command: the dotted name of its function or `Group` in this package, and a summary that fits 80 columns."""
+
+    target: str
+    summary: str
+    options_first: bool = False
+    """Whether all words from its first argument on are arguments."""
+
+
+SECTIONS = {
+    "Run work": {
+        "run": Entry(
+            "submission.attended.run_command",
+            "Run a command in the foreground, with its input and output.",
+            options_first=True,
+        ),
+        "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its id."),
+        "wait": Entry("work.wait", "Wait until batches have ended."),
+        "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
+        "cron": Entry("cron.cron", "Run a batch on a schedule."),
+        "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
+        "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
+        "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
+        "signal": Entry("exec_client.signal_command", "Send a signal to a running task."),
+        "kill": Entry("work.kill", "End one task."),
+        "teardown": Entry("work.teardown", "End a batch, a service or another framework, with its tasks."),
+    },
+    "Look": {
+        "status": Entry("show.status", "Show the cluster's problems, its leader and its usage."),
+        "why": Entry("show.why", "Explain the state of a task, a job or a host."),
+        "top": Entry("show.top", "Show the CPU and memory usage of running tasks, live."),
+        "page": Entry("page.page", "Serve the cluster's web page on this host."),
+        "agents": Entry("show.agents", "List the hosts, with their used and total resources."),
+        "tasks": Entry("show.tasks", "List running and recently ended tasks."),
+        "frameworks": Entry("show.frameworks", "List batches, services and other frameworks."),
+        "logs": Entry("files.logs", "Print a task's output."),
+        "files": Entry("files.files", "List, read and copy the files in a task's sandbox."),
+        "events": Entry("events.events", "List changes of masters, hosts and frameworks, and failures."),
+        "audit": Entry("operators.access.audit", "List who gave which order."),
+        "history": Entry("history.history", "List past tasks and batches, and usage by day."),
+        "trace": Entry("history.trace", "Show how long each step of a task took."),
+        "roles": Entry("show.roles", "List the roles, with their weights and shares."),
+        "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
+        "offers": Entry("show.offers", "List the offers that are not answered yet."),
+        "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
+        "masters": Entry("operators.masters.masters", "List the masters with their lag, or transfer leadership."),
+    },
+    "Operate": {
+        "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
+        "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
+        "keys": Entry("operators.keys.keys", "Rotate the cluster's key, and make keys for agents."),
+        "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),
+        "cordon": Entry("operators.hosts.cordon", "Start no new tasks on a host."),
+        "drain": Entry("operators.hosts.drain", "Cordon a host and move its tasks away."),
+        "uncordon": Entry("operators.hosts.uncordon", "Let a host take tasks again."),
+        "maintenance": Entry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
+        "gone": Entry("operators.hosts.gone", "Remove an agent for good."),
+        "access": Entry("operators.access.access", "Set what users and groups may do."),
+        "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
+        "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
+        "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
+        "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
+        "unreserve": Entry("operators.volumes.unreserve", "Undo a reservation."),
+        "volume": Entry("operators.volumes.volume", "Create, resize and destroy persistent volumes."),
+        "dns": Entry("discovery.dns", "Serve the endpoints of services by DNS."),
+        "registry": Entry("operators.registry.registry", "Show, back up and restore the masters' state."),
+        "completion": Entry("completion.completion", "Print the completion script for your shell."),
+    },
+    "Test": {
+        "sim": Entry("simulate.sim", "Run simulated clusters with random faults."),
+        "replay": Entry("simulate.replay", "Run a failed simulation again."),
+        "chaos": Entry("chaos.chaos", "Inject faults into a real cluster of local processes."),
+    },
 }
-"""Module -> its commands. `help_page.SECTIONS` orders them in the help."""
+"""The sections of `--help`, with their commands in order."""
+COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 
 def application(*words: str) -> typer.Typer:
-    """Build the Typer application with only the command that `words` call, or with all if they call none. Each command
-    takes 2 ms to build, even if it is not called."""
-    name = next(iter(words), "")
-    app = _application_of([module for module, commands in MODULES.items() if name in commands] or ["operate"])
-    if name not in (*map(_name_of, app.registered_commands), *(group.name for group in app.registered_groups)):
-        app = _application_of(list(MODULES))
-    _prepare(app, words)
-    return app
-
-
-def _name_of(command: CommandInfo) -> str:
-    return command.name or str(getattr(command.callback, "__name__", ""))
-
-
-def _application_of(modules: list[str]) -> typer.Typer:
+    """Build the Typer application for a command line; without words, the whole. Only a command that the words name is
+    imported. If they do not begin with one, the others are there as names, for suggestions and completion."""
     app = typer.Typer(
         name="mesos-actor",
         help="Make many machines look like one computer, and share it among many frameworks.",
@@ -78,11 +151,35 @@ def _application_of(modules: list[str]) -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"], "max_content_width": sys.maxsize},
     )
     app.callback(invoke_without_command=True)(_root)
-    for name in modules:
-        importlib.import_module(f"mesos_actor.apps.cli.{name}").register(app)
-    for group in app.registered_groups:
-        group.cls = Commands
+    for name, entry in _called(COMMANDS, words).items():
+        if words and name not in words:
+            app.command(name, help=entry.summary)(lambda: None)
+        else:
+            module, _, attribute = f"{__package__}.{entry.target}".rpartition(".")
+            _add(app, name, getattr(importlib.import_module(module), attribute), words[1:], entry.options_first)
     return app
+
+
+def _called(commands: dict[str, T], words: Sequence[str]) -> dict[str, T]:
+    """Return the command that the first word names, or else all. Each takes 2 ms to build, even if it is not called."""
+    return {words[0]: commands[words[0]]} if words and words[0] in commands else commands
+
+
+def _add(
+    app: typer.Typer, name: str, command: Command | Group, words: Sequence[str], options_first: bool = False
+) -> None:
+    if not isinstance(command, Group):
+        settings = {"allow_interspersed_args": not options_first}
+        app.command(name, cls=DashAwareCommand, context_settings=settings)(with_connection_options(command))
+        return
+    group = typer.Typer(cls=Commands)
+    if callable(command.alone):
+        group.callback(invoke_without_command=True)(with_connection_options(command.alone))
+    else:
+        group.info.help, group.info.no_args_is_help = command.alone, True
+    for inner, function in _called(command.commands, words).items():
+        _add(group, inner, function, ())
+    app.add_typer(group, name=name)
 
 
 def _root(version: bool = typer.Option(False, "--version", "-V", help="Print the version and exit.")) -> None:
@@ -101,22 +198,6 @@ def _check_environment() -> None:
         known_variables(os.environ)
 
 
-def _prepare(app: typer.Typer, words: Sequence[str]) -> None:
-    """Remove the commands that these words do not call, so that Typer does not build them, and give the others their
-    options. Keeps all commands of a level on which the words name none, for its help and its errors."""
-    name = next(iter(words), "")
-    commands = [one for one in app.registered_commands if _name_of(one) == name]
-    groups = [one for one in app.registered_groups if one.name == name]
-    if commands or groups:
-        app.registered_commands, app.registered_groups = commands, groups
-    for group in app.registered_groups:
-        if group.typer_instance is not None:
-            _prepare(group.typer_instance, words[1:] if groups else ())
-    for one in (*app.registered_commands, app.registered_callback):
-        if one is not None and one.callback is not None:
-            one.callback = with_connection_options(one.callback)
-
-
 def run(arguments: list[str]) -> None:
     """Run one command line; ends the process with its status."""
     completing = COMPLETE_VARIABLE in os.environ
@@ -125,22 +206,18 @@ def run(arguments: list[str]) -> None:
             _check_environment()
         except ConfigError as error:
             fail(str(error), Exit.WRONG_USE)
-    words = arguments
+    words = arguments or ["--help"]
     if completing:
-        from .completion import typed_command
+        from .completion import add_completion, typed_command
 
-        words = [typed_command()]
-    command = typer.main.get_command(application(*words))
-    if completing:
-        from .completion import add_completion
-
+        command = typer.main.get_command(application(typed_command()))
         completion_init()
         add_completion(command)
+    else:
+        command = typer.main.get_command(application(*words))
     try:
         with exit_on_error():
-            status = command.main(
-                arguments or ["--help"], prog_name="mesos-actor", standalone_mode=False, complete_var=COMPLETE_VARIABLE
-            )
+            status = command.main(words, prog_name="mesos-actor", standalone_mode=False, complete_var=COMPLETE_VARIABLE)
     except TyperException as error:
         # The message names the option; the usual usage block would distract from it.
         fail(error.format_message(), error.exit_code)

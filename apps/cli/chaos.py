@@ -7,19 +7,20 @@ from pathlib import Path
 from typing import Annotated, Literal
 
 import typer
+from msgspec import to_builtins
 
+from ...features.jobs.specs.fields import duration_ms
 from ...runtime.progress import activity
-from .options import AsJson, whole
+from ..chaos.hosts import enter
+from ..chaos.report import lines
+from ..chaos.run import Options
+from ..chaos.run import chaos as run
+from .options import AsJson, number_option
 from .output import note
 
 Kind = Literal["master", "agent", "framework"]
 KINDS: dict[str, Kind] = {"masters": "master", "agents": "agent", "frameworks": "framework"}
 MAX_DURATION_S = 7 * 24 * 3_600
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    app.command()(chaos)
 
 
 def _kinds(text: str) -> frozenset[Kind]:
@@ -33,8 +34,6 @@ def _kinds(text: str) -> frozenset[Kind]:
 
 
 def _duration_s(text: str) -> float:
-    from ...features.jobs.specs.task_shape import duration_ms
-
     seconds = duration_ms(text, "--duration") / 1_000
     if not 1 <= seconds <= MAX_DURATION_S:
         raise typer.BadParameter(f"--duration: {text!r} is not from 1s to 7d")
@@ -49,10 +48,7 @@ def chaos(
             metavar="KIND[,…]", help="Kill these with kill -9 and start them again: masters, agents, frameworks."
         ),
     ] = None,
-    kills: Annotated[
-        int | None,
-        typer.Option(metavar="N", help="Do harm until so many were killed, instead of for a time.", parser=whole(1)),
-    ] = None,
+    kills: Annotated[int | None, number_option("Do harm until so many were killed, instead of for a time.", 1)] = None,
     pause: Annotated[bool, typer.Option("--pause", help="Stop processes for 0.5 to 4 s (SIGSTOP).")] = False,
     cut: Annotated[
         bool, typer.Option("--cut", help="Cut hosts off, each in a network namespace of its own. Needs root.")
@@ -71,12 +67,9 @@ def chaos(
         bool, typer.Option("--clone", help="Have copies of agents' work directories begin beside them.")
     ] = False,
     drain: Annotated[bool, typer.Option("--drain", help="Cordon and drain hosts, and plan maintenance.")] = False,
-    masters: Annotated[int, typer.Option(metavar="N", help="How many masters, an odd number.", parser=whole(1))] = 3,
-    agents: Annotated[int, typer.Option(metavar="N", help="How many agents.", parser=whole(1))] = 3,
-    seed: Annotated[
-        int | None,
-        typer.Option(metavar="N", help="Of what is done when; without it another each time.", parser=whole(0)),
-    ] = None,
+    masters: Annotated[int, number_option("How many masters, an odd number.", 1)] = 3,
+    agents: Annotated[int, number_option("How many agents.", 1)] = 3,
+    seed: Annotated[int | None, number_option("Of what is done when; without it another each time.", 0)] = None,
     keep: Annotated[
         Path | None,
         typer.Option(metavar="DIR", help="Leave logs, state and report.json in this empty or new directory."),
@@ -98,11 +91,6 @@ def chaos(
       mesos-actor chaos --duration 10m --kill masters --pause --cut --disk-full --seed 7
       mesos-actor chaos --kills 100 --kill agents,masters,frameworks --pause
     """
-    from ..chaos.hosts import enter
-    from ..chaos.report import lines
-    from ..chaos.run import Options
-    from ..chaos.run import chaos as run
-
     has_other_fault = pause or cut or disk_full or bit_rot or flood or clone or drain
     killed = _kinds(kill) if kill is not None else frozenset(() if has_other_fault else KINDS.values())
     options = Options(
@@ -116,8 +104,6 @@ def chaos(
     with activity("the chaos test runs"):
         report = run(options, note)
     if as_json:
-        from msgspec import to_builtins
-
         print(json.dumps(to_builtins(report), indent=2))
     else:
         print("\n".join(lines(report)))

@@ -9,12 +9,15 @@ import contextlib
 import os
 import re
 from collections.abc import Callable, Iterable
-from typing import Any, NamedTuple
+from typing import Annotated, Any, NamedTuple
 
+import typer
 from typer._click.shell_completion import CompletionItem
+from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
 
 from ...protocol.errors import MesosActorError
 from ...runtime.connection import Connection
+from .options import COMPLETE_VARIABLE
 from .output import Row
 
 TIMEOUT_S = 1.5
@@ -113,3 +116,16 @@ def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) ->
     with contextlib.suppress(MesosActorError, TimeoutError):
         Connection(given.get("masters"), given.get("key_dir"), bool(given.get("insecure")), TIMEOUT_S).call(collect)
     return [CompletionItem(name) for name in sorted(names)[:MAX_NAMES]]
+
+
+def completion(shell: Annotated[str, typer.Argument(help="bash, zsh or fish.")] = "bash") -> None:
+    """Print the script for completion in your shell. It completes commands, options, and the names of tasks, hosts,
+    services and frameworks.
+
+    \b
+    Example: mesos-actor completion bash > ~/.local/share/bash-completion/completions/mesos-actor
+    """
+    if shell not in ("bash", "zsh", "fish"):
+        raise typer.BadParameter(f"{shell} is not one of bash, zsh, fish")
+    completion_init()
+    print(get_completion_script(prog_name="mesos-actor", complete_var=COMPLETE_VARIABLE, shell=shell))

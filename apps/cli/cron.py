@@ -8,10 +8,12 @@ from typing import Annotated
 import typer
 
 from ...protocol.ids import FrameworkId
+from ...protocol.messages.scheduler import Teardown
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group
 from .output import Column, Row, fail, note, print_rows
+from .submission import jobs
 
 Name = Annotated[str, typer.Argument(help="The cron job's name.")]
 CRON_JOBS = (
@@ -35,14 +37,6 @@ RUNS = (
 )
 
 
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    cron = typer.Typer(help="Run a batch on a schedule: apply, list, history, trigger.", no_args_is_help=True)
-    for command in (apply, list_jobs, history, trigger, suspend, resume, remove):
-        cron.command(name="list" if command is list_jobs else None)(command)
-    app.add_typer(cron, name="cron")
-
-
 def apply(
     file: Annotated[Path, typer.Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
     cluster: Connection = SLOWEST_CLUSTER,
@@ -59,8 +53,7 @@ def apply(
       command = ["python3", "/srv/report.py"]
     """
     from ...features.jobs.hosting.submission import Submission
-    from .submission import jobs
-    from .submission.spec_files import read_spec
+    from .submission.local_files import read_spec
 
     print(jobs.submit(cluster, Submission("cron", read_spec(file))))
 
@@ -68,8 +61,6 @@ def apply(
 @listing
 def list_jobs(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """List the cron jobs, each with its next time and the outcome of its last run."""
-    from .submission import jobs
-
     rows = jobs.describe(cluster, _cron_jobs(cluster))
     print_rows(rows, CRON_JOBS, as_json, "no cron jobs; create one with: mesos-actor cron apply FILE")
     for row in rows:
@@ -105,30 +96,29 @@ def resume(name: Name, cluster: Connection = CLUSTER) -> None:
 
 def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     """Remove a cron job and its history. Active runs continue; end them with `teardown`."""
-    from ...protocol.messages.scheduler import Teardown
-
     cluster.order(Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
     print(f"{name}: removed")
 
 
 def _cron_jobs(cluster: Connection, name: str = "") -> list[Row]:
-    from .submission.jobs import named
-
-    return [row for row in named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
+    return [row for row in jobs.named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
 
 
 def _id_of(cluster: Connection, name: str) -> str:
-    from .submission.jobs import ambiguity
-
-    found = _cron_jobs(cluster, name) if name else []
-    if not found:
-        fail(f"there is no cron job {name!r}; see: mesos-actor cron list")
-    if len(found) > 1:
-        fail(ambiguity("cron jobs", name, found))
-    return str(found[0]["framework_id"])
+    return str(jobs.the_only("cron job", name, _cron_jobs(cluster, name) if name else [])["framework_id"])
 
 
 def _instruct(name: str, verb: str, cluster: Connection) -> Row:
-    from .submission import jobs
-
     return jobs.instruct(cluster, _id_of(cluster, name), {"do": verb})
+
+
+cron = Group(
+    "Run a batch on a schedule: apply, list, history, trigger.",
+    apply,
+    list_jobs,
+    history,
+    trigger,
+    suspend,
+    resume,
+    remove,
+)

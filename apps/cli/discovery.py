@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
+import msgspec
 import typer
 
+from ...actors.endpoint_list import Endpoint
+from ...features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
+from ...runtime.client import Client
 from ...runtime.connection import Connection
-from .options import CLUSTER, AsJson, whole
+from .options import CLUSTER, AsJson, number_option, whole
 from .output import Column, Row, note, print_rows
-
-if TYPE_CHECKING:
-    from ...actors.endpoint_list import Endpoint
 
 COLUMNS = (
     Column("ADDRESS", "address"),
@@ -22,12 +24,6 @@ COLUMNS = (
     Column("HOST", "hostname"),
     Column("PORTS", lambda row: [f"{port['name']}:{port['number']}" for port in row["ports"]]),
 )
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    app.command()(endpoints)
-    app.command()(dns)
 
 
 def endpoints(
@@ -44,8 +40,6 @@ def endpoints(
     A copy leaves the list when its kill is requested, and is signalled after the service's shutdown_delay. With --watch
     and --json, each line is a JSON array. A watch continues through changes of leader and outages of the masters.
     """
-    from ...features.dns.shell.endpoints import read_endpoints, watch_endpoints
-    from ...runtime.client import Client
 
     async def once(client: Client) -> None:
         found = await read_endpoints(client, service)
@@ -65,9 +59,7 @@ def dns(
     bind: Annotated[
         str, typer.Option(metavar="HOST", help="The address to listen on. DNS clients are not authenticated.")
     ] = "127.0.0.1",
-    port: Annotated[
-        int, typer.Option(metavar="N", parser=whole(0, 65_535), help="The UDP and TCP port; 0: any free one.")
-    ] = 8053,
+    port: Annotated[int, number_option("The UDP and TCP port; 0: any free one.", 0, 65_535)] = 8053,
     domain: Annotated[str, typer.Option(metavar="NAME", help="The zone to serve.")] = "mesos",
     ttl: Annotated[
         int, typer.Option(metavar="SECONDS", parser=whole(0, 3_600), help="How long clients may cache an answer.")
@@ -78,13 +70,8 @@ def dns(
 
     SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports.
     """
-    import asyncio
-
-    from ...features.dns.shell.cache import EndpointCache
-    from ...features.dns.shell.endpoints import refreshed
-    from ...features.dns.shell.server import serving
-    from ...features.dns.shell.zone import Zone
-    from ...runtime.client import Client
+    from ...features.dns.shell.endpoints import EndpointCache
+    from ...features.dns.shell.server import Zone, serving
 
     async def serve(client: Client) -> None:
         cache = EndpointCache(partial(refreshed, client), lambda text: note(f"mesos-actor: {text}"))
@@ -96,8 +83,6 @@ def dns(
 
 
 def _rows(found: Sequence[Endpoint], port_name: str) -> list[Row]:
-    import msgspec
-
     rows: list[Row] = [{**msgspec.to_builtins(one), "address": at} for one in found if (at := one.address(port_name))]
     if found and not rows:
         note(f"mesos-actor: --port {port_name}: no ready copy has such a port; without --port, all ports are shown")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import re
 import sys
@@ -15,6 +16,8 @@ from typing import Annotated
 import typer
 
 from ...protocol.errors import ConfigError, InvalidInput, Unavailable
+from ...runtime import config_values
+from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
@@ -27,11 +30,6 @@ Since = Annotated[
     str, typer.Option(metavar="TIME", help="Only from this time on: 10m (ago), 03:05, or 2026-12-24T03:05.")
 ]
 Until = Annotated[str, typer.Option(metavar="TIME", help="Only up to this time.")]
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's command."""
-    app.command()(events)
 
 
 def events(
@@ -76,9 +74,6 @@ def poll(cluster: Connection, what: str, match: dict[str, str], show: Callable[[
 
     Raises Unavailable if the first query fails. Later queries wait for a leader.
     """
-    import asyncio
-
-    from ...runtime.client import Client
 
     async def repeat(client: Client) -> None:
         after = show(await client.query(what, match))
@@ -107,8 +102,7 @@ def period_us(since: str, until: str, now: datetime) -> tuple[int, float]:
 
 
 def _moment(option: str, text: str, now: datetime, after: datetime | None = None) -> datetime:
-    from ...features.jobs.specs.durations import duration_ms
-    from ...runtime import config_values
+    from ...features.jobs.specs.fields import duration_ms
 
     try:
         if re.fullmatch(r"\d\d?:\d\d(:\d\d)?", text):

@@ -1,4 +1,7 @@
-"""The client side of an exec session: connects this process's streams, terminal and signals to the remote command."""
+"""`mesos-actor exec`, `attach` and `signal`: commands that act in the container of a running task.
+
+A session connects this process's streams, terminal and signals to the remote command.
+"""
 
 from __future__ import annotations
 
@@ -14,8 +17,9 @@ import time
 import tty
 from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Annotated, Any, TypeVar
 
+import typer
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
@@ -31,11 +35,13 @@ from ...protocol.messages.exec_sessions import (
     WriteExec,
 )
 from ...protocol.messages.values import Command
-from ...runtime.agent_client import result_of, running_task
+from ...runtime.agent_client import result_of, running_task, send_signal
 from ...runtime.client import Client, Row, new_id
+from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
 from .exit_status import Exit
-from .foreign_output import Filter, output_filter
+from .file_transfer import Filter, output_filter
+from .options import CLUSTER, OfFramework, Raw, TaskName
 from .output import note
 
 T = TypeVar("T")
@@ -46,6 +52,43 @@ RECONNECT_S = 0.2
 DETACH_KEYS = b"\x10\x11"
 """Ctrl-P Ctrl-Q, as in Docker and in Mesos' command line."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGWINCH)
+
+
+def exec_command(
+    task: TaskName,
+    command: Annotated[list[str], typer.Argument(help="The program and its arguments, after --.")],
+    interactive: Annotated[bool, typer.Option("--interactive", "-i", help="Pass standard input on.")] = False,
+    tty: Annotated[bool, typer.Option("--tty", "-t", help="Give the command a terminal.")] = False,
+    raw: Raw = False,
+    framework: OfFramework = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Run a command in a running task's container, as the task's user, and exit with the command's status."""
+    raise typer.Exit(cluster.call(lambda client: run_session(client, task, framework, command, interactive, tty, raw)))
+
+
+def attach_command(
+    task: TaskName,
+    interactive: Annotated[
+        bool, typer.Option("--interactive", "-i", help="Type into the task's terminal. Ctrl-P Ctrl-Q detaches.")
+    ] = False,
+    raw: Raw = False,
+    framework: OfFramework = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Show a running task's output from now on, and exit with the task's status. Detaching leaves the task running."""
+    raise typer.Exit(cluster.call(lambda client: attach(client, task, framework, interactive, raw)))
+
+
+def signal_command(
+    task: TaskName,
+    signal: Annotated[str, typer.Argument(help="A name or a number: HUP, SIGUSR1, 15.")],
+    framework: OfFramework = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Send a signal to a running task's command, but not to that command's children."""
+    number = signal_number(signal)
+    cluster.call(lambda client: send_signal(client, task, framework, number))
 
 
 async def run_session(

@@ -1,17 +1,20 @@
-"""`mesos-actor files`: commands that read a task's sandbox, during or after the task's run."""
+"""`mesos-actor files` and `logs`: commands that read a task's sandbox, during or after the task's run."""
 
 from __future__ import annotations
 
 import stat
+import sys
 from typing import Annotated
 
 import typer
+from msgspec.structs import asdict
 
+from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
-from .exec_command import OfFramework, Raw, TaskName
-from .options import CLUSTER, AsJson, whole
-from .output import Column, age, print_rows, size
+from .file_transfer import copy_out, in_sandbox, print_file
+from .options import CLUSTER, AsJson, Group, OfFramework, Raw, TaskName, whole
+from .output import Column, age, note, print_rows, size
 
 COLUMNS = (
     Column("MODE", lambda row: stat.filemode(row["mode"])),
@@ -23,21 +26,11 @@ COLUMNS = (
 
 
 def _checked(path: str) -> str:
-    from ...runtime.agent_client import check_path
-
     check_path(path, "PATH")
     return path
 
 
 InSandbox = Annotated[str, typer.Argument(help="A path relative to the sandbox.", callback=_checked)]
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    files = typer.Typer(help="Read a task's sandbox: ls, cat, tail, cp.", no_args_is_help=True)
-    for command in (ls, cat, tail, cp):
-        files.command()(command)
-    app.add_typer(files, name="files")
 
 
 @listing
@@ -49,10 +42,6 @@ def ls(
     as_json: AsJson = False,
 ) -> None:
     """List a directory of a task's sandbox."""
-    from msgspec.structs import asdict
-
-    from .file_transfer import in_sandbox
-
     entries, _ = in_sandbox(cluster, task, framework, lambda box: box.entries(path))
     print_rows([asdict(entry) for entry in entries], COLUMNS, as_json, f"{path} is empty")
 
@@ -65,8 +54,6 @@ def cat(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print a file of a task's sandbox."""
-    from .file_transfer import in_sandbox, print_file
-
     in_sandbox(cluster, task, framework, lambda box: print_file(box, path, is_raw=raw))
 
 
@@ -80,8 +67,6 @@ def tail(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print the last lines of a file of a task's sandbox."""
-    from ...runtime.agent_client import SandboxClient
-    from .file_transfer import in_sandbox, print_file
 
     async def work(sandbox: SandboxClient) -> None:
         await print_file(sandbox, path, await sandbox.start_of_last(path, lines), follow, raw)
@@ -100,6 +85,31 @@ def cp(
 
     Existing files are replaced. To send files to a task, use --uri of run and submit.
     """
-    from .file_transfer import copy_out, in_sandbox
-
     in_sandbox(cluster, task, framework, lambda box: copy_out(box, path, target))
+
+
+def logs(
+    task: Annotated[str, typer.Argument(help="The task's id. For its newest task: a job's name, or a copy (web.0).")],
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on until the task has ended.")] = False,
+    stderr: Annotated[bool, typer.Option("--stderr", help="Standard error instead of standard output.")] = False,
+    file: Annotated[str, typer.Option(help="Another file in the sandbox, as a relative path.")] = "",
+    tail: Annotated[
+        int, typer.Option(metavar="BYTES", help="Begin so many bytes before the end.", parser=whole(0))
+    ] = 0,
+    raw: Raw = False,
+    framework: OfFramework = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Print what a task wrote, straight from its agent; also after it ended, as long as the master remembers it."""
+    path = file or ("stderr" if stderr else "stdout")
+    check_path(path, "--file")
+
+    async def show(box: SandboxClient) -> None:
+        if not await print_file(box, path, -tail, follow, raw) and not file and sys.stderr.isatty():
+            other = "error; for standard output, leave out" if stderr else "output; for standard error, add"
+            note(f"mesos-actor: {box.task_id} has written nothing to standard {other} --stderr")
+
+    in_sandbox(cluster, task, framework, show, or_newest=True)
+
+
+files = Group("Read a task's sandbox: ls, cat, tail, cp.", ls, cat, tail, cp)

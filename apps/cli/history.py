@@ -6,18 +6,24 @@ import json
 import time
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
+import msgspec
 import typer
+from msgspec.structs import replace
 
+from ...features.history.shell.spans import STEPS, spans, trace_id
 from ...protocol.errors import InvalidInput, NotFound
+from ...protocol.messages.clients import MAX_PAGE
+from ...protocol.messages.history import QueryHistory, TaskHistory
+from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity, duration, number, printable, size
 from ..terminal.listing import listing
 from ..terminal.table import WIDE, Column, Row
 from .events import Since, Until, period_us
-from .options import SLOWEST_CLUSTER, AsJson, choice, whole
+from .options import SLOWEST_CLUSTER, AsJson, choice, number_option
 from .output import note, print_rows
 
 TIMELINE_CELLS = 24
@@ -128,10 +134,6 @@ def step_columns(rows: Sequence[Row]) -> list[Column]:
     return [Column("STEP", "name"), Column("BEGAN", began), took, Column("TIMELINE", timeline), meaning]
 
 
-if TYPE_CHECKING:
-    from ...protocol.messages.history import QueryHistory
-
-
 SHOWN_ROWS = 50
 TABLES = {"tasks": "tasks", "batches": "frameworks", "frameworks": "frameworks", "usage": "usage"}
 FIELDS = {"host": "hostname", "framework": "framework_id", "task": "task_id", "job": "framework_name"}
@@ -149,12 +151,6 @@ STATES = (
     "GONE",
     "LOST",
 )
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    app.command()(history)
-    app.command()(trace)
 
 
 def _filter(text: str) -> typer.models.OptionInfo:
@@ -178,16 +174,13 @@ def history(
         str, _filter("Sum by day, month, principal, role or host; tasks also by job, state, reason, user.")
     ] = "",
     limit: Annotated[
-        int | None,
-        typer.Option(metavar="N", parser=whole(0), help="The newest N rows; 0: all. Default: 50 in a list, else all."),
+        int | None, number_option("The newest N rows; 0: all. Default: 50 in a list, else all.", 0)
     ] = None,
     export: Annotated[str, typer.Option(metavar="FILE", help="Write a .csv or .parquet file; -: CSV to stdout.")] = "",
     as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Past and running tasks, batches, and usage by day, principal and role. Days are in UTC, other times are local."""
-    from ...protocol.messages.history import QueryHistory
-
     table = TABLES[choice(*TABLES)(what) or "tasks"]
     states = ",".join(map(choice(*STATES), state.split(",")))
     given = {"principal": principal, "role": role, "state": states, "host": host, "framework": framework, "task": task}
@@ -213,10 +206,6 @@ def history(
 
 def _read(cluster: Connection, query: QueryHistory, most: int, take: Callable[[Sequence[Row]], None]) -> bool:
     """Pass each page to `take`, up to `most` rows (0: all). Returns whether there are more."""
-    from msgspec.structs import replace
-
-    from ...protocol.messages.clients import MAX_PAGE
-    from ...runtime.client import Client, new_id
 
     async def read(client: Client) -> bool:
         count, after = 0, ""
@@ -256,11 +245,6 @@ def trace(
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Each step of one task, from its submission to its exit, with its time."""
-    import msgspec
-
-    from ...features.history.shell.spans import STEPS, spans, trace_id
-    from ...protocol.messages.history import QueryHistory, TaskHistory
-
     match = {"task_id": task, **({"framework_id": framework} if framework else {})}
     rows: list[Row] = []
     has_more = _read(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)

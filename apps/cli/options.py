@@ -1,4 +1,4 @@
-"""Parsers of options, and the options that many commands share.
+"""Parsers of options, the options that many commands share, and groups of commands.
 
 A command that talks to a cluster has the parameter `cluster: Connection = CLUSTER`, which its user sees as --masters,
 --key-dir, --insecure and --timeout.
@@ -12,11 +12,15 @@ from inspect import Parameter, Signature, signature
 from typing import Annotated, Any
 
 import typer
+from typer.core import TyperCommand
 
 from ...runtime.connection import Connection
 
+COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
+"""Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
 MAX_SECONDS = 100 * 365 * 24 * 3_600
 """Longer durations are rejected, as in the master, because they could overflow a clock."""
+MAX_NUMBER = 1_000_000_000
 
 
 def seconds(least: float) -> Callable[[str], float]:
@@ -36,7 +40,7 @@ def seconds(least: float) -> Callable[[str], float]:
     return read
 
 
-def whole(least: int, most: int = 1_000_000_000) -> Callable[[str], int]:
+def whole(least: int, most: int = MAX_NUMBER) -> Callable[[str], int]:
     """Return a parser for an integer. Its errors quote the input."""
 
     def read(text: str) -> int:
@@ -63,6 +67,16 @@ def choice(*words: str) -> Callable[[str], str]:
         raise typer.BadParameter(f"{text!r} is not one of {', '.join(words)}")
 
     return read
+
+
+def number_option(text: str, least: int, most: int = MAX_NUMBER) -> Any:
+    """Return an option with this help that takes an integer."""
+    return typer.Option(metavar="N", help=text, parser=whole(least, most))
+
+
+def seconds_option(text: str, least: float) -> Any:
+    """Return an option with this help that takes a number of seconds."""
+    return typer.Option(metavar="SECONDS", help=text, parser=seconds(least))
 
 
 Masters = Annotated[
@@ -131,3 +145,28 @@ def with_connection_options(command: Callable[..., None]) -> Callable[..., None]
 
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON for programs instead of a table.")]
+TaskName = Annotated[str, typer.Argument(help="The task's id, or a copy of a service (web.0).")]
+OfFramework = Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")]
+Raw = Annotated[
+    bool, typer.Option("--raw", help="Pass the control characters of another principal's task to the terminal.")
+]
+
+Command = Callable[..., None]
+AFTER_DASHES = "mesos-actor.after-dashes"
+
+
+class DashAwareCommand(TyperCommand):
+    """A command that records whether its arguments followed `--`, to distinguish a program from a file name."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        ctx.meta[AFTER_DASHES] = "--" in args
+        return super().parse_args(ctx, args)
+
+
+class Group:
+    """Commands under one word. Each is called by its function's name up to the first underscore: `list_jobs` is `list`.
+    `alone` is the group's help, or the command that the word is by itself."""
+
+    def __init__(self, alone: str | Command, *commands: Command) -> None:
+        self.alone = alone
+        self.commands = {command.__name__.partition("_")[0]: command for command in commands}

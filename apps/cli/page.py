@@ -2,24 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Annotated
 
 import typer
 
+from ...features.page.shell.process import serve
 from ...runtime.connection import Connection
-from .options import CLUSTER, whole
+from ...runtime.credentials import credentials
+from .options import CLUSTER, number_option
 from .output import note
 
 
-def register(app: typer.Typer) -> None:
-    """Add this module's command."""
-    app.command()(page)
-
-
 def page(
-    port: Annotated[
-        int, typer.Option(metavar="N", parser=whole(0, 65_535), help="The port on 127.0.0.1; 0: any free one.")
-    ] = 8050,
+    port: Annotated[int, number_option("The port on 127.0.0.1; 0: any free one.", 0, 65_535)] = 8050,
     read_only: Annotated[bool, typer.Option("--read-only", help="Allow no actions, as for a shared screen.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
@@ -27,10 +23,6 @@ def page(
 
     The masters need no HTTP port. From another host, forward the port: ssh -L 8050:127.0.0.1:8050 HOST
     """
-    import asyncio
-
-    from ...features.page.shell.process import serve
-    from ...runtime.credentials import credentials
 
     def show(address: str) -> None:
         print(address, flush=True)

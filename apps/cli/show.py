@@ -14,7 +14,7 @@ from ..terminal.listing import Sort, listing, watchable
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
 from .events import agents_named, framework_id_of
-from .options import CLUSTER, AsJson, choice, seconds
+from .options import CLUSTER, AsJson, OfFramework, choice, seconds_option
 from .output import Row, fail, print_rows
 from .views.status_view import print_status
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
@@ -25,10 +25,8 @@ TASK_STATES = tuple(state.value for state in TaskState if state is not TaskState
 """A task that a master can list is never UNKNOWN."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    for command in (status, agents, frameworks, tasks, offers, roles, why, top):
-        app.command()(command)
+def _state_option(states: Sequence[str]) -> object:
+    return typer.Option(metavar="STATE", help=f"Only in this state: {', '.join(states)}.", parser=choice(*states))
 
 
 def _match(**fields: str) -> dict[str, str]:
@@ -51,12 +49,7 @@ def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 @listing
 def agents(
-    state: Annotated[
-        str,
-        typer.Option(
-            metavar="STATE", help=f"Only in this state: {', '.join(AGENT_STATES)}.", parser=choice(*AGENT_STATES)
-        ),
-    ] = "",
+    state: Annotated[str, _state_option(AGENT_STATES)] = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
@@ -69,14 +62,7 @@ def agents(
 
 @listing
 def frameworks(
-    state: Annotated[
-        str,
-        typer.Option(
-            metavar="STATE",
-            help=f"Only in this state: {', '.join(FRAMEWORK_STATES)}.",
-            parser=choice(*FRAMEWORK_STATES),
-        ),
-    ] = "",
+    state: Annotated[str, _state_option(FRAMEWORK_STATES)] = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
@@ -153,7 +139,7 @@ def roles(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 @watchable
 def why(
     subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host or job name.")],
-    framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
+    framework: OfFramework = "",
     in_full: Annotated[bool, typer.Option("--all", help="List every host and event, not examples.")] = False,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
@@ -189,9 +175,7 @@ def why(
 
 
 def top(
-    interval: Annotated[
-        float, typer.Option(metavar="SECONDS", help="How often to look again.", parser=seconds(0.2))
-    ] = 2.0,
+    interval: Annotated[float, seconds_option("How often to look again.", 0.2)] = 2.0,
     once: Annotated[bool, typer.Option("--once", help="Print one picture and end; the default in a pipe.")] = False,
     sort: Sort = "",
     output: Annotated[

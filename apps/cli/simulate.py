@@ -2,36 +2,34 @@
 
 from __future__ import annotations
 
+import subprocess
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+from msgspec.structs import replace
 
 from ...protocol.errors import ConfigError
 from ...runtime.progress import activity
-from .options import seconds, whole
+from ...simulation.runs import failure_report as diagram
+from ...simulation.runs import fuzzer
+from ...simulation.runs.failure_report import concerning, first_difference, tell
+from ...simulation.runs.fuzzer import Seen
+from ...simulation.runs.replay import DIRECTORY, read_replay
+from ...simulation.runs.trial import Trial, TrialRun
+from .options import number_option, seconds_option
 from .output import fail, note
-
-if TYPE_CHECKING:
-    from ...simulation.runs.fuzzer import Seen
-    from ...simulation.runs.trial import Trial, TrialRun
 
 TOLD_EVERY_S = 2.0
 MAX_JOBS = 256
 
 
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    for command in (sim, replay):
-        app.command()(command)
-
-
 def sim(
-    runs: Annotated[int, typer.Option("--runs", metavar="N", help="How many.", parser=whole(1))] = 100,
-    jobs: Annotated[int, typer.Option("--jobs", metavar="N", help="How many at once.", parser=whole(1, MAX_JOBS))] = 1,
-    seed: Annotated[int, typer.Option("--seed", metavar="N", help="The first seed.", parser=whole(0))] = 0,
+    runs: Annotated[int, number_option("How many.", 1)] = 100,
+    jobs: Annotated[int, number_option("How many at once.", 1, MAX_JOBS)] = 1,
+    seed: Annotated[int, number_option("The first seed.", 0)] = 0,
     check: Annotated[
         bool,
         typer.Option(
@@ -49,8 +47,6 @@ def sim(
     \b
     Example: mesos-actor sim --runs 1000 --jobs 2
     """
-    from ...simulation.runs import fuzzer
-
     seeds = range(seed, seed + runs)
     if check:
         with activity(f"playing {runs} seeds four times"):
@@ -97,10 +93,7 @@ def _print_coverage(seen: Seen) -> None:
 
 def replay(
     file: Annotated[Path, typer.Argument(help="A replay file.")],
-    until: Annotated[
-        float | None,
-        typer.Option("--until", metavar="SECONDS", help="Stop before what happens then.", parser=seconds(0)),
-    ] = None,
+    until: Annotated[float | None, seconds_option("Stop before what happens then.", 0)] = None,
     pdb: Annotated[bool, typer.Option("--pdb", help="With --until: open Python's debugger there.")] = False,
     diff: Annotated[
         str, typer.Option("--diff", metavar="calm", help="Show where it parts from the run without faults.")
@@ -118,11 +111,6 @@ def replay(
     \b
     Example: mesos-actor replay .sim-failures/3f2a9c01.json --svg failure.svg
     """
-    from msgspec.structs import replace
-
-    from ...simulation.runs.failure_report import first_difference
-    from ...simulation.runs.replay import read_replay
-
     if diff not in ("", "calm"):
         raise typer.BadParameter(f"{diff!r} is not 'calm', the run without faults", param_hint="--diff")
     if pdb and until is None:
@@ -152,10 +140,6 @@ def replay(
 
 def _replay_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | None) -> int:
     """Replay a test's failure with pytest, where it was found. Returns pytest's exit status."""
-    import subprocess
-
-    from ...simulation.runs.replay import DIRECTORY
-
     command = [sys.executable, "-m", "pytest", test, "--sim-replay", str(file)]
     command += ["--sim-trace"] * trace + ["--sim-mermaid"] * mermaid
     command += [] if svg is None else ["--sim-svg", str(svg.absolute())]
@@ -164,8 +148,6 @@ def _replay_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | 
 
 
 def _play(trial: Trial, until_s: float | None, pdb: bool) -> TrialRun:
-    from ...simulation.runs.trial import TrialRun
-
     run = TrialRun(trial)
     if until_s is None:
         with activity("playing the run"):
@@ -181,9 +163,6 @@ def _play(trial: Trial, until_s: float | None, pdb: bool) -> TrialRun:
 
 
 def _show(run: TrialRun, trial: Trial, file: Path, mermaid: bool, svg: Path | None, quiet: bool) -> None:
-    from ...simulation.runs import failure_report as diagram
-    from ...simulation.runs.failure_report import concerning, tell
-
     if run.sim is None:
         print(run.error)
         return

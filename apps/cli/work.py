@@ -1,8 +1,7 @@
-"""Commands that run and manage work: run, submit, wait, kill, teardown, logs."""
+"""Commands for work that has begun: wait, kill, teardown."""
 
 from __future__ import annotations
 
-import sys
 import time
 from functools import partial
 from pathlib import Path
@@ -10,174 +9,21 @@ from typing import Annotated
 
 import typer
 
-from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, TaskId
+from ...protocol.messages.clients import KillByOperator
+from ...protocol.messages.scheduler import Teardown
 from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ...runtime.standard_streams import say
 from .events import framework_id_of
-from .exec_command import Raw
 from .exit_status import Exit
-from .options import CLUSTER, SLOWEST_CLUSTER, seconds, whole
+from .options import CLUSTER, seconds, seconds_option
 from .output import fail, note
-from .submission.one_command import (
-    AFTER_DASHES,
-    FROM_INPUT,
-    ITEMS,
-    DashAwareCommand,
-    Given,
-    changed_fields,
-    command_lines,
-    is_spec,
-    refuse_task_options,
-    with_task_options,
-    without_spec_location,
-)
+from .submission.jobs import OUTPUT_LABEL, instruct
 from .views.tables import REPORT_AWAY_S, away_s, away_text, progress_of
 
 FETCH_S = 10.0
 """How often `wait` fetches the output files of a batch that still runs."""
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    app.command(context_settings={"ignore_unknown_options": False, "allow_interspersed_args": False})(run)
-    app.command(cls=DashAwareCommand)(submit)
-    for command in (wait, kill, teardown, logs):
-        app.command()(command)
-
-
-@with_task_options
-def run(
-    command: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="CMD…",
-            help="What to run, after --, with its arguments. An --image may know it itself. In place of it - reads "
-            "commands from standard input, one a line.",
-        ),
-    ] = None,
-    *,
-    given: Given,
-    cluster: Connection = SLOWEST_CLUSTER,
-) -> None:
-    """Run a command on the cluster, with its input and output here, and end with its exit status.
-
-    Ctrl-C ends the task, twice leaves at once. With several instances the status is that of the first that failed;
-    a line names it. Past its --time-limit it is 124.
-
-    \b
-    Examples:
-      mesos-actor run -- python3 -c 'print(6 * 7)'
-      echo x | mesos-actor run -- cat
-      mesos-actor run --cpus 0.5 --instances 10 --shell -- 'echo I am $MESOS_ACTOR_INDEX'
-      mesos-actor run --uri part.sh --instances 100 --max-running 10 --max-failures 5 -- ./part.sh
-      mesos-actor run --cwd "$PWD" --each -- gzip ::: "${files[@]}"
-      mesos-actor run --image python:3.12 --volume /srv/data:/data:ro --network none -- python3 /data/count.py
-      mesos-actor run --image nginx --network bridge --ports 1 --publish PORT0:80
-    """
-    from ...features.jobs.specs.jobs import batch_spec
-    from .submission.attended import run_attended
-    from .submission.local_files import with_local_files
-
-    batch = given(command or [])
-    try:
-        spec = batch_spec(with_local_files({**batch, "failover_timeout": 0}))
-    except InvalidInput as error:
-        raise without_spec_location(error, batch, "run") from None
-    raise SystemExit(run_attended(spec, cluster))
-
-
-@with_task_options
-def submit(
-    ctx: typer.Context,
-    words: Annotated[
-        list[str] | None,
-        typer.Argument(
-            metavar="FILE | -- CMD…",
-            help="The batch, as TOML or JSON; - reads that from standard input, or commands, one a line. Or a command "
-            "after --, as for run.",
-        ),
-    ] = None,
-    *,
-    after: Annotated[
-        list[str] | None,
-        typer.Option(
-            metavar="ID[:failed|:ended]",
-            help="Begin when this other batch has finished, has failed, or has ended in any way; may be repeated.",
-        ),
-    ] = None,
-    again: Annotated[
-        str,
-        typer.Option(
-            metavar="ID",
-            help="Submit a batch anew that has ended, and run only what has not finished. With --mem 4GiB it has more "
-            "memory, with --uri part.sh a mended file.",
-        ),
-    ] = "",
-    given: Given,
-    cluster: Connection = SLOWEST_CLUSTER,
-) -> None:
-    """Start a batch and return; prints its id. The cluster runs the batch's scheduler.
-
-    Tasks write the files of --stdout and --stderr where their host shares the directory; `wait` fetches the others.
-
-    \b
-    Examples:
-      mesos-actor submit --uri part.sh --instances 100 --max-running 10 -- ./part.sh
-      mesos-actor submit --cwd "$PWD" --each --max-failures 5 -- gzip ::: "${files[@]}"
-      mesos-actor submit - < commands.txt        one a line
-      mesos-actor submit --after ID --uri report.sh -- ./report.sh
-      mesos-actor submit --again ID
-      mesos-actor submit jobs.toml        with jobs.toml:
-        name = "count"
-        [[task]]
-        name = "map"
-        command = ["python3", "map.py"]
-        instances = 20
-        retries = 2
-        [[task]]
-        name = "reduce"
-        command = ["python3", "reduce.py"]
-        after = ["map"]
-    """
-    from ...features.jobs.hosting.submission import Submission
-    from ...features.jobs.specs.jobs import batch_spec
-    from .submission import spec_files
-    from .submission.again import AGAIN_LABEL, rest_of
-    from .submission.local_files import with_local_files
-    from .submission.output_files import submit_batch
-
-    by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
-    if bool(again) + (by_options or len(words or []) == 1) != 1:
-        raise typer.BadParameter("give one FILE, or a command after --, or --again ID")
-    raw = b""
-    if words == [FROM_INPUT] and not by_options:
-        raw = spec_files.read_file(Path(FROM_INPUT))
-        if not is_spec(raw):
-            words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
-    predecessor = ""
-    if again:
-        data, predecessor = rest_of(cluster, again, with_local_files(changed_fields(ctx, given)))
-    elif by_options:
-        data = with_local_files(given(words or []))
-    else:
-        refuse_task_options(ctx, given)
-        file = Path((words or [""])[0])
-        data = spec_files.parse_spec(file, raw or spec_files.read_file(file))
-    if after and isinstance(data, dict):
-        data = {**data, "after": after if again else [*data.get("after", []), *after]}
-    try:
-        spec = batch_spec(data)
-        spec.check_names()
-    except InvalidInput as error:
-        raise (without_spec_location(error, data, "submit") if by_options else error) from None
-    for other, _ in spec.others():
-        if not cluster.query("frameworks", {"framework_id": other}):
-            raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
-    submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
-    # The cluster creates only one job for an operation id, so a batch gets only one successor.
-    print(submit_batch(cluster, spec, submission, again and f"again-{predecessor}"))
 
 
 def wait(
@@ -197,8 +43,6 @@ def wait(
     It fetches the files of --stdout and --stderr that tasks could not write themselves, and exits with 74 if some are
     lost. If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
     """
-    from .submission.jobs import OUTPUT_LABEL
-
     deadline = time.monotonic() + for_s if for_s else None
     waiting, failed = list(ids), False
     is_whole, fetched_s = True, dict.fromkeys(ids, time.monotonic())
@@ -251,10 +95,7 @@ def kill(
             help="Its batch does not run it again, and takes it for done. Of one that waits: give its --framework.",
         ),
     ] = False,
-    grace: Annotated[
-        float | None,
-        typer.Option(metavar="SECONDS", help="From TERM to KILL; by default the task's own.", parser=seconds(0)),
-    ] = None,
+    grace: Annotated[float | None, seconds_option("From TERM to KILL; by default the task's own.", 0)] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
     """End one task, whatever its framework wants. The framework is told and may start another.
@@ -267,8 +108,6 @@ def kill(
             raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
         _cancel(task, framework, cluster)
         return
-    from ...protocol.messages.clients import KillByOperator
-
     message = KillByOperator(
         operation_id=new_id(),
         task_id=TaskId(task),
@@ -281,8 +120,6 @@ def kill(
 
 def _cancel(task: str, framework: str, cluster: Connection) -> None:
     """Ask the task's batch to cancel the instance permanently."""
-    from .submission.jobs import instruct
-
     if not framework:
         rows = cluster.query("tasks", {"task_id": task})
         frameworks = sorted({row["framework_id"] for row in rows})
@@ -300,36 +137,7 @@ def teardown(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End a framework: its tasks are killed and it may not come back."""
-    from ...protocol.messages.scheduler import Teardown
-
     framework = framework_id_of(cluster, framework)
     message = Teardown(framework_id=FrameworkId(framework), operation_id=new_id(), outcome="failed: torn down")
     cluster.order(message)
     print(f"{framework} is torn down")
-
-
-def logs(
-    task: Annotated[str, typer.Argument(help="The task's id. For its newest task: a job's name, or a copy (web.0).")],
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on until the task has ended.")] = False,
-    stderr: Annotated[bool, typer.Option("--stderr", help="Standard error instead of standard output.")] = False,
-    file: Annotated[str, typer.Option(help="Another file in the sandbox, as a relative path.")] = "",
-    tail: Annotated[
-        int, typer.Option(metavar="BYTES", help="Begin so many bytes before the end.", parser=whole(0))
-    ] = 0,
-    raw: Raw = False,
-    framework: Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")] = "",
-    cluster: Connection = CLUSTER,
-) -> None:
-    """Print what a task wrote, straight from its agent; also after it ended, as long as the master remembers it."""
-    from ...runtime.agent_client import SandboxClient, check_path
-    from .file_transfer import in_sandbox, print_file
-
-    path = file or ("stderr" if stderr else "stdout")
-    check_path(path, "--file")
-
-    async def show(box: SandboxClient) -> None:
-        if not await print_file(box, path, -tail, follow, raw) and not file and sys.stderr.isatty():
-            other = "error; for standard output, leave out" if stderr else "output; for standard error, add"
-            note(f"mesos-actor: {box.task_id} has written nothing to standard {other} --stderr")
-
-    in_sandbox(cluster, task, framework, show, or_newest=True)

@@ -1,13 +1,16 @@
-"""Assembly of an agent: its containerizer, its other ports and its actor. A master does not import this module."""
+"""Assembly of an agent: its store, containerizer, other ports and actor. A master does not import this module."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
 
 from mesos_actor._version import __version__
 
@@ -20,6 +23,7 @@ from ...isolation.containerizers import find
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort
 from ...isolation.host_resources import detect, measure
+from ...isolation.launcher.container import running_in
 from ...isolation.launcher.process_tree import boot_id
 from ...isolation.output.watch import BoundedOutput, OutputWatch
 from ...isolation.pipeline.fetch import Downloads, Hidden, Sources
@@ -27,18 +31,66 @@ from ...isolation.privacy.secret_files import PrivacyCleanup
 from ...isolation.sandbox import FileSandbox
 from ...isolation.selection import Choice, choose, unenforced
 from ...protocol import environment
-from ...protocol.errors import ConfigError
+from ...protocol.errors import ConfigError, DiskFull, StorageError
 from ...protocol.ids import ContainerId, address
 from ...protocol.messages.values import OutputLimit
 from ...protocol.resources.bundle import Resources
-from ...runtime.config_values import master_addresses
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
+from ...runtime.store import NAMED, REPAIR, SqliteStore, lock_directory
 from ...runtime.work_directory import location_of
 from ...transport.security import Keys, user_key_dir
 from ...transport.zmq import ZmqTransport
 from .executor_keys import ExecutorKeys, KeyTrackingContainerizer
 from .start_config import StartConfig
+
+LOCK_ENDING = ".lock"
+
+
+def open_agents_store(path: Path, launcher: Path, make_room: Callable[[], bool] = lambda: False) -> SqliteStore:
+    """Open an agent's store. `launcher` is the directory of its launcher. Raises DiskFull or StorageError. If the store
+    is corrupt, the error lists the running containers and explains how to start with a new store."""
+    try:
+        return SqliteStore(path, make_room)
+    except StorageError as error:
+        if REPAIR not in str(error):
+            raise
+        running = running_in(str(launcher))
+        shown = ", ".join(running[:NAMED]) + (f" and {len(running) - NAMED} more" if len(running) > NAMED else "")
+        what = f"its launcher still runs {shown}" if running else "its launcher runs nothing"
+        raise StorageError(f"{error}, as `start --as agent --replace` does; {what}") from None
+
+
+def replaced_store(path: Path, make_room: Callable[[], bool] = lambda: False) -> SqliteStore:
+    """Create a store at `path` to replace a missing or unusable one, which is renamed and kept. Raises ConfigError if
+    the existing store is intact, StorageError if it is in use, or DiskFull."""
+    try:
+        store = SqliteStore(path, make_room)
+    except DiskFull:
+        raise
+    except StorageError:
+        _set_aside(path)
+        return SqliteStore(path, make_room)
+    if store.is_empty():
+        return store
+    store.close()
+    raise ConfigError(
+        f"replace: the records of this agent ({path}) are sound; leave out --replace, or move the work directory away "
+        "to begin anew without them"
+    )
+
+
+def _set_aside(path: Path) -> None:
+    """Rename the store and its auxiliary files. Raises StorageError if the store is in use."""
+    lock = lock_directory(path.with_name(path.name + LOCK_ENDING))
+    try:
+        ending = f".damaged-{time.strftime('%Y%m%d-%H%M%S')}"
+        for file in sorted(path.parent.glob(f"{path.name}*")):
+            if not file.name.endswith(LOCK_ENDING) and ".damaged-" not in file.name:
+                file.rename(file.with_name(file.name + ending))
+    finally:
+        os.close(lock)
+
 
 if TYPE_CHECKING:
     from .agent_http import AgentHttp
@@ -62,7 +114,7 @@ class AgentAssembly:
         self.config = config
         self._has_master = has_master
         self._log = log
-        self.downloads = Downloads(config.agent_settings(Resources(), masters=()))
+        self.downloads = Downloads(config.agent_settings())
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
@@ -70,7 +122,7 @@ class AgentAssembly:
     def reload(self, config: StartConfig) -> None:
         """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
         self.config = config
-        self.downloads.settings = settings = config.agent_settings(Resources(), masters=())
+        self.downloads.settings = settings = config.agent_settings()
         if self._output is not None:
             self._output.limit = OutputLimit(settings.output_file_bytes, settings.output_files)
 
@@ -104,11 +156,18 @@ class AgentAssembly:
         def agent() -> Agent:
             sessions.close()  # a restarted actor knows none of them
             checks.close()
-            masters = (
-                (address(self._transport().node, "master"),) if self._has_master else master_addresses(config.masters)
+            settings = replace(
+                self.config.agent_settings(),
+                resources=detected.resources,
+                version=__version__,
+                isolation=choice.name,
+                isolation_warning=choice.warning,
+                unenforced=lacking,
+                location=location_of(work_dir),
+                boot_id=boot_id(),
             )
-            host = (choice.name, choice.warning, location_of(work_dir), boot_id(), lacking)
-            settings = self.config.agent_settings(detected.resources, masters, __version__, *host)
+            if self._has_master:
+                settings = replace(settings, masters=(address(self._transport().node, "master"),))
             if self.http is None:
                 return Agent(settings, (Accountant,))
             return self.http.agent(settings, self._transport().node)
@@ -126,7 +185,7 @@ class AgentAssembly:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
         from ...isolation.cgroups.cgroup import CgroupError
 
-        settings, hidden = self.config.agent_settings(Resources()), self._hidden(resources)
+        settings, hidden = self.config.agent_settings(), self._hidden(resources)
         config = ContainerizerConfig(
             work_dir=work_dir,
             executor_environment=self._executor_environment,

@@ -15,7 +15,7 @@ from ...protocol.messages.records import Location
 from ...runtime.config_values import host_and_port
 from ...runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
 from ...transport.security import load_keys, user_key_dir
-from .master_gateway import check_certificate
+from .listener import check_certificate
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
 
 

@@ -378,7 +378,7 @@ def _build(found: dict[str, _Given], environ: Mapping[str, str]) -> StartConfig:
     if config.http_trust and config.insecure:
         raise refused("http_trust", config.http_trust, "needs keys", "leave out --insecure, which serves loopback only")
     _check_pairs("master", config.master, found)
-    _check_pairs("agent", config.agent_settings(Resources()), found)
+    _check_pairs("agent", config.agent_settings(), found)
     return config
 
 

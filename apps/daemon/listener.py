@@ -19,6 +19,9 @@ from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
 
+if TYPE_CHECKING:
+    from ...features.gateway.shell.port_sharing.shared_port import SharedPort
+
 
 def bracketed(host: str) -> str:
     """Return `host` as it is written before a port: an IPv6 address in brackets."""
@@ -41,9 +44,6 @@ def own_address(masters: tuple[str, ...]) -> str:
         "this host; give it with --advertise"
     )
 
-
-if TYPE_CHECKING:
-    from ...features.gateway.shell.port_sharing.shared_port import SharedPort
 
 LOOPBACK = "127.0.0.1"
 KEY_TROUBLE = ("handshakes_failed", "refused.by-peer")
@@ -171,3 +171,11 @@ class Listener:
         return bracketed(
             host_and_port("masters", own_master(self.config, self.part, own_hosts(self.config.masters)))[0]
         )
+
+
+def check_certificate(config: StartConfig) -> None:
+    """Raise ConfigError if the gateway is to serve TLS and could not. Its own process would fail again and again."""
+    if config.http_tls != "off":
+        from ...features.gateway.shell.tls import Tls
+
+        Tls(config.key_dir or user_key_dir(), required=False)

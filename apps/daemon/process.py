@@ -1,13 +1,13 @@
 """Builds and runs one cluster process from its settings: a master, an agent, or both.
 
-The only place that knows which actors, ports, store and transport make a master or an agent.
+It opens the store and the transport. `master_assembly` and `agent_assembly` add the actors and their ports.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
-import functools
 import gc
 import json
 import os
@@ -21,10 +21,9 @@ from mesos_actor._version import __version__
 
 from ...actors.agent_parts.registration import IDENTITY_KEY
 from ...actors.reservations.agent_resources import RESOURCES_KEY
+from ...isolation.disk.space import DiskSpacePort
 from ...protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
 from ...protocol.ids import Address, local
-from ...protocol.messages.records import Location
-from ...protocol.resources.bundle import Resources
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime, RuntimeSettings
 from ...runtime.loop_signals import loop_signals
@@ -32,23 +31,24 @@ from ...runtime.reserve import REFUSED, Reserve, remedy
 from ...runtime.standard_streams import say
 from ...runtime.store import SqliteStore
 from ...runtime.work_directory import (
-    REGISTRY_DIRECTORY,
     STORE_FILE,
     check_copied_volumes,
     check_owner,
     check_use,
     forget_copied_launcher,
-    location_of,
 )
 from ...transport import descriptors
 from ...transport.codec import build_frame_decoder
 from ...transport.security import Keys, choose_keys
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
-from .listener import Listener
-from .master_gateway import check_certificate, master_gateway
+from .listener import Listener, check_certificate
 from .reload import SettingsPort
-from .start_config import ProcessRole, StartConfig, own_hosts, own_master, role_of
+from .start_config import ProcessRole, StartConfig, own_hosts, role_of
+
+if TYPE_CHECKING:
+    from .agent_assembly import AgentAssembly
+    from .master_assembly import MasterAssembly
 
 NOTIFY_TIMEOUT_S = 5.0
 
@@ -64,12 +64,6 @@ def notify_ready(path: str) -> None:
         systemd.settimeout(NOTIFY_TIMEOUT_S)
         systemd.sendto(b"READY=1", "\0" + path[1:] if path.startswith("@") else path)
 
-
-if TYPE_CHECKING:
-    from ...features.history.shell.port import HistoryPort
-    from ...isolation.disk.space import DiskSpacePort
-    from ...raft.node import RegistryPort
-    from .agent_assembly import AgentAssembly
 
 GC_AFTER = 50_000
 """Net object allocations after which the garbage collector looks for cycles."""
@@ -89,16 +83,14 @@ class Daemon:
         self.log = Log(json=config.log_json, level=config.log_level)
         self.part: ProcessRole = role_of(config, () if config.role_as == "agent" else own_hosts(config.masters))
         self.keys = self._keys()
+        self.master: MasterAssembly | None = None
         self.agent: AgentAssembly | None = None
         self.reserve = Reserve(self._directory() / "reserve")
         self.listener = Listener(config, self.part, self.keys, self.log, self.reserve)
         self.settings = SettingsPort(config, self.part.role, load or (lambda: config), self._on_reload)
         self.disk: DiskSpacePort | None = None
-        self.registry: RegistryPort | None = None
-        self.history: HistoryPort | None = None
         self.stop_requested = False
         self._notify_socket = take_notify_socket()
-        self._sealing_keys: tuple[bytes, ...] = ()
         self._had_terminal = os.isatty(2)
 
     # -- what follows from the settings -----------------------------------------------------------------------------
@@ -122,14 +114,13 @@ class Daemon:
 
     def _open_transport(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         transport = self.listener.open(deliver, lost)
-        if self.keys is not None and self.part.role != "agent":
-            self._sealing_keys = self.keys.sealing_keys
-            transport.key_watchers.append(self._on_new_keys)
+        transport.key_watchers.append(self._on_new_keys)
         return transport
 
     def _on_new_keys(self, keys: Keys) -> None:
-        self._sealing_keys = keys.sealing_keys
-        self.settings.keys_changed()
+        if self.master is not None:
+            self.master.sealing_keys = keys.sealing_keys
+            self.settings.keys_changed()
 
     def _directory(self) -> Path:
         return self.config.directory(self.part.role)
@@ -164,26 +155,23 @@ class Daemon:
 
     def _store(self, path: Path) -> SqliteStore:
         from ...isolation.disk.image import mount_image
+        from .agent_assembly import open_agents_store, replaced_store
 
         mount_image(path.parent, self.config.disk_image)
         if self.part.role == "both":
             return SqliteStore(path, self.reserve.give_up)
-        from .agent_store import open_agents_store, replaced_store
-
         if self.config.replace:
             return replaced_store(path, self.reserve.give_up)
         return open_agents_store(path, path.parent / "launcher", self.reserve.give_up)
 
     def _add_disk(self, runtime: Runtime, work_dir: Path) -> None:
-        from ...isolation.disk.space import DiskSpacePort
-
         self.disk = DiskSpacePort(work_dir, self.reserve, self._disk_low_bytes())
         if self.agent is not None:
             self.disk.download_bytes = self.agent.downloads.size_bytes
         runtime.add_port("disk", self.disk)
 
     def _disk_low_bytes(self) -> dict[Address, int]:
-        agent, master = self.config.agent_settings(Resources()), self.config.master
+        agent, master = self.config.agent_settings(), self.config.master
         marks = {"master": (local("registry"), master.disk_low_bytes), "agent": (local("agent"), agent.disk_low_bytes)}
         return dict(mark for role, mark in marks.items() if self.part.role in (role, "both"))
 
@@ -194,77 +182,18 @@ class Daemon:
             self.disk.low_bytes = self._disk_low_bytes()
         if self.agent is not None:
             self.agent.reload(config)
-        if self.registry is not None:
-            from ...raft.node_settings import NodeSettings
-
-            self.registry.use_settings(NodeSettings().with_master(config.master))
-        if self.history is not None:
-            from .history import retention_of
-
-            self.history.retention = retention_of(config)
+        if self.master is not None:
+            self.master.reload(config)
 
     def _transport(self) -> ZmqTransport:
         assert self.listener.transport is not None  # opened before any port starts
         return self.listener.transport
 
     def _add_master(self, runtime: Runtime) -> None:
-        from ...actors.allocator.drf_allocator import DrfAllocator
-        from ...actors.master import Master
-        from ...features.extensions import MASTER_EXTENSIONS
-        from ...features.gateway.metrics.metered_master import MeteredMaster
-        from ...features.jobs.shell.port import SchedulersPort
-        from .history import history_port
-        from .memory import return_long_blocks
-        from .process_metrics import of_leader
-        from .timed_allocator import TimedAllocator
+        from .master_assembly import MasterAssembly
 
-        return_long_blocks()
-        registry = self.registry = self._registry()
-        share_permille = self.config.master.max_outstanding_share_permille
-
-        history = None
-        if keeps_history := self.config.master.history_max_age_ms > 0:
-            own = own_master(self.config, self.part, own_hosts(self.config.masters))
-            history = self.history = history_port(runtime, lambda: self.config, own, self._directory())
-
-        def master() -> Master:
-            settings = self.config.master  # a reload may have changed them
-            if not self.config.http:
-                made = Master(settings, lambda: DrfAllocator(share_permille), keeps_history, MASTER_EXTENSIONS)
-            else:
-                measure = functools.partial(of_leader, runtime, registry, history)
-                made = MeteredMaster(
-                    settings, lambda: TimedAllocator(share_permille), measure, keeps_history, MASTER_EXTENSIONS
-                )
-            made.cluster_keys = lambda: self._sealing_keys
-            return made
-
-        runtime.add_port("registry", registry)
-        if history is not None:
-            runtime.add_port("history", history)
-        runtime.add_port(
-            "schedulers", SchedulersPort(f"{__package__}.schedulers", self._transport, self.config.log_json)
-        )
-        runtime.spawn("master", master)
-
-    def _registry(self) -> RegistryPort:
-        from ...raft.background_sync import BackgroundSyncPort
-        from ...raft.files import DirectoryFiles
-        from ...raft.node_settings import NodeSettings
-        from .sync_thread import SyncThread
-
-        config, directory = self.config, self._directory() / REGISTRY_DIRECTORY
-        return BackgroundSyncPort(
-            SyncThread().start,
-            lambda: DirectoryFiles(directory, self.reserve.give_up),
-            own_master(config, self.part, own_hosts(config.masters)),
-            config.masters,
-            "trial" if self.part.role == "both" else config.registry_start,
-            self.keys.fingerprint if self.keys is not None else "",
-            NodeSettings().with_master(config.master),
-            # A single-host cluster moves as a whole, so its location needs no check.
-            location=Location() if self.part.role == "both" else location_of(self._directory()),
-        )
+        self.master = MasterAssembly(self.config, self.part, self.keys, self._transport)
+        self.master.add_to(runtime, self.reserve)
 
     def _add_agent(self, runtime: Runtime, work_dir: Path) -> None:
         from .agent_assembly import AgentAssembly
@@ -326,8 +255,7 @@ class Daemon:
     async def _main(self) -> None:
         try:
             runtime = await self._start_runtime()
-            node = self._transport().node
-            async with master_gateway(self.config, self.part, node, self._directory(), self.keys, self.log):
+            async with self.master.gateway(self.log) if self.master else contextlib.nullcontext():
                 await self._serve(runtime)
         finally:
             self.listener.close_shared_port()

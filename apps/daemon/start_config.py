@@ -12,8 +12,6 @@ import msgspec
 
 from ...actors.settings import AgentSettings, MasterSettings
 from ...protocol.errors import ConfigError
-from ...protocol.ids import Address
-from ...protocol.messages.records import Location
 from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.validation.network import DEFAULT_SUBNET, is_loopback
 from ...runtime.config_values import (
@@ -134,7 +132,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         found["resources"] = resources_text(self.resources, self.without)
         unused = (*_DERIVED, *(_AGENTS_ONLY if role == "master" else ()))
         found = {name: value for name, value in found.items() if name not in unused}
-        agent = self.agent_settings(Resources(), masters=())
+        agent = self.agent_settings()
         for table, settings in (("master", self.master), ("agent", agent)):
             if role in (table, "both"):
                 fields = msgspec.structs.asdict(settings)
@@ -145,36 +143,17 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         """Map each setting that came from the environment to its variable. `start` prints these."""
         return {name: where for name, where in self.sources.items() if where.startswith(ENVIRONMENT_PREFIX)}
 
-    def agent_settings(
-        self,
-        resources: Resources,
-        masters: tuple[Address, ...] | None = None,
-        version: str = "",
-        isolation: str = "",
-        warning: str = "",
-        location: Location = Location(),  # noqa: B008 (frozen)
-        boot_id: str = "",
-        unenforced: tuple[str, ...] = (),
-    ) -> AgentSettings:
-        """Build the agent's settings. `resources` is everything it offers, and `masters` overrides the configured
-        addresses. `isolation` is the isolation chosen on this host, `warning` a note on it for the operator,
-        `location` the location of the work directory, and `unenforced` as in AgentInfo."""
-        return AgentSettings(
+    def agent_settings(self) -> AgentSettings:
+        """Return the agent's settings as configured. The daemon adds what it finds on the host."""
+        settings = AgentSettings(
             hostname=self.hostname,
-            masters=master_addresses(self.masters) if masters is None else masters,
-            resources=resources,
+            masters=master_addresses(self.masters),
+            resources=self.resources,
             attributes=self.attributes,
-            version=version,
-            isolation=isolation,
-            isolation_warning=warning,
-            unenforced=unenforced,
-            location=location,
-            boot_id=boot_id,
             moved=self.moved,
-            http_endpoint="",
             docker_volumes=self.docker_volumes,
-            **self.agent,
         )
+        return msgspec.structs.replace(settings, **self.agent)
 
 
 class ProcessRole(NamedTuple):

@@ -118,7 +118,7 @@ class Gateway:
 
 def main() -> int:
     """Run a gateway with the GatewayConfig in the first argument, and return the exit status."""
-    # Signals to the whole service must not stop the gateway before its master: see apps/daemon/master_gateway.py.
+    # Signals to the whole service must not stop the gateway before its master: see MasterAssembly.gateway.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     config = msgspec.json.decode(sys.argv[1], type=GatewayConfig)

@@ -55,15 +55,9 @@ def times(scalars: Resources, count: int) -> Resources:
 def named_ports(available: Resources, numbers: Sequence[int]) -> Resources | None:
     """These port numbers, with their roles, or None when one of them is not on offer."""
     chosen: list[Resource] = []
+    ports = [entry for entry in available.entries if entry.name == "ports"]
     for number in numbers:
-        holder = next(
-            (
-                entry
-                for entry in available.entries
-                if entry.name == "ports" and any(first <= number <= last for first, last in entry.ranges)
-            ),
-            None,
-        )
+        holder = next((one for one in ports if any(first <= number <= last for first, last in one.ranges)), None)
         if holder is None:
             return None
         chosen.append(Resource(name="ports", ranges=((number, number),), role=holder.role, details=holder.details))

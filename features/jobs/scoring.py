@@ -7,11 +7,59 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+import msgspec
 
 from ...actors.constraints import Constraint, Operator, Site, parse_constraint, site_of
 from ...protocol.errors import InvalidInput
+from ...protocol.ids import AgentId, TaskId
 from ...protocol.messages.values import Offer
+
+PREFIX = "site/"
+MIN_PRUNED = 100
+"""Sites without tasks are deleted when the sites have doubled, and number at least this many."""
+
+
+def has_zone(offer: Offer) -> bool:
+    """Whether the offer's agent declares a zone."""
+    return offer.attributes.get("zone") is not None
+
+
+class Sites:
+    """The sites in a framework's records, `kept`. A restarted scheduler gets no offers of full agents to learn them."""
+
+    def __init__(self, kept: Mapping[str, bytes]) -> None:
+        self._sites = {
+            key.removeprefix(PREFIX): msgspec.msgpack.decode(data, type=Site)
+            for key, data in kept.items()
+            if key.startswith(PREFIX)
+        }
+        self._changed: list[AgentId] = []
+        self._prune_above = MIN_PRUNED
+
+    def __getitem__(self, agent_id: AgentId) -> Site:
+        return self._sites.get(agent_id) or {"agent": agent_id}
+
+    def note(self, offer: Offer) -> None:
+        """Remember the site of an offer on which a task is launched."""
+        if (site := site_of(offer)) != self._sites.get(offer.agent_id):
+            self._sites[offer.agent_id] = site
+            self._changed.append(offer.agent_id)
+
+    def save(
+        self, persist: Callable[[str, bytes | None], None], launched: Callable[[], Sequence[tuple[TaskId, AgentId]]]
+    ) -> None:
+        """Persist the new sites, and delete unused ones. `launched` returns the live tasks."""
+        while self._changed:
+            agent_id = self._changed.pop()
+            persist(PREFIX + agent_id, msgspec.msgpack.encode(self._sites[agent_id]))
+        if len(self._sites) > self._prune_above:
+            for unused in sorted(self._sites.keys() - {agent_id for _, agent_id in launched()}):
+                del self._sites[unused]
+                persist(PREFIX + unused, None)
+            self._prune_above = max(MIN_PRUNED, 2 * len(self._sites))
+
 
 SPREAD, PACK = "spread", "pack"
 EXTRA_CANDIDATES = 32

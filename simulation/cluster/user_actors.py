@@ -15,7 +15,7 @@ from ...features.user_actors.caller import Call
 from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
 from ...features.user_actors.cluster import BaseCluster, ClassTable
 from ...features.user_actors.frames import LaneAddress
-from ...features.user_actors.shell.arrays import make_array
+from ...features.user_actors.shell.threads import make_array
 from ...features.user_actors.supervisor import WORKER, NamespaceSpec
 from ...features.user_actors.turns import Promise
 from ...features.user_actors.worker import ActorExecutor, Observer, Worker

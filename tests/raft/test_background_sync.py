@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.apps.daemon.sync_thread import SyncThread
+from mesos_actor.apps.daemon.master_assembly import SyncThread
 from mesos_actor.protocol.errors import DiskFull, StorageError
 from mesos_actor.protocol.ids import Address, OperationId, Role
 from mesos_actor.protocol.messages.base import Message

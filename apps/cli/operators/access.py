@@ -18,7 +18,7 @@ from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import Since, Until, local_time, period_us
-from ..options import CLUSTER, AsJson
+from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows, printable
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="A principal, or @GROUP.")]
@@ -52,16 +52,6 @@ MAX_NAMES = 10
 """Hosts or principals that one warning names; the others are counted."""
 OF_FRAMEWORK = ("see", "read", "kill", "exec")
 ACTIONS = ("role", "user", *OF_FRAMEWORK, *(right for right in RIGHTS if right not in OF_FRAMEWORK))
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    group = typer.Typer(help="Give principals and groups their roles, Unix users and rights.", no_args_is_help=True)
-    group.command("set")(set_rule)
-    for command in (remove, show, check, off):
-        group.command()(command)
-    app.add_typer(group, name="access")
-    app.command()(audit)
 
 
 def _table(cluster: Connection, needed_for: str = "") -> AccessTable:
@@ -262,3 +252,6 @@ def audit(
     since_us, until_us = period_us(since, until, datetime.now())
     rows = cluster.query("audit", {"principal": principal} if principal else {})
     print_rows([row for row in rows if since_us <= row["time_us"] <= until_us], LINES, as_json, "no orders match")
+
+
+access = Group("Give principals and groups their roles, Unix users and rights.", set_rule, remove, show, check, off)

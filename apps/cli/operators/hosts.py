@@ -1,16 +1,18 @@
-"""Commands that take hosts out of service: cordon, drain, uncordon, maintenance."""
+"""Commands that take hosts out of service: cordon, drain, uncordon, gone, maintenance."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Annotated
 
 import typer
 
-from ....features.jobs.specs.task_shape import duration_ms
+from ....features.jobs.specs.fields import duration_ms
 from ....protocol.errors import InvalidInput
+from ....protocol.ids import AgentId
+from ....protocol.messages.clients import MarkAgentGone
 from ....protocol.messages.hosts import (
     ChangeMaintenance,
     CordonAgent,
@@ -25,7 +27,7 @@ from ....protocol.validation.hosts import check_maintenance, is_ip
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import agents_named, holder_text, local_time, poll
-from ..options import CLUSTER, AsJson
+from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
@@ -43,23 +45,6 @@ MACHINES = (
     Column("AGENTS", "agents", optional=2),
     Column("ANSWERS", lambda row: [f"{name}:{answer}" for name, answer in row["answers"].items()]),
 )
-ACTIONS = {
-    "cancel": "Remove hosts from the schedule.",
-    "down": "Start the maintenance of scheduled hosts: kill all their tasks and stop their agents. Drain them first.",
-    "up": "End the maintenance of hosts and remove them from the schedule. Their agents may be started again.",
-}
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    for command in (cordon, drain, uncordon):
-        app.command()(command)
-    maintenance = typer.Typer(help="Plan maintenance, and take hosts down and up.", no_args_is_help=True)
-    maintenance.command()(schedule)
-    maintenance.command("list")(list_machines)
-    for action, text in ACTIONS.items():
-        maintenance.command(action, help=text)(_machine_command(action))
-    app.add_typer(maintenance, name="maintenance")
 
 
 def agents_of(cluster: Connection, host: str) -> list[Row]:
@@ -141,6 +126,12 @@ def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
         print(f"{_name(agent)}: {'uncordoned' if agent.get('cordon') else otherwise}")
 
 
+def gone(agent: Annotated[str, typer.Argument(help="The agent's id.")], cluster: Connection = CLUSTER) -> None:
+    """Declare that an agent never comes back: its tasks are gone and its id is banned."""
+    cluster.order(MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
+    print(f"{agent} is gone")
+
+
 def schedule(
     hosts: Machines,
     start: Annotated[str, typer.Option(metavar="TIME", help="2030-01-31T22:00, or a delay such as 2h.")] = "0s",
@@ -174,16 +165,31 @@ def list_machines(cluster: Connection = CLUSTER, as_json: AsJson = False) -> Non
     print_rows(cluster.query("maintenance"), MACHINES, as_json, "no maintenance")
 
 
-def _machine_command(action: str) -> Callable[..., None]:
-    def command(hosts: Machines, cluster: Connection = CLUSTER) -> None:
-        rows = cluster.query("maintenance")
-        machines: list[MachineId] = []
-        for host in hosts:
-            found = [row for row in rows if host and host.lower() in (row["hostname"].lower(), row["ip"])]
-            if not found:
-                fail(f"{host!r} is not in the maintenance schedule; see: mesos-actor maintenance list")
-            machines += (MachineId(row["hostname"], row["ip"]) for row in found)
-        cluster.order(ChangeMaintenance(new_id(), action, machines=tuple(machines)))
-        print(f"{', '.join(hosts)}: {'cancelled' if action == 'cancel' else action}")
+def cancel(hosts: Machines, cluster: Connection = CLUSTER) -> None:
+    """Remove hosts from the schedule."""
+    _change_machines(cluster, "cancel", hosts)
 
-    return command
+
+def down(hosts: Machines, cluster: Connection = CLUSTER) -> None:
+    """Start the maintenance of scheduled hosts: kill all their tasks and stop their agents. Drain them first."""
+    _change_machines(cluster, "down", hosts)
+
+
+def up(hosts: Machines, cluster: Connection = CLUSTER) -> None:
+    """End the maintenance of hosts and remove them from the schedule. Their agents may be started again."""
+    _change_machines(cluster, "up", hosts)
+
+
+def _change_machines(cluster: Connection, action: str, hosts: list[str]) -> None:
+    rows = cluster.query("maintenance")
+    machines: list[MachineId] = []
+    for host in hosts:
+        found = [row for row in rows if host and host.lower() in (row["hostname"].lower(), row["ip"])]
+        if not found:
+            fail(f"{host!r} is not in the maintenance schedule; see: mesos-actor maintenance list")
+        machines += (MachineId(row["hostname"], row["ip"]) for row in found)
+    cluster.order(ChangeMaintenance(new_id(), action, machines=tuple(machines)))
+    print(f"{', '.join(hosts)}: {'cancelled' if action == 'cancel' else action}")
+
+
+maintenance = Group("Plan maintenance, and take hosts down and up.", schedule, list_machines, cancel, down, up)

@@ -5,39 +5,32 @@ from __future__ import annotations
 import asyncio
 import itertools
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
+import zmq
+from msgspec.structs import replace
 
 from ....protocol.ids import Node, node_of
-from ..options import CLUSTER, KeyDir, SecureConnection
+from ....runtime.credentials import credentials
+from ....transport import key_files
+from ....transport.key_ring import Handshake, KeyRing
+from ....transport.security import Keys, user_key_dir
+from ....transport.settings import TransportSettings
+from ....transport.zmq_sockets import Dialled
+from ..options import CLUSTER, Group, KeyDir, SecureConnection
 from ..output import fail
-
-if TYPE_CHECKING:
-    from ....transport.security import Keys
 
 PROBES_AT_ONCE = 100
 MAX_LISTED = 20
 
 
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    group = typer.Typer(help="Rotate the cluster's key, and make keys for masters and agents.", no_args_is_help=True)
-    for command in (rotate, retire, master, agent, revoke):
-        group.command()(command)
-    app.add_typer(group, name="keys")
-
-
 def _directory(key_dir: str | Path | None) -> Path:
-    from ....transport.security import user_key_dir
-
     return Path(key_dir).expanduser() if key_dir else user_key_dir()
 
 
 def rotate(key_dir: KeyDir = "") -> None:
     """Make a new cluster key. The previous one stays valid until `keys retire`."""
-    from ....transport import key_files
-
     key_files.rotate(directory := _directory(key_dir))
     has_agents = key_files.master_keys(directory).agents_public is not None
     agents = "   Then copy agents.key to the agents that have their own keys.\n" if has_agents else ""
@@ -53,9 +46,6 @@ def retire(
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """End a rotation: make the previous cluster key invalid, unless a process or a secret still needs it."""
-    from ....runtime.credentials import credentials
-    from ....transport import key_files
-
     keys = key_files.master_keys(directory := _directory(cluster.key_dir))
     if keys.previous_public is None:
         fail("there is no previous key; a rotation begins with: mesos-actor keys rotate")
@@ -81,13 +71,6 @@ def retire(
 
 async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> tuple[list[Node], set[Node]]:
     """The nodes that refuse the cluster's new key or listen with the previous `agents.key`, and the silent ones."""
-    import zmq
-    from msgspec.structs import replace
-
-    from ....transport.key_ring import Handshake, KeyRing
-    from ....transport.settings import TransportSettings
-    from ....transport.zmq_sockets import Dialled
-
     usable, silent = replace(keys, previous_agents_public=None), set[Node]()
     loop, room, ring = asyncio.get_running_loop(), asyncio.Semaphore(PROBES_AT_ONCE), KeyRing(usable, print)
 
@@ -130,8 +113,6 @@ def agent(
     key_dir: KeyDir = "",
 ) -> None:
     """Make a key directory for one host's agent, which then needs no cluster.key."""
-    from ....transport import key_files
-
     key_files.create_agent_key(own := _directory(key_dir), host, directory.expanduser())
     print(
         f"{directory} is the --key-dir for the agent on {host}; move it there. Copy {own}/authorized/{host}.agent "
@@ -146,8 +127,6 @@ def master(
     key_dir: KeyDir = "",
 ) -> None:
     """Make a key directory for one master, which then needs no cluster.key."""
-    from ....transport import key_files
-
     key_files.create_master_key(own := _directory(key_dir), host, directory.expanduser())
     print(
         f"{directory} is the --key-dir for the master on {host}. After the last such key, copy {own / 'cluster.pub'} "
@@ -160,10 +139,11 @@ def revoke(
     key_dir: KeyDir = "",
 ) -> None:
     """Withdraw the own keys of one host's master and agent."""
-    from ....transport import key_files
-
     for name in key_files.revoke(own := _directory(key_dir), host):
         if name == "cluster.pub":
             print(f"copy {own / name} to all hosts and clients. If the key was stolen, also change the secrets")
         else:
             print(f"{own / name} is deleted; delete it wherever it was copied")
+
+
+keys = Group("Rotate the cluster's key, and make keys for masters and agents.", rotate, retire, master, agent, revoke)

@@ -3,28 +3,19 @@
 from __future__ import annotations
 
 import time
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 import typer
 
+from ....runtime import registry_client
+from ....runtime.config_values import host_and_port, join_host_port, name_of
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
+from ....runtime.registry_client import Standing, describe, leader_of
 from ...terminal.listing import listing
 from ..exit_status import Exit
-from ..options import CLUSTER, SLOW_CLUSTER, AsJson
+from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, size
-
-if TYPE_CHECKING:
-    from ....runtime.registry_client import Standing
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    masters_group = typer.Typer()
-    masters_group.callback(invoke_without_command=True)(show_masters)
-    masters_group.command()(transfer)
-    app.add_typer(masters_group, name="masters")
-
 
 SILENT_MS = 2_000
 """A leader contacts followers many times a second. After this much silence a follower is cut off or has no leader."""
@@ -62,8 +53,6 @@ def show_masters(context: typer.Context, cluster: Connection = CLUSTER, as_json:
     if context.invoked_subcommand is not None:
         _refuse_options_before(context)
         return
-    from ....runtime.registry_client import describe
-
     with activity("asking the masters"):
         standings = cluster.call(describe)
     rows = master_rows(standings)
@@ -89,9 +78,6 @@ def _refuse_options_before(context: typer.Context) -> None:
 
 def master_rows(standings: list[Standing]) -> list[dict[str, Any]]:
     """Return a row per master. For a master that did not reply, use the leader's information."""
-    from ....runtime.config_values import name_of
-    from ....runtime.registry_client import leader_of
-
     leader = leader_of(standings)
     peers = {peer.name: peer for peer in leader.peers} if leader is not None else {}
     rows = []
@@ -178,12 +164,12 @@ def transfer(
     \b
     Example, before the leading master's host is taken down: mesos-actor masters transfer 10.0.0.2:5050
     """
-    from ....runtime import registry_client
-    from ....runtime.config_values import host_and_port, join_host_port
-
     wanted = join_host_port(*host_and_port("transfer", to)) if to else ""
     with activity("waiting for the new leader"):
         leader = cluster.call(lambda client: registry_client.transfer(client, wanted))
     print(f"{leader} leads")
     if wanted and leader != wanted:
         fail(f"{wanted} did not get the lead, {leader} did; see: mesos-actor masters")
+
+
+masters = Group(show_masters, transfer)

@@ -1,4 +1,4 @@
-"""Commands for quotas: quota list|set|remove."""
+"""Commands for the shares of roles: quota list|set|remove, weight."""
 
 from __future__ import annotations
 
@@ -8,11 +8,16 @@ from typing import Annotated
 import typer
 
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import Role
+from ....protocol.ids import Role, role_error
+from ....protocol.messages.clients import SetRoleWeight
+from ....protocol.messages.quotas import Quota, UpdateQuotas
+from ....protocol.resources.bundle import Resources
+from ....protocol.resources.text import SIZED_NAMES, milli_of
+from ....protocol.validation.quotas import amounts_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import MEBIBYTE_RESOURCES
 from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson
+from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, print_rows
 from ..views.tables import resource_columns
 
@@ -38,14 +43,6 @@ QUOTAS = (
 )
 
 
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    quota = typer.Typer(help="Guarantee resources to roles, and limit them: list, set, remove.", no_args_is_help=True)
-    for name, command in (("list", list_quotas), ("set", set_quota), ("remove", remove)):
-        quota.command(name=name)(command)
-    app.add_typer(quota, name="quota")
-
-
 @listing
 def list_quotas(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The roles with a quota, and what each consumes with those below it: `2/4` is 2 of 4."""
@@ -69,9 +66,6 @@ def set_quota(
 
     Example: mesos-actor quota set eng --guarantee cpus:8,mem:16GiB --limit cpus:32
     """
-    from ....protocol.messages.quotas import Quota, UpdateQuotas
-    from ....protocol.validation.quotas import amounts_text
-
     if guarantee is None and limit is None:
         raise typer.BadParameter("give --guarantee, --limit or both")
     guarantees, limits = _parse("--guarantee", guarantee or "none"), _parse("--limit", limit or "none")
@@ -86,8 +80,6 @@ def set_quota(
 
 def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
     """Remove a role's guarantees and limits. The roles below it keep theirs."""
-    from ....protocol.messages.quotas import Quota, UpdateQuotas
-
     rows = cluster.query("quotas", {"role": role})
     if not any(row["guarantees"] or row["limits"] for row in rows):
         fail(f"role {role!r} has no quota; see: mesos-actor quota list")
@@ -101,8 +93,6 @@ def _milli(numbers: dict[str, float]) -> dict[str, int]:
 
 def _parse(option: str, text: str) -> dict[str, int]:
     """Thousandths by name, from `cpus:8,mem:16GiB` or `none`. Unlike resources, an amount may be 0."""
-    from ....protocol.resources.text import SIZED_NAMES, milli_of
-
     amounts: dict[str, int] = {}
     for part in () if text == "none" else text.replace(",", ";").split(";"):
         name, colon, value = map(str.strip, part.partition(":"))
@@ -115,3 +105,24 @@ def _parse(option: str, text: str) -> dict[str, int]:
         except InvalidInput as error:
             raise typer.BadParameter(str(error)) from None
     return amounts
+
+
+def weight(
+    role: Annotated[str, typer.Argument(help="The role.")],
+    value: Annotated[str, typer.Argument(help="Its weight; 1 is the default, 2 gets twice as much.")],
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Set how much a role counts when roles compete."""
+    if problem := role_error(role):
+        raise typer.BadParameter(problem)
+    try:
+        weight_milli = Resources.parse(f"weight:{value}").scalar("weight")
+    except InvalidInput:
+        weight_milli = 0
+    if weight_milli <= 0:
+        raise typer.BadParameter(f"{value} is no weight; give a number above 0 with at most three decimals")
+    cluster.order(SetRoleWeight(new_id(), Role(role), weight_milli))
+    print(f"{role}: weight {value}")
+
+
+quota = Group("Guarantee resources to roles, and limit them: list, set, remove.", list_quotas, set_quota, remove)

@@ -8,31 +8,23 @@ import sys
 import tempfile
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
+import msgspec
 import typer
 
+from ....protocol.messages.raft import MAX_BACKUP_BYTES
+from ....protocol.messages.registry import RECORD_KINDS, FrameworkRecord
+from ....raft.accounts import Accounts
+from ....raft.backup import Backup, decode_backup, digest, encode_backup
+from ....runtime.config_values import refused
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
-from ..options import CLUSTER, SLOW_CLUSTER, AsJson
+from ....runtime.registry_client import RegistryText, read_registry
+from ....runtime.work_directory import REGISTRY_DIRECTORY, STORE_FILE
+from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
 from ..output import Column, Row, age, fail, note, print_object, print_rows
 
-if TYPE_CHECKING:
-    from ....raft.backup import Backup
-    from ....runtime.registry_client import RegistryText
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    registry = typer.Typer(help="What the masters keep: show, export, import.", no_args_is_help=True)
-    registry.command()(show)
-    registry.command(name="export")(export)
-    registry.command(name="import")(import_)
-    app.add_typer(registry, name="registry")
-
-
-STORE_FILE, REGISTRY = "state.sqlite3", "registry"
-"""Names in a work directory, as in daemon/process.py; importing that would load all of a server."""
 WORK_DIR_MODE = 0o711
 BACKUP_MODE = 0o600
 """A backup is private because it contains framework labels."""
@@ -110,10 +102,6 @@ def show(stale: Stale = False, cluster: Connection = CLUSTER, as_json: AsJson = 
       mesos-actor registry show
       mesos-actor registry show --stale --masters 10.0.0.3:5050
     """
-    import msgspec
-
-    from ....raft.backup import decode_backup, digest
-
     text = _read_registry(cluster, stale)
     backup = decode_backup(text.data)
     tables = [*_tables(), *UNCOUNTED_TABLES]
@@ -145,8 +133,6 @@ def show(stale: Stale = False, cluster: Connection = CLUSTER, as_json: AsJson = 
 
 def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:
     """Return TABLES, followed by a table with one column per field for each record class that TABLES does not list."""
-    from ....protocol.messages.registry import RECORD_KINDS
-
     listed = {"ClusterRecord", *(kind for kind, _, _ in (*TABLES, *UNCOUNTED_TABLES))}
     others = [
         (record.__name__, f"{kind.prefix}s", tuple(Column(field.upper(), field) for field in record.__struct_fields__))
@@ -158,9 +144,6 @@ def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:
 
 def _accounts(backup: Backup) -> list[Row]:
     """Return the registry space used by each principal's frameworks, largest first."""
-    from ....protocol.messages.registry import FrameworkRecord
-    from ....raft.accounts import Accounts
-
     accounts = Accounts()
     for record in backup.records:
         if isinstance(record, FrameworkRecord):
@@ -173,8 +156,6 @@ def _accounts(backup: Backup) -> list[Row]:
 
 
 def _read_registry(cluster: Connection, stale: bool) -> RegistryText:
-    from ....runtime.registry_client import read_registry
-
     with activity("reading the registry"):
         return cluster.call(lambda client: read_registry(client, stale))
 
@@ -208,8 +189,6 @@ def export(
       mesos-actor registry export /var/backups/registry-$(date +%F).json
       mesos-actor registry export saved.json --work-dir /var/lib/mesos-actor
     """
-    from ....raft.backup import decode_backup, encode_backup
-
     if work_dir and stale:
         raise typer.BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
     if work_dir:
@@ -227,7 +206,7 @@ def export(
 def _from_directory(work_dir: Path) -> Backup:
     from ....raft.offline import export_directory
 
-    places = [work_dir / "master" / REGISTRY, work_dir / REGISTRY]
+    places = [work_dir / "master" / REGISTRY_DIRECTORY, work_dir / REGISTRY_DIRECTORY]
     there = [place for place in places if place.is_dir()]
     if len(there) != 1:
         number = "no" if not there else "more than one"
@@ -250,8 +229,6 @@ def _from_directory(work_dir: Path) -> Backup:
 
 
 def _summary(backup: Backup) -> str:
-    from ....raft.backup import digest
-
     counts = {name: sum(type(r).__name__ == kind for r in backup.records) for kind, name, _ in TABLES}
     listed = ", ".join(f"{count} {name}" for name, count in counts.items())
     return f"cluster {backup.cluster_id} as of index {backup.index}: {listed}; digest {digest(backup)}"
@@ -305,9 +282,7 @@ def import_(
     Example, on each of three hosts:
       mesos-actor registry import saved.json --work-dir /srv/mesos-actor --masters 10.0.0.1,10.0.0.2,10.0.0.3
     """
-    from ....raft.backup import decode_backup
     from ....raft.offline import import_directory
-    from ....runtime.config_values import refused
     from ...daemon.config import load_config
     from ...daemon.start_config import own_hosts, own_master, role_of
 
@@ -339,15 +314,13 @@ def import_(
 
 def _new_place(work_dir: Path, alone: bool) -> Path:
     """Return the path for a master's new registry. Raises ConfigError if it conflicts with existing state."""
-    from ....runtime.config_values import refused
-
-    path = work_dir / REGISTRY if alone else work_dir / "master" / REGISTRY
+    path = work_dir / REGISTRY_DIRECTORY if alone else work_dir / "master" / REGISTRY_DIRECTORY
     ours = path if alone else path.parent
-    used_otherwise = work_dir / "master" / REGISTRY if alone else work_dir / STORE_FILE
+    used_otherwise = work_dir / "master" / REGISTRY_DIRECTORY if alone else work_dir / STORE_FILE
     try:
         if (ours.is_dir() and any(ours.iterdir())) or (ours.exists() and not ours.is_dir()):
             raise refused("work_dir", str(ours), "is not empty", "import into a new directory; keep the old one apart")
-        if used_otherwise.exists() or (not alone and (work_dir / REGISTRY).exists()):
+        if used_otherwise.exists() or (not alone and (work_dir / REGISTRY_DIRECTORY).exists()):
             was = "a master of several" if alone else "a cluster of one host"
             raise refused("work_dir", str(work_dir), f"was used by {was}", "import into a new directory")
     except OSError as error:
@@ -356,8 +329,6 @@ def _new_place(work_dir: Path, alone: bool) -> Path:
 
 
 def _read(file: Path) -> bytes:
-    from ....protocol.messages.raft import MAX_BACKUP_BYTES
-
     try:
         if str(file) == "-":
             return sys.stdin.buffer.read(MAX_BACKUP_BYTES + 1)
@@ -366,3 +337,6 @@ def _read(file: Path) -> bytes:
     except (OSError, ValueError) as error:
         reason = error.strerror if isinstance(error, OSError) else str(error)
         fail(f"{file}: {reason}; name a file that `mesos-actor registry export` has written", 2)
+
+
+registry = Group("What the masters keep: show, export, import.", show, export, import_)

@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
+from ....actors.problems.problem import named
 from ....protocol.errors import NotFound
 from ....protocol.ids import Node, address, node_of
+from ....protocol.messages.reload import ReloadSettings
+from ....protocol.messages.scheduler import OperationResult
+from ....runtime.client import Client
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import activity
+from ....runtime.registry_client import describe
+from ..events import agents_named
 from ..options import CLUSTER, AsJson
 from ..output import Column, Row, fail, note, print_rows
-
-if TYPE_CHECKING:
-    from ....runtime.client import Client
 
 AT_ONCE = 256
 """Limit on the processes that are asked at the same time."""
@@ -25,11 +29,6 @@ COLUMNS = (
     Column("SETTING", "setting"),
     Column("CHANGE", lambda row: _change(row), prose=True),
 )
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's command."""
-    app.command()(reload)
 
 
 def reload(
@@ -62,10 +61,6 @@ def _change(row: Row) -> str:
 
 async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
     """Map the node of each wanted process to its name. Masters can be named while none leads. Raises NotFound."""
-    from ....actors.problems.problem import named
-    from ....runtime.registry_client import describe
-    from ..events import agents_named
-
     names = [standing.name for standing in await describe(client)]
     found = {f"tcp://{name}": f"master {name}" for name in names if name in hosts or not hosts}
     others = [host for host in hosts if host not in names]
@@ -82,11 +77,6 @@ async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
 
 
 async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
-    import asyncio
-
-    from ....protocol.messages.reload import ReloadSettings
-    from ....protocol.messages.scheduler import OperationResult
-
     turn = asyncio.Semaphore(AT_ONCE)
 
     async def one(node: str, name: str) -> list[Row]:

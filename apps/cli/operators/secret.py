@@ -13,7 +13,7 @@ from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecr
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import local_time
-from ..options import CLUSTER, AsJson, SecureConnection
+from ..options import CLUSTER, AsJson, Group, SecureConnection
 from ..output import Column, fail, print_rows
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
@@ -26,15 +26,6 @@ SECRETS = (
     Column("SET AT", lambda row: local_time(row["since_us"])),
     Column("KEY", "key", optional=1),
 )
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    group = typer.Typer(help="Store secrets that tasks get as files in memory.", no_args_is_help=True)
-    group.command("set")(set_secret)
-    group.command()(remove)
-    group.command("list")(list_secrets)
-    app.add_typer(group, name="secret")
 
 
 def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUSTER) -> None:
@@ -57,3 +48,6 @@ def list_secrets(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None
     """The names of your roles' secrets, and which cluster key encrypts each. No command shows a value."""
 
     print_rows(cluster.query("secrets"), SECRETS, as_json, "there are no secrets")
+
+
+secret = Group("Store secrets that tasks get as files in memory.", set_secret, remove, list_secrets)

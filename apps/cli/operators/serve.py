@@ -11,6 +11,9 @@ from typing import Annotated, Any
 
 import typer
 
+from ...daemon.config import load_config
+from ...daemon.start_config import own_hosts, own_master, role_of
+
 SWITCH, NUMBER = "switch", "number"
 START_OPTIONS = {
     "masters": ("HOST:PORT[,…]", "The cluster's masters. Without it: a cluster of this host alone."),
@@ -82,14 +85,6 @@ START_OPTIONS = {
 """Option of `start` -> (the name of its value in the help, SWITCH or NUMBER; its help). daemon/config.py reads them."""
 
 
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    parameters = [_parameter(option, *described) for option, described in START_OPTIONS.items()]
-    vars(start)["__signature__"] = Signature(parameters)
-    for command in (start, init):
-        app.command()(command)
-
-
 def _parameter(option: str, value: str, text: str) -> Parameter:
     kind = {SWITCH: bool, NUMBER: int | None}.get(value, str | None)
     how = typer.Option(f"--{option}", metavar=None if value in (SWITCH, NUMBER, "") else value, help=text)
@@ -110,9 +105,6 @@ def start(**options: Any) -> None:
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --initialize
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --resources 'cpus:8;mem:16GiB' --attributes rack:r1
     """
-    from ...daemon.config import load_config
-    from ...daemon.start_config import own_hosts, own_master, role_of
-
     check, ready_file = options.pop("check"), options.pop("ready_file")
     given = {name: value for name, value in options.items() if value is not None and value is not False}
     # Validate as much as possible here, where errors are printed as one line. Then exec the daemon, which frees the
@@ -133,6 +125,9 @@ def start(**options: Any) -> None:
     sys.stdout.flush()
     sys.stderr.flush()
     os.execv(sys.executable, [sys.executable, "-m", "mesos_actor.apps.daemon", json.dumps(given)])
+
+
+vars(start)["__signature__"] = Signature([_parameter(option, *how) for option, how in START_OPTIONS.items()])
 
 
 def init(

@@ -18,7 +18,7 @@ from ....protocol.resources.text import milli_of, scalar_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import amount
 from ...terminal.listing import listing
-from ..options import CLUSTER, AsJson
+from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, printable
 from .hosts import agents_of
 
@@ -56,17 +56,6 @@ VOLUMES = (
     Column("STATE", "state"),
     Column("USED BY", lambda row: [user["task_id"] for user in row["used_by"]]),
 )
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    for command in (reserve, unreserve, reservations):
-        app.command()(command)
-    volume = typer.Typer(help="Persistent volumes: directories that outlive their tasks.", no_args_is_help=True)
-    volume.command("list")(list_volumes)
-    for one in (create, resize, destroy):
-        volume.command()(one)
-    app.add_typer(volume, name="volume")
 
 
 def _query(cluster: Connection, what: str, host: str = "", **match: str) -> list[Row]:
@@ -216,3 +205,6 @@ def _size_milli(size: str) -> int:
     if (size_milli := milli_of("--size", size, sized=True)) <= 0:
         raise InvalidInput(f"--size: {size!r} is not positive; write a size like 10GiB")
     return size_milli
+
+
+volume = Group("Persistent volumes: directories that outlive their tasks.", list_volumes, create, resize, destroy)

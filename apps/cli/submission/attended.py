@@ -7,15 +7,18 @@ import signal
 import time
 from pathlib import Path
 from types import FrameType
+from typing import Annotated
+
+import typer
 
 from ....features.commands.instances import INTERRUPT, MAX_FOLLOWED, InstanceScheduler
 from ....features.commands.reads import STREAMS
 from ....features.commands.results import JobResult, JobState
 from ....features.commands.runs import Attempt, Chunk, JobRun
 from ....features.jobs.batch.output_names import DISCARD, file_name
-from ....features.jobs.specs.indexes import index_texts
-from ....features.jobs.specs.jobs import BatchSpec
-from ....protocol.errors import LocalError, Unavailable
+from ....features.jobs.specs.fields import index_texts
+from ....features.jobs.specs.jobs import BatchSpec, batch_spec
+from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.ids import FrameworkId, TaskId
 from ....protocol.task_state import Reason
 from ....runtime.connection import Connection
@@ -23,7 +26,14 @@ from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
 from ....runtime.session import run
 from ..exit_status import Exit, exit_of_task, signal_name
+from ..options import SLOWEST_CLUSTER
 from ..output import dropped_text, note, truncated_text
+from .local_files import with_local_files
+from .one_command import (
+    Given,
+    with_task_options,
+    without_spec_location,
+)
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
 
 NO_MASTER = "no-master"
@@ -233,3 +243,40 @@ def run_attended(spec: BatchSpec, cluster: Connection) -> int:
     if not batch.follows:
         _tell(f"{batch.count} tasks in {time.monotonic() - started:.2f} s, {batch.outcome}")
     return Exit.SIGNAL + signal.SIGPIPE if batch.output.unread else batch.exit_status()
+
+
+@with_task_options
+def run_command(
+    command: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="CMD…",
+            help="What to run, after --, with its arguments. An --image may know it itself. In place of it - reads "
+            "commands from standard input, one a line.",
+        ),
+    ] = None,
+    *,
+    given: Given,
+    cluster: Connection = SLOWEST_CLUSTER,
+) -> None:
+    """Run a command on the cluster, with its input and output here, and end with its exit status.
+
+    Ctrl-C ends the task, twice leaves at once. With several instances the status is that of the first that failed;
+    a line names it. Past its --time-limit it is 124.
+
+    \b
+    Examples:
+      mesos-actor run -- python3 -c 'print(6 * 7)'
+      echo x | mesos-actor run -- cat
+      mesos-actor run --cpus 0.5 --instances 10 --shell -- 'echo I am $MESOS_ACTOR_INDEX'
+      mesos-actor run --uri part.sh --instances 100 --max-running 10 --max-failures 5 -- ./part.sh
+      mesos-actor run --cwd "$PWD" --each -- gzip ::: "${files[@]}"
+      mesos-actor run --image python:3.12 --volume /srv/data:/data:ro --network none -- python3 /data/count.py
+      mesos-actor run --image nginx --network bridge --ports 1 --publish PORT0:80
+    """
+    batch = given(command or [])
+    try:
+        spec = batch_spec(with_local_files({**batch, "failover_timeout": 0}))
+    except InvalidInput as error:
+        raise without_spec_location(error, batch, "run") from None
+    raise SystemExit(run_attended(spec, cluster))

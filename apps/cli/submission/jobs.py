@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from ....protocol.access import qualified_name
 from ....protocol.errors import InvalidInput, Unanswered, Unavailable
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.clients import Instruct
@@ -19,7 +20,7 @@ from ....runtime import client
 from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
-from ..output import note
+from ..output import fail, note
 from ..views.tables import away_text
 
 if TYPE_CHECKING:
@@ -37,7 +38,6 @@ ASK_INTERVAL_S = 0.001
 
 def named(cluster: Connection, name: str) -> list[Row]:
     """Return the frameworks that have not ended and have this `NAME.ROLE`, or else this name; all for ""."""
-    from ....protocol.access import qualified_name
 
     def live(wanted: str) -> list[Row]:
         rows = cluster.query("frameworks", {"name": wanted} if wanted else {})
@@ -48,15 +48,17 @@ def named(cluster: Connection, name: str) -> list[Row]:
     return rows or live(name)
 
 
-def ambiguity(kind: str, name: str, found: Sequence[Mapping[str, Any]]) -> str:
-    """The error for a name that several jobs have."""
-    from ....protocol.access import qualified_name
-
+def the_only(kind: str, name: str, found: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
+    """Return the one job among those `found` for this name. Exits if there is none, or several."""
+    if not found:
+        fail(f"there is no {kind} {name!r}; see: mesos-actor {kind.split()[0]} list")
+    if len(found) == 1:
+        return found[0]
     names = sorted({qualified_name(row["name"], row["roles"]) for row in found})
     if len(names) == len(found):
-        return f"there are {len(found)} {kind} {name!r}; name one of: {', '.join(names)}"
+        fail(f"there are {len(found)} {kind}s {name!r}; name one of: {', '.join(names)}")
     ids = ", ".join(row["framework_id"] for row in found)
-    return f"there are {len(found)} {kind} {name!r}: {ids}; end all but one of them with: mesos-actor teardown ID"
+    fail(f"there are {len(found)} {kind}s {name!r}: {ids}; end all but one of them with: mesos-actor teardown ID")
 
 
 def submit(cluster: Connection, submission: Submission, operation_id: str = "") -> str:
@@ -101,15 +103,19 @@ def is_starting(framework: Mapping[str, Any]) -> bool:
 def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]) -> Row:
     """Send an instruction and return the answer, waiting for a scheduler that is being restarted. Raises InvalidInput
     if the instruction is refused, Unavailable if no scheduler answers."""
+    with activity(f"waiting for the scheduler of {framework_id}"):
+        return cluster.call(lambda opened: _instruct(opened, framework_id, instruction))
+
+
+async def _instruct(opened: client.Client, framework_id: str, instruction: dict[str, Any]) -> Row:
     message = Instruct(client.new_id(), FrameworkId(framework_id), json.dumps(instruction).encode())
     deadline_s = time.monotonic() + START_TIMEOUT_S
-    with activity(f"waiting for the scheduler of {framework_id}"):
-        while True:
-            try:
-                return _answer(framework_id, cluster.order(message).data)
-            except Unavailable as error:
-                _check_may_retry(error, cluster.query("frameworks", {"framework_id": framework_id}), deadline_s)
-                time.sleep(RETRY_INTERVAL_S)
+    while True:
+        try:
+            return _answer(framework_id, (await opened.order(message)).data)
+        except Unavailable as error:
+            _check_may_retry(error, await opened.query("frameworks", {"framework_id": framework_id}), deadline_s)
+            await asyncio.sleep(RETRY_INTERVAL_S)
 
 
 def _answer(framework_id: str, data: bytes) -> Row:
@@ -150,15 +156,8 @@ async def _describe(opened: client.Client, framework: Mapping[str, Any]) -> Row:
     known, name = {field: framework[field] for field in ("name", "framework_id", "state")}, framework["framework_id"]
     if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):
         return known | {"away": away_text(framework)}
-    message = Instruct(client.new_id(), name, json.dumps({"do": "show"}).encode())
-    deadline_s = time.monotonic() + START_TIMEOUT_S
     try:
-        while True:
-            try:
-                return _answer(name, (await opened.order(message)).data)
-            except Unavailable as error:
-                _check_may_retry(error, await opened.query("frameworks", {"framework_id": name}), deadline_s)
-                await asyncio.sleep(RETRY_INTERVAL_S)
+        return await _instruct(opened, name, {"do": "show"})
     except (InvalidInput, Unavailable) as error:  # another principal's job, or one that has just ended
         return known | {"away": f"{framework['name']}: {error}"}
 

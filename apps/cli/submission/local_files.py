@@ -1,4 +1,4 @@
-"""Reads local files that are sent with a task. The agent checks and unpacks them.
+"""Reads the TOML or JSON file of a job, and the local files that are sent with a task for the agent to unpack.
 
 A relative path in `uris` names a local file; an absolute path names a file on the agent. Their size is limited because
 they are part of the task, so they pass through the master and the agent persists them.
@@ -7,12 +7,17 @@ they are part of the task, so they pass through the master and the agent persist
 from __future__ import annotations
 
 import base64
+import codecs
+import contextlib
 import gzip
 import hashlib
 import io
+import json
 import os
 import stat
+import sys
 import tarfile
+import tomllib
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
@@ -20,8 +25,6 @@ from typing import Any
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
-
-ARCHIVE = ".tar.gz"
 
 
 def with_local_files(spec: Any) -> Any:
@@ -145,3 +148,36 @@ class _Archive(io.BytesIO):
             (largest, _), *_ = self._sizes.most_common(1)
             raise _TooLarge(self._path, f" (of what was packed until then, most is {largest!r})")
         return super().write(data)
+
+
+MAX_SPEC_BYTES = 16 * 1024 * 1024
+
+
+def read_spec(file: Path) -> Any:
+    """Parse the TOML or JSON in `file` and embed the local files that it names. `-` is standard input, which is parsed
+    as JSON if it begins with a brace."""
+    return parse_spec(file, read_file(file))
+
+
+def read_file(file: Path) -> bytes:
+    """Read `file`; `-` is standard input. Raises InvalidInput when it cannot be read, or is too large."""
+    try:
+        # Limit the read: the file may be an endless device.
+        with contextlib.nullcontext(sys.stdin.buffer) if str(file) == "-" else file.open("rb") as source:
+            raw = source.read(MAX_SPEC_BYTES + 1)
+    except OSError as error:
+        raise InvalidInput(f"{file}: {error.strerror}; give the path of a TOML or JSON file") from None
+    if len(raw) > MAX_SPEC_BYTES:
+        raise InvalidInput(f"{file}: larger than {MAX_SPEC_BYTES} bytes")
+    return raw.removeprefix(codecs.BOM_UTF8)  # written by editors and spreadsheets on Windows
+
+
+def parse_spec(file: Path, raw: bytes) -> Any:
+    """The TOML or JSON in `raw`, which was read from `file`. Raises InvalidInput."""
+    try:
+        text = raw.decode()
+        as_json = file.suffix == ".json" or text.lstrip().startswith("{")
+        return with_local_files(json.loads(text) if as_json else tomllib.loads(text))
+    except (RecursionError, ValueError) as error:
+        script = "; a script is run by: mesos-actor submit -- /ITS/PATH" if raw.startswith(b"#!") else ""
+        raise InvalidInput(f"{file}: cannot be read as TOML or JSON: {error}{script}") from None

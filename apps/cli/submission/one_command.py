@@ -11,11 +11,10 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperCommand
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import plain_name
-from ..options import choice, whole
+from ..options import choice, number_option
 
 ITEMS = ":::"
 """Each word after this separator is an item, as in GNU parallel."""
@@ -103,7 +102,6 @@ CHANGEABLE = {
 MAX_NAME_CHARS = 48
 """How much of a name becomes a part of the tasks' ids."""
 
-AFTER_DASHES = "mesos-actor.after-dashes"
 
 Given = partial[dict[str, Any]]
 """`one_command` bound to the user's options. Call it with the command's words to get the batch."""
@@ -154,14 +152,6 @@ def _option(name: str) -> str:
     return "--" + name.replace("_", "-")
 
 
-class DashAwareCommand(TyperCommand):
-    """A command that records whether its arguments followed `--`, to distinguish a program from a file name."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        ctx.meta[AFTER_DASHES] = "--" in args
-        return super().parse_args(ctx, args)
-
-
 def one_command(
     command: Sequence[str],
     cpus: Annotated[str, typer.Option(metavar="NUMBER", help="Cores for each task.")] = "1",
@@ -192,12 +182,7 @@ def one_command(
             help="Kept of its stdout and of its stderr: 100MiB:3; without it, as the agent does.",
         ),
     ] = "",
-    ports: Annotated[
-        int,
-        typer.Option(
-            metavar="N", help="Ports for each task; their numbers are in PORT0, PORT1, …", parser=whole(0, 100)
-        ),
-    ] = 0,
+    ports: Annotated[int, number_option("Ports for each task; their numbers are in PORT0, PORT1, …", 0, 100)] = 0,
     name: Annotated[
         str, typer.Option(help="Of the job, and the start of its tasks' ids; by default the program's.")
     ] = "",
@@ -234,21 +219,10 @@ def one_command(
         typer.Option(metavar="FILE", help="Save its standard output in: out/%a.txt, %a its index; see docs/run.md."),
     ] = "",
     stderr: Annotated[str, typer.Option(metavar="FILE", help="Save its standard error, likewise.")] = "",
-    instances: Annotated[
-        int, typer.Option(metavar="N", help="How many copies, told apart by MESOS_ACTOR_INDEX.", parser=whole(1))
-    ] = 1,
-    max_running: Annotated[
-        int,
-        typer.Option(metavar="N", help="At most so many instances at once; 0: as many as fit.", parser=whole(0)),
-    ] = 0,
-    max_failures: Annotated[
-        int,
-        typer.Option(metavar="N", help="Go on past so many failed instances; one more ends the run.", parser=whole(0)),
-    ] = 0,
-    retries: Annotated[
-        int,
-        typer.Option(metavar="N", help="Run an instance that fails again, so many times.", parser=whole(0, 1_000)),
-    ] = 0,
+    instances: Annotated[int, number_option("How many copies, told apart by MESOS_ACTOR_INDEX.", 1)] = 1,
+    max_running: Annotated[int, number_option("At most so many instances at once; 0: as many as fit.", 0)] = 0,
+    max_failures: Annotated[int, number_option("Go on past so many failed instances; one more ends the run.", 0)] = 0,
+    retries: Annotated[int, number_option("Run an instance that fails again, so many times.", 0, 1_000)] = 0,
     role: Annotated[str, typer.Option(help="The role to take offers in.")] = "*",
     priority: Annotated[
         int, typer.Option(metavar="N", help="From -1000 to 1000; it preempts your role's tasks of lower priority.")
@@ -399,7 +373,7 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
     InvalidInput if there is nothing to run."""
     command, items = split_items(words)
     if items is None:
-        from .spec_files import read_file
+        from .local_files import read_file
 
         raw = read_file(Path(FROM_INPUT))
         items = item_lines(raw) if command else command_lines(raw)

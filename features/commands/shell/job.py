@@ -12,7 +12,7 @@ from typing import Any
 from ....protocol.errors import InvalidInput, Unavailable
 from ....runtime.agent_client import check_path
 from ...jobs.batch.order import Group
-from ...jobs.specs.checks import check_text
+from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import TaskSpec
 from ..reads import STREAMS, Cursor
 from ..results import JobFailed, JobLocation, JobResult, JobState

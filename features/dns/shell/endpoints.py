@@ -1,13 +1,17 @@
-"""Reads and watches the endpoints of a service."""
+"""Reads and watches the endpoints of a service. The DNS server's cache bounds the queries that reach the master."""
 
 from __future__ import annotations
 
 import asyncio
+import ipaddress
+import socket
 import time
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
+
+from msgspec.structs import replace
 
 from ....actors.endpoint_list import Endpoint, EndpointList
-from ....protocol.errors import NotFound, Unavailable
+from ....protocol.errors import MesosActorError, NotFound, Unavailable
 from ....runtime.client import Client
 
 POLL_S = 0.2
@@ -56,3 +60,77 @@ async def watch_endpoints(
             in_outage = True
         if known.endpoints != before:
             yield known.endpoints
+
+
+MAX_SERVICES = 10_000
+"""Limit on cached lists. Unknown names are not cached, so they cannot evict a service."""
+MAX_REFRESHES = 64
+"""Limit on concurrent queries. Names that are not cached may use half."""
+PATIENCE_S = 0.5
+"""After this wait for the master, a query is answered from the previous list."""
+
+Refresh = Callable[[str, EndpointList], Awaitable[EndpointList]]
+
+
+class EndpointCache:
+    """`refresh` returns a service's list, given the previous one. `report` gets each new error text."""
+
+    def __init__(self, refresh: Refresh, report: Callable[[str], None]) -> None:
+        self._refresh = refresh
+        self._report = report
+        self._reported = ""
+        #: service -> (list, time until which the list is fresh), least recently refreshed first
+        self._lists: dict[str, tuple[EndpointList, float]] = {}
+        self._refreshes: dict[str, asyncio.Task[EndpointList | None]] = {}
+
+    async def look_up(self, service: str) -> EndpointList:
+        """Return the service's endpoints, or the last known ones while no master answers. Raises Unavailable if nothing
+        is known."""
+        known, fresh_until_s = self._lists.get(service, (None, 0.0))
+        if time.monotonic() >= fresh_until_s:
+            limit = MAX_REFRESHES if known else MAX_REFRESHES // 2
+            if service not in self._refreshes and len(self._refreshes) < limit:
+                self._refreshes[service] = asyncio.create_task(self._update(service, known or EndpointList()))
+            if (pending := self._refreshes.get(service)) is not None:
+                await asyncio.wait([pending], timeout=PATIENCE_S if known else None)
+                known = (pending.result() if pending.done() else None) or known
+        if known is None:
+            raise Unavailable(f"the endpoints of {service!r} are not known")
+        return known
+
+    async def _update(self, service: str, known: EndpointList) -> EndpointList | None:
+        try:
+            found = await self._refresh(service, known)
+            ips = {host: await self._ip_of(host) for host in {one.host for one in found.endpoints}}
+        except MesosActorError as error:
+            self._complain(str(error))
+            return None
+        finally:
+            del self._refreshes[service]
+        if all(ips.values()):
+            self._reported = ""
+        resolved = tuple(replace(one, host=ips[one.host]) for one in found.endpoints if ips[one.host])
+        found = replace(found, endpoints=resolved)
+        self._lists.pop(service, None)
+        if found.exists and (resolved or known.exists):
+            self._lists[service] = found, time.monotonic() + poll_interval_s(found)
+        if len(self._lists) > MAX_SERVICES:
+            del self._lists[next(iter(self._lists))]
+        return found
+
+    async def _ip_of(self, host: str) -> str:
+        """The IP address of an agent's advertised host; empty if the name cannot be resolved."""
+        try:
+            return str(ipaddress.ip_address(host.partition("%")[0]))
+        except ValueError:
+            loop = asyncio.get_running_loop()
+        try:
+            return str(min(await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM))[4][0])  # IPv4 sorts first
+        except (OSError, UnicodeError) as error:
+            self._complain(f"the agent's host {host!r} has no address ({error}); its endpoints are left out")
+            return ""
+
+    def _complain(self, text: str) -> None:
+        if text != self._reported:
+            self._reported = text
+            self._report(text)

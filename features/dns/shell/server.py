@@ -1,15 +1,122 @@
-"""Serves a DNS zone over UDP and TCP."""
+"""Serves a cluster's DNS zone over UDP and TCP: turns a query into an answer from a service's endpoints."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import errno
-from collections.abc import AsyncIterator
-from typing import Any, cast
+import ipaddress
+import random
+import re
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+from typing import Any, NamedTuple, cast
 
-from ....protocol.errors import ConfigError
-from .zone import Zone
+import dns.exception
+import dns.flags
+import dns.message
+import dns.name
+import dns.opcode
+import dns.rcode
+import dns.rrset
+from dns.rdataclass import IN
+from dns.rdatatype import AAAA, SOA, SRV, A
+
+from ....actors.endpoint_list import Endpoint, EndpointList
+from ....protocol.errors import ConfigError, InvalidInput, Unavailable
+
+MIN_UDP_BYTES, MAX_UDP_BYTES, MAX_TCP_BYTES = 512, 8_192, 65_535
+MAX_RECORDS = 1_000
+"""Limit on the records of one answer."""
+MAX_DOMAIN_CHARS = 200
+_DOMAIN = re.compile(r"[a-z0-9-]{1,63}(\.[a-z0-9-]{1,63})*\.?", re.IGNORECASE | re.ASCII)
+_SRV_NAME = re.compile(r"(?:_([^.]+)\.)?_([^.]+)\._(tcp|udp)(\..+)?")
+_TARGET_NAME = re.compile(r"([0-9a-f]{8}|[0-9a-f]{32})\.addr")
+
+LookUp = Callable[[str], Awaitable[EndpointList]]
+"""Returns a service's endpoints, whose hosts are IP addresses. Raises Unavailable."""
+
+
+class Records(NamedTuple):
+    """The sections of an answer. Each record is a set of its own, so that truncation keeps the records that fit."""
+
+    answer: Sequence[dns.rrset.RRset] = ()
+    additional: Sequence[dns.rrset.RRset] = ()
+
+
+class Zone:
+    """An authoritative zone without recursion. Raises InvalidInput for an invalid `domain`."""
+
+    def __init__(self, domain: str, ttl_s: int, look_up: LookUp) -> None:
+        if len(domain) > MAX_DOMAIN_CHARS or not _DOMAIN.fullmatch(domain):
+            raise InvalidInput(f"domain: {domain!r} is not a DNS name; write one like mesos or cluster.example.com")
+        self._origin = origin = dns.name.from_text(domain)
+        self._ttl_s = ttl_s
+        self._look_up = look_up
+        self._soa = dns.rrset.from_text(origin, ttl_s, IN, SOA, f"{origin} hostmaster.{origin} 1 60 60 600 {ttl_s}")
+
+    async def answer(self, packet: bytes, over_tcp: bool) -> bytes | None:
+        """Return the response to a packet, or None if the packet is not a DNS query."""
+        try:
+            query = dns.message.from_wire(packet)
+            response = dns.message.make_response(query, our_payload=MAX_UDP_BYTES, pad=0)
+        except (dns.exception.DNSException, ValueError):
+            return None
+        response.set_rcode(await self._fill(query, response))
+        max_bytes = MAX_TCP_BYTES if over_tcp else max(MIN_UDP_BYTES, min(query.payload, MAX_UDP_BYTES))
+        return response.to_wire(max_size=max_bytes, prefer_truncation=True)
+
+    async def _fill(self, query: dns.message.Message, response: dns.message.Message) -> dns.rcode.Rcode:
+        if query.opcode() != dns.opcode.QUERY:
+            return dns.rcode.NOTIMP
+        if query.edns > 0:
+            return dns.rcode.BADVERS
+        if len(query.question) != 1:
+            return dns.rcode.FORMERR
+        question = query.question[0]
+        if question.rdclass != IN or not question.name.is_subdomain(self._origin):
+            return dns.rcode.REFUSED
+        try:
+            records = await self._records(question.name)
+        except Unavailable:
+            return dns.rcode.SERVFAIL
+        response.flags |= dns.flags.AA
+        if records is not None and (wanted := [one for one in records.answer if one.rdtype == question.rdtype]):
+            response.answer.extend(wanted)
+            response.additional.extend(records.additional)
+        else:
+            response.authority.append(self._soa)  # its TTL limits negative caching
+        return dns.rcode.NXDOMAIN if records is None else dns.rcode.NOERROR
+
+    async def _records(self, name: dns.name.Name) -> Records | None:
+        """All records of a name in the zone; None if the name does not exist."""
+        if name == self._origin:
+            return Records([self._soa])
+        text = name.relativize(self._origin).to_text().lower()
+        if target := _TARGET_NAME.fullmatch(text):
+            return Records([self._address(name, str(ipaddress.ip_address(bytes.fromhex(target[1]))))])
+        srv = _SRV_NAME.fullmatch(text)
+        found = await self._look_up(srv[2] + (srv[4] or "") if srv else text)
+        if not found.exists:
+            return None
+        if srv:
+            return self._services(name, found.endpoints[:MAX_RECORDS], srv[1] or "", srv[3])
+        hosts = list({one.host for one in found.endpoints})
+        return Records([self._address(name, host) for host in random.sample(hosts, min(len(hosts), MAX_RECORDS))])
+
+    def _address(self, name: dns.name.Name, host: str) -> dns.rrset.RRset:
+        return dns.rrset.from_text(name, self._ttl_s, IN, AAAA if ":" in host else A, host)
+
+    def _services(self, name: dns.name.Name, endpoints: Sequence[Endpoint], port_name: str, protocol: str) -> Records:
+        answer, targets = [], {}
+        for one in endpoints:
+            named = (port for port in one.ports if port_name in ("", port.name.lower()))
+            port = next((port for port in named if protocol in (port.protocol.lower() or protocol)), None)
+            if port is not None:
+                target = dns.name.from_text(f"{ipaddress.ip_address(one.host).packed.hex()}.addr", self._origin)
+                targets[target] = one.host
+                answer.append(dns.rrset.from_text(name, self._ttl_s, IN, SRV, f"0 1 {port.number} {target}"))
+        return Records(answer, [self._address(target, host) for target, host in targets.items()])
+
 
 MAX_PENDING = 1_000
 """Limit on unanswered UDP queries; further ones are dropped, and their clients retry."""

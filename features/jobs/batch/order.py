@@ -19,8 +19,8 @@ from ....protocol.task_state import TERMINAL, TaskState
 from ..placement import fill
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
+from ..specs.fields import duration_ms
 from ..specs.jobs import BatchSpec, TaskSpec
-from ..specs.task_shape import duration_ms
 
 # -- how many short tasks are queued behind each launched task (`Task.queued`) -----------------------------------------
 # A queue is sized by time, from the measured time a task. It also takes at most half of its part of the waiting work,

@@ -16,9 +16,9 @@ from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.task_state import must_be_killed
+from ..specs.fields import duration_ms
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
-from ..specs.task_shape import duration_ms
 from .state import BatchState
 
 OUTCOME = "outcome"

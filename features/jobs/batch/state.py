@@ -21,7 +21,7 @@ from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Reason, TaskState, is_terminal
 from ....protocol.validation.task_queue import is_queue_drop
-from ..sites import Sites, has_zone
+from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
 from .order import DECODER, END, FAILURE, OVER, BatchOrder, Group, Kept
 from .output_names import output_files

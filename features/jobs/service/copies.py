@@ -1,7 +1,7 @@
 """The copies of a service: which version each one runs, and since when. Pure.
 
 A copy is a numbered slot (`place` in the code), 0 to N-1, that holds one task. When the task ends, the slot is refilled
-with the same version after a back-off. Rolling updates are in `service_state.py`.
+with the same version after a back-off. Rolling updates are in `state.py`.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from ....protocol.messages.values import Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Reason, TaskState, is_terminal
 from ..batch.state import agents_lost, remember
+from ..specs.fields import duration_ms
 from ..specs.jobs import ServiceSpec
-from ..specs.task_shape import duration_ms
 from .version import Version
 
 GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
@@ -81,7 +81,7 @@ class Copy(msgspec.Struct, array_like=True):
     """Whether the task must be replaced although it has the desired version."""
     successor: Successor | None = None
     predecessor: Copy | None = None
-    """The slot's former task, which runs on a draining agent until it is replaced (service_drain.py)."""
+    """The slot's former task, which runs on a draining agent until it is replaced (drain.py)."""
 
 
 class Desired(msgspec.Struct, array_like=True, frozen=True):

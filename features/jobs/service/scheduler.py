@@ -26,11 +26,10 @@ from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Offer, Status, Task
 from ....protocol.task_state import must_be_killed
 from ..placement import take_from
-from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
-from ..sites import Sites, has_zone
+from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, Sites, has_zone
+from ..specs.fields import duration_ms
 from ..specs.jobs import ServiceSpec, service_spec
 from ..specs.sidecars import launches
-from ..specs.task_shape import duration_ms
 from .copies import Copy, is_over
 from .drain import MovableService
 from .state import Missing, ServiceState

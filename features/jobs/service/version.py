@@ -14,9 +14,9 @@ from ....protocol.messages.values import Discovery, NamedPort, Offer, Task
 from ....protocol.resources.bundle import Resources
 from ..batch.order import INDEX
 from ..placement import fill
+from ..specs.fields import duration_ms
 from ..specs.jobs import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION
-from ..specs.task_shape import duration_ms
 
 NUMBERS_BYTES = 256
 """Size allowed for a task beyond its command and resources: the numbers in its id and environment."""

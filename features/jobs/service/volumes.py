@@ -23,7 +23,7 @@ from ....protocol.messages.scheduler import OperationResult
 from ....protocol.messages.values import Launch, Offer
 from ....protocol.resources.bundle import Resources
 from ..specs.sidecars import launches
-from ..specs.volume_table import VolumeTable
+from ..specs.tables import VolumeTable
 from .copies import Copy
 from .state import Missing, ServiceState
 from .version import Version

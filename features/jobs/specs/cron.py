@@ -10,9 +10,8 @@ import msgspec
 from ....protocol.errors import InvalidInput
 from ....protocol.resources.text import shown
 from ..hosting.submission import check_record_size
-from .checks import check_plain, check_text
+from .fields import Amount, check_plain, check_range, check_text, duration_ms
 from .jobs import batch_spec, convert
-from .task_shape import Amount, duration_ms
 
 OVERLAP_POLICIES = ("skip", "allow", "replace")
 MAX_HISTORY = 1_000
@@ -78,8 +77,7 @@ def cron_spec(data: Any) -> CronSpec:
         raise InvalidInput("task.stdout, task.stderr: a cron job saves no files; read output with: mesos-actor logs")
     if spec.overlap not in OVERLAP_POLICIES:
         raise InvalidInput(f"overlap: {shown(spec.overlap)} is not one of {', '.join(OVERLAP_POLICIES)}")
-    if not 1 <= spec.history <= MAX_HISTORY:
-        raise InvalidInput(f"history: {spec.history} is not from 1 to {MAX_HISTORY}")
+    check_range(spec.history, 1, MAX_HISTORY, "history")
     if spec.starting_deadline_s * 1000 < MIN_STARTING_DEADLINE_MS:
         least = f"{MIN_STARTING_DEADLINE_MS // 1000}s"
         raise InvalidInput(f"starting_deadline: {shown(spec.starting_deadline)} is too short; write {least} or more")

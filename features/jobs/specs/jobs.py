@@ -24,14 +24,21 @@ from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
 from ..batch.output_names import DISCARD, OF_EACH_GROUP, is_shared, pattern_error
-from .check_table import CheckTable, HealthCheckTable
-from .checks import MAX_INSTANCES, check_instances, check_name, check_plain, check_role, check_text, nearest
-from .container_table import ContainerTable
 from .dependencies import SAME_INDEX, Dependency, parse_dependency
-from .indexes import parse_indexes
+from .fields import (
+    MAX_INSTANCES,
+    Amount,
+    check_name,
+    check_plain,
+    check_range,
+    check_role,
+    check_text,
+    duration_ms,
+    nearest,
+    parse_indexes,
+)
 from .sidecars import GroupShape
-from .task_shape import Amount, duration_ms
-from .volume_table import VolumeTable
+from .tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
 
 ITEM = "MESOS_ACTOR_ITEM"
 """The environment variable that holds an instance's item of `each`."""
@@ -82,14 +89,12 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.
         GroupShape.check(self, where)
         check_name(self.name, where)
-        check_instances(self.instances, where)
+        check_range(self.instances, 1, MAX_INSTANCES, f"{where}.instances")
         self.chosen(where)
         self._check_each(where)
-        if not 0 <= self.retries <= 1_000:
-            raise InvalidInput(f"{where}.retries: {self.retries} is not from 0 to 1000")
+        check_range(self.retries, 0, 1_000, f"{where}.retries")
         for field in ("max_running", "max_failures"):
-            if not 0 <= (value := getattr(self, field)) <= MAX_INSTANCES:
-                raise InvalidInput(f"{where}.{field}: {value} is not from 0 to {MAX_INSTANCES}")
+            check_range(getattr(self, field), 0, MAX_INSTANCES, f"{where}.{field}")
         duration_ms(self.time_limit, f"{where}.time_limit")
         for field in ("stdout", "stderr"):
             check_text(pattern := getattr(self, field), f"{where}.{field}")
@@ -271,12 +276,10 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     def check(self, where: str) -> None:
         """Raise InvalidInput for the first invalid field."""
-        if not 1 <= self.parallel <= MAX_INSTANCES:
-            raise InvalidInput(f"{where}.parallel: {self.parallel} is not from 1 to {MAX_INSTANCES}")
+        check_range(self.parallel, 1, MAX_INSTANCES, f"{where}.parallel")
         if self.order not in (START_FIRST, STOP_FIRST):
             raise InvalidInput(f"{where}.order: {shown(self.order)} is not one of {START_FIRST}, {STOP_FIRST}")
-        if not 1 <= self.max_failures <= 1_000:
-            raise InvalidInput(f"{where}.max_failures: {self.max_failures} is not from 1 to 1000")
+        check_range(self.max_failures, 1, 1_000, f"{where}.max_failures")
         for field in ("healthy_after", "start_within"):
             duration_ms(getattr(self, field), f"{where}.{field}")
 
@@ -285,17 +288,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """N copies of one task, kept running."""
 
     of_the_service: ClassVar = (
-        *(
-            "instances",
-            "backoff",
-            "backoff_max",
-            "min_instances",
-            "update",
-            "failover_timeout",
-            "max_agent_losses",
-            "labels",
-            "placement",
-        ),
+        *("instances", "min_instances", "placement", "update", "labels"),
+        *("backoff", "backoff_max", "failover_timeout", "max_agent_losses"),
     )
     """The service-level fields: changing them replaces no copy."""
 
@@ -351,15 +345,14 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     def check(self, where: str = "service") -> None:
         GroupShape.check(self, where)
         check_name(self.name, where)
-        check_instances(self.instances, where, least=0)
+        check_range(self.instances, 0, MAX_INSTANCES, f"{where}.instances")
         check_role(self.role)
         _check_priority(self.priority)
         for field in ("backoff", "backoff_max", "failover_timeout"):
             duration_ms(getattr(self, field), f"{where}.{field}")
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
-        if not 0 <= (self.min_instances or 0) <= MAX_INSTANCES:
-            raise InvalidInput(f"{where}.min_instances: {self.min_instances} is not from 0 to {MAX_INSTANCES}")
+        check_range(self.min_instances or 0, 0, MAX_INSTANCES, f"{where}.min_instances")
         if self.volume is not None:
             self.volume.check(self.name, self.instances)
             if problem := mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources()):

@@ -18,7 +18,7 @@ from ....protocol.messages.values import Command, Launch, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
-from .durations import Amount, duration_ms
+from .fields import Amount, duration_ms
 from .task_shape import Shape
 
 MAX_SIDECARS = 10

@@ -18,11 +18,8 @@ from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import parse_uri, uri_error
 from ..placement import port_numbers
 from ..scoring import PACK, SPREAD
-from .check_table import CheckTable, HealthCheckTable
-from .checks import check_text
-from .container_table import ContainerTable, parse_group_volume
-from .durations import Amount as Amount
-from .durations import duration_ms as duration_ms
+from .fields import Amount, check_range, check_text, duration_ms
+from .tables import CheckTable, ContainerTable, HealthCheckTable, parse_group_volume
 
 
 class CarriedFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -209,8 +206,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                     f"{where}.container.publish: PORT{least - 1} is published, but `ports` is {self.ports}; set it to "
                     f"{least} or more"
                 )
-        if not 0 <= self.max_agent_losses <= 1_000:
-            raise InvalidInput(f"{where}.max_agent_losses: {self.max_agent_losses} is not from 0 to 1000")
+        check_range(self.max_agent_losses, 0, 1_000, f"{where}.max_agent_losses")
         if self.placement not in (SPREAD, PACK):
             raise InvalidInput(f"{where}.placement: {shown(self.placement)} is not one of {SPREAD}, {PACK}")
         self._check_texts(where)

@@ -21,7 +21,7 @@ from ..caller import Call
 from ..client import Client
 from ..cluster import BaseCluster
 from ..frames import Outcome
-from .arrays import make_array
+from .threads import make_array
 
 MAX_PENDING = 20_000
 """Limit on a program's unfinished calls, at which `ask` and `tell` block."""

@@ -1,4 +1,4 @@
-"""The part of a worker's platform that every real process shares: its clock, threads and tracebacks."""
+"""The part of a worker's platform that every real process shares: its clock, threads, tracebacks and arrays."""
 
 from __future__ import annotations
 
@@ -9,10 +9,21 @@ import time
 import traceback
 from collections.abc import Callable
 from functools import partial
+from importlib import import_module
 from typing import Any
 
 from ..worker import Worker
-from .arrays import make_array
+
+
+def make_array(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
+    """Return a writable array; only this imports NumPy. Raises ValueError or TypeError if the parts do not fit, or
+    NumPy is not installed."""
+    try:
+        numpy = import_module("numpy")
+    except ImportError:
+        raise ValueError("the message has a NumPy array; install numpy where it is received") from None
+    return numpy.frombuffer(bytearray(data), dtype).reshape(shape)
+
 
 MAX_THREADS = 32
 """Limit on the blocking functions that run at once in one process. Further ones wait."""

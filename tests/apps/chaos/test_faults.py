@@ -10,8 +10,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.chaos.faults import Fault, Faults, pick_bit
-from mesos_actor.apps.chaos.leads import Lead, Leads
-from mesos_actor.apps.chaos.processes import Kind, ManagedProcess, Trouble
+from mesos_actor.apps.chaos.processes import Kind, Lead, Leads, ManagedProcess, Trouble
 
 
 class Still(ManagedProcess):

@@ -8,8 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.chaos.judge import RunVerdict, judge, runs_in
-from mesos_actor.apps.chaos.ledger import TaskRecord, Told
-from mesos_actor.apps.chaos.load import History, Instance, read_histories, write_histories
+from mesos_actor.apps.chaos.load import History, Instance, TaskRecord, Told, read_histories, write_histories
 from mesos_actor.protocol.task_state import Reason, TaskState
 
 S, R = TaskState, Reason

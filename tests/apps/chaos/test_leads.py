@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
-from mesos_actor.apps.chaos.leads import Lead, Leads, doubles
+from mesos_actor.apps.chaos.processes import Lead, Leads, doubles
 
 
 def line(second: int, term: int) -> str:

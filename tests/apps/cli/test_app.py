@@ -5,33 +5,27 @@ from __future__ import annotations
 import pytest
 import typer
 
-from mesos_actor.apps.cli import operate
-from mesos_actor.apps.cli.app import MODULES, application, run
+from mesos_actor.apps.cli.app import COMMANDS, application, run
 
 
 def names(app: typer.Typer) -> list[str]:
     return list(typer.main.get_command(app).commands)  # type: ignore[attr-defined]
 
 
-def commands_of(module: str) -> list[str]:
-    if module != "operate":
-        return list(MODULES[module])
-    app = typer.Typer(add_completion=False)
-    operate.register(app)
-    commands = (str(one.name or getattr(one.callback, "__name__", "")) for one in app.registered_commands)
-    return [*commands, *(str(group.name) for group in app.registered_groups)]
-
-
-@pytest.mark.parametrize("module", MODULES)
-def test_each_module_has_the_commands_that_lead_to_it(module: str) -> None:
-    for command in commands_of(module):
-        assert names(application(command)) == [command]
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_command_is_built_without_the_others(command: str) -> None:
+    assert names(application(command)) == [command]
 
 
 def test_a_word_that_is_no_command_gets_all_of_them() -> None:
-    everything = [command for module in MODULES for command in commands_of(module)]
+    assert names(application("--help")) == names(application("bogus")) == list(COMMANDS)
 
-    assert sorted(names(application("--help"))) == sorted(names(application("bogus"))) == sorted(everything)
+
+def test_a_command_runs_although_it_is_not_the_first_word(capsys: pytest.CaptureFixture[str]) -> None:
+    with pytest.raises(SystemExit):
+        run(["--", "completion", "bash"])
+
+    assert "_MESOS_ACTOR_COMPLETE" in capsys.readouterr().out
 
 
 def test_a_group_without_a_known_command_lists_its_commands(capsys: pytest.CaptureFixture[str]) -> None:

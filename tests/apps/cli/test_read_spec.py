@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.cli.submission import spec_files
+from mesos_actor.apps.cli.submission import local_files as spec_files
 from mesos_actor.protocol.errors import InvalidInput
 
 

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import os
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 
+import mesos_actor
 from mesos_actor._version import __version__
 from mesos_actor.apps.cli import app
 from mesos_actor.apps.cli.views.status_view import quick_options
-from mesos_actor.apps.terminal.help_page import SECTIONS
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
 from mesos_actor.runtime.connection import Connection
 
@@ -387,4 +389,13 @@ def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: 
     monkeypatch.setenv("COLUMNS", "80")
     lines = [line.split(maxsplit=1) for line in cli("--help").out.splitlines()]
 
-    assert [name for listed in SECTIONS.values() for name, text in listed.items() if [name, text] not in lines] == []
+    assert [name for name, entry in app.COMMANDS.items() if [name, entry.summary] not in lines] == []
+
+
+def test_the_package_loads_the_names_that_type_checkers_see() -> None:
+    source = ast.parse(Path(mesos_actor.__file__).read_text())
+    imports = (node for node in ast.walk(source) if isinstance(node, ast.ImportFrom))
+    seen = {one.asname: str(node.module) for node in imports for one in node.names if one.asname}
+
+    assert sorted(seen) == dir(mesos_actor) == vars(mesos_actor)["__all__"]
+    assert all(getattr(mesos_actor, name) is getattr(import_module(home), name) for name, home in seen.items())

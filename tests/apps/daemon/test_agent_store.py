@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.daemon.agent_store import open_agents_store, replaced_store
+from mesos_actor.apps.daemon.agent_assembly import open_agents_store, replaced_store
 from mesos_actor.isolation.launcher.exit_log import ExitLog
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.launcher.wire import LOG_NAME

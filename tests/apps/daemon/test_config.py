@@ -215,8 +215,8 @@ def test_a_name_with_its_unit_takes_a_bare_number() -> None:
 def test_sizes_may_carry_a_unit(value: object, size_bytes: int) -> None:
     config = load({"agent.images_max_bytes": value})
 
-    assert config.agent_settings(Resources()).images_max_bytes == size_bytes
-    assert load().agent_settings(Resources()).images_max_bytes == 20 << 30
+    assert config.agent_settings().images_max_bytes == size_bytes
+    assert load().agent_settings().images_max_bytes == 20 << 30
 
 
 def test_some_limits_may_be_zero() -> None:
@@ -226,19 +226,17 @@ def test_some_limits_may_be_zero() -> None:
 
 
 def test_agent_settings_hold_what_was_given() -> None:
-    config = load({"masters": "h1", "attributes": "rack:2", "hostname": "w", "agent.max_tasks": 9})
+    config = load(
+        {"masters": "h1", "attributes": "rack:2", "hostname": "w", "resources": "cpus:4", "agent.max_tasks": 9}
+    )
 
-    settings = config.agent_settings(Resources.of(cpus=4), version="1.2")
-
-    assert settings == AgentSettings(
+    assert config.agent_settings() == AgentSettings(
         hostname="w",
         masters=(Address("tcp://h1:5050/master"),),
         resources=Resources.of(cpus=4),
         attributes=config.attributes,
-        version="1.2",
         max_tasks=9,
     )
-    assert config.agent_settings(Resources(), (Address("/master"),)).masters == (Address("/master"),)
 
 
 def test_resources_and_attributes_may_lie_in_files(tmp_path: Path) -> None:

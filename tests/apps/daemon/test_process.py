@@ -20,7 +20,6 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.containers import ForgetContainer, RecoverContainers
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.runtime.checksummed import seal_line
 from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime
@@ -92,7 +91,7 @@ def test_only_the_own_agent_touches_the_keys_of_executors(tmp_path: Path, opened
     opened.append(runtime)
     process.listener.transport = keys  # type: ignore[assignment]
     port: Any = next(cell.port for cell in runtime._ports if cell.name == "containerizer")
-    port._inner._inner._inner._ends = ExitReporter(cast(Any, Quiet()), lambda: ())
+    port._inner._inner._inner._reporter = ExitReporter(cast(Any, Quiet()), lambda: ())
     executor = ContainerId("e.0123456789ab")
     for message in (ForgetContainer(executor), RecoverContainers((), executors=(executor,))):
         port.on_message(Address("peer:1/x"), "", Principal("bob"), message)
@@ -181,7 +180,7 @@ def test_an_agent_of_a_cluster_refuses_a_host_that_cannot_keep_limits(tmp_path: 
 
 
 @pytest.mark.skipif(possible_here().name == "cgroups", reason="not applicable: this host can do cgroups")
-def test_the_trial_goes_on_without_limits_and_says_so_to_the_master(tmp_path: Path) -> None:
+def test_the_trial_goes_on_without_limits_and_says_so(tmp_path: Path) -> None:
     process = host(tmp_path)
     process.log = log = MemoryLog()
 
@@ -189,5 +188,3 @@ def test_the_trial_goes_on_without_limits_and_says_so_to_the_master(tmp_path: Pa
 
     assert (choice.name, "are not kept apart" in choice.warning) == ("process", True)
     assert len(log.events("isolation")) == 1
-    settings = process.config.agent_settings(Resources(), (), "1", choice.name, choice.warning)
-    assert (settings.isolation, settings.isolation_warning) == ("process", choice.warning)

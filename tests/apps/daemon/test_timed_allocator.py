@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from mesos_actor.actors.master_parts.term_metrics import timer_metrics
-from mesos_actor.apps.daemon.timed_allocator import TimedAllocator
+from mesos_actor.apps.daemon.master_assembly import TimedAllocator
 
 
 def test_each_run_gives_one_sample() -> None:

@@ -10,9 +10,8 @@ import dns.message
 import pytest
 
 from mesos_actor.actors.endpoint_list import Endpoint, EndpointList
-from mesos_actor.features.dns.shell import cache
-from mesos_actor.features.dns.shell.server import serving
-from mesos_actor.features.dns.shell.zone import Zone
+from mesos_actor.features.dns.shell import endpoints as cache
+from mesos_actor.features.dns.shell.server import Zone, serving
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.messages.values import NamedPort
 

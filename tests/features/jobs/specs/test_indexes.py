@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.features.jobs.specs.indexes import index_texts, parse_indexes
+from mesos_actor.features.jobs.specs.fields import index_texts, parse_indexes
 
 
 def test_neighbours_are_written_as_ranges() -> None:

@@ -1,4 +1,4 @@
-"""The table `container` of a batch's or service's spec, and the same from options of the command line.
+"""The tables within a spec: `container`, `health_check`, `readiness_check` and a service's `volume`. For example:
 
 [task.container]
 image = "python:3.12"
@@ -15,10 +15,127 @@ from collections.abc import Sequence
 import msgspec
 
 from ....protocol.errors import InvalidInput
-from ....protocol.messages.values import Command, ContainerSpec, GroupVolume, PortMapping, Volume
-from ....protocol.resources.text import shown
+from ....protocol.messages.values import (
+    COMMAND,
+    HTTP,
+    HTTPS,
+    TCP,
+    Check,
+    Command,
+    ContainerSpec,
+    GroupVolume,
+    PortMapping,
+    Volume,
+)
+from ....protocol.resources.details import volume_id_error
+from ....protocol.resources.entry import MAX_SCALAR_MILLI
+from ....protocol.resources.text import milli_of, shown
+from ....protocol.validation.checks import RANGES, check_error
 from ....protocol.validation.container import container_error
 from ....protocol.validation.network import MAX_PORT, MAX_PORTS
+from .fields import Amount, check_text, duration_ms
+
+MAX_COPIES = 500
+"""Copies of a service with a volume: one page of the query `volumes` lists them all."""
+
+
+class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A persistent volume for each copy."""
+
+    name: str
+    size: Amount
+    """MB, or a text with a unit."""
+    path: str = ""
+    """Where the copy sees it: a name in its sandbox or, with an image, any path. Default: `name`."""
+    disk: str = ""
+    """The directory of an additional disk of the agents. Default: the disk of their work directories."""
+
+    @property
+    def size_milli(self) -> int:
+        """Raises InvalidInput."""
+        return milli_of("volume.size", self.size, sized=True)
+
+    def id_of(self, service: str, index: int) -> str:
+        """The id of the volume of a copy."""
+        return f"{service}.{self.name}.{index}"
+
+    def check(self, service: str, instances: int) -> None:
+        """Raises InvalidInput."""
+        if problem := volume_id_error(self.name) or volume_id_error(self.id_of(service, MAX_COPIES)):
+            raise InvalidInput(f"volume.name: {problem}")
+        if not 0 < self.size_milli <= MAX_SCALAR_MILLI:
+            raise InvalidInput(f"volume.size: {shown(self.size)} is not a size; write one like '10GiB'")
+        if self.disk and not self.disk.startswith("/"):
+            raise InvalidInput(f"volume.disk: {shown(self.disk)} is not an absolute path; give it as the agents do")
+        if instances > MAX_COPIES:
+            raise InvalidInput(f"instances: {instances} is more than the {MAX_COPIES} of a service with a volume")
+
+
+_PROBES = (HTTP, HTTPS, TCP, COMMAND, "shell")
+
+
+class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A readiness check. Exactly one of `http`, `https`, `tcp`, `command` and `shell` is given."""
+
+    http: str = ""
+    """The path to request."""
+    https: str = ""
+    tcp: bool = False
+    command: tuple[str, ...] = ()
+    shell: str = ""
+    port: int | str | None = None
+    """A number, or the variable that holds it; default: PORT0. A published variable means its container port."""
+    delay: Amount = "1s"
+    interval: Amount = "2s"
+    timeout: Amount = "5s"
+    consecutive_failures: int = 3
+
+    def to_check(self, command: Command, where: str) -> Check:
+        """Return the check for the task with this command, whose ports are assigned. Raises InvalidInput."""
+        given = [name for name in _PROBES if getattr(self, name)]
+        if len(given) != 1:
+            raise InvalidInput(f"{where}: has {' and '.join(given) or 'no probe'}; give one of {', '.join(_PROBES)}")
+        argv = ("/bin/sh", "-c", self.shell) if self.shell else self.command
+        check_text("".join(argv), where)
+        check = Check(
+            COMMAND if argv else given[0],
+            argv,
+            port=0 if argv and self.port is None else self._port(command, where),
+            path=self.http or self.https or "/",
+            delay_ms=self._time_ms("delay", where),
+            interval_ms=self._time_ms("interval", where),
+            timeout_ms=self._time_ms("timeout", where),
+            grace_ms=self._time_ms("grace", where) if isinstance(self, HealthCheckTable) else 0,
+            consecutive_failures=self.consecutive_failures,
+        )
+        if problem := check_error(check, command.container):
+            raise InvalidInput(f"{where}: {problem}")
+        return check
+
+    def _time_ms(self, field: str, where: str) -> int:
+        value, (least, most) = getattr(self, field), RANGES[f"{field}_ms"]
+        if not least <= (time_ms := duration_ms(value, f"{where}.{field}")) <= most:
+            raise InvalidInput(f"{where}.{field}: {shown(value)} is not from {least}ms to {most // 86_400_000}d")
+        return time_ms
+
+    def _port(self, command: Command, where: str) -> int:
+        if isinstance(self.port, int):
+            return self.port
+        name = "PORT0" if self.port is None else self.port
+        digits = command.env.get(name, "")
+        if not digits.isdecimal() or len(digits) > len("65535"):
+            raise InvalidInput(f"{where}.port: the task has no port {shown(name)}; raise `ports`, or give a number")
+        published = () if command.container is None else command.container.ports
+        inside = {one.host_port: one.container_port for one in published if one.protocol == TCP}
+        return inside.get(int(digits), int(digits))
+
+
+class HealthCheckTable(CheckTable, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A health check."""
+
+    grace: Amount = "1m"
+    """Failures do not count for this long after the task's start, unless a probe has passed."""
+
 
 _MODES = {"ro": True, "rw": False}
 _PUBLISHED = re.compile(r"(PORT)?([0-9]{1,5}):([0-9]{1,5})(?:/(tcp|udp))?", re.ASCII).fullmatch

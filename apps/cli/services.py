@@ -1,4 +1,4 @@
-"""Operator commands: service apply|list|scale|restart|retry|rollback|remove, weight, gone, completion."""
+"""Commands for services: service apply|list|scale|restart|retry|rollback|remove."""
 
 from __future__ import annotations
 
@@ -9,25 +9,15 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from ...protocol.errors import InvalidInput, Unavailable
-from ...protocol.ids import AgentId, Role, role_error
-from ...runtime.connection import Connection, new_id
+from ...features.jobs.specs.fields import duration_ms
+from ...protocol.errors import Unavailable
+from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, whole
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group, whole
 from .output import Column, Row, fail, note, print_rows
-
-
-def register(app: typer.Typer) -> None:
-    """Add this module's commands."""
-    service = typer.Typer(help="Keep N copies of a task running: apply, list, scale, rollback.", no_args_is_help=True)
-    for command in (apply, list_services, scale, restart, retry, rollback, remove):
-        service.command(name="list" if command is list_services else None)(command)
-    app.add_typer(service, name="service")
-    for other in (weight, gone, completion):
-        app.command()(other)
-
+from .submission import jobs
 
 SERVICES = (
     Column("SERVICE", "name"),
@@ -45,6 +35,7 @@ LOOK_AGAIN_S = 0.5
 """Polling interval while waiting for an update."""
 PATIENCE_S = 3.0
 """Shorter delays of an update are not reported, because every copy has to wait for an offer."""
+Name = Annotated[str, typer.Argument(help="The service's name.")]
 Wait = Annotated[
     bool, typer.Option("--wait", help="Return when every copy runs it; with status 1 when it does not come up.")
 ]
@@ -70,8 +61,7 @@ def apply(
     """
     from ...features.jobs.hosting.submission import Submission, check_record_size
     from ...features.jobs.specs.jobs import service_spec
-    from .submission import jobs
-    from .submission.spec_files import read_spec
+    from .submission.local_files import read_spec
 
     data = read_spec(file)
     spec = service_spec(data)
@@ -79,12 +69,10 @@ def apply(
     found = _services(cluster, spec.name)
     # Any framework can take a service's name and labels. One of another role must not be sent the spec.
     running = [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
-    if len(running) > 1:
-        fail(jobs.ambiguity("services", spec.name, running))
     framework_id = ""
     if running:
         try:
-            shown = _instruct(cluster, running[0], {"do": "apply", "spec": data})
+            shown = _instruct(cluster, jobs.the_only("service", spec.name, running), {"do": "apply", "spec": data})
             framework_id = shown["framework_id"]
         except Unavailable:
             if _services(cluster, spec.name):
@@ -102,11 +90,9 @@ def apply(
 def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The services and their copies. FAILURES counts how often in a row copies have ended by their own fault: look at
     mesos-actor tasks, and at their logs."""
-    from .submission.jobs import describe
-
     rows: list[Row] = []
     found = _services(cluster, "")
-    for framework, shown in zip(found, describe(cluster, found), strict=True):
+    for framework, shown in zip(found, jobs.describe(cluster, found), strict=True):
         state = "removing" if shown.get("removing") else "active"
         row: Row = {**shown, "copies": []} if "away" in shown else {**shown, "state": state}
         if not _is_readable(row):
@@ -189,46 +175,32 @@ def _failing(name: str, copy: Row) -> str:
 
 
 def scale(
-    name: Annotated[str, typer.Argument(help="The service's name.")],
+    name: Name,
     instances: Annotated[int, typer.Argument(help="How many copies.", parser=whole(0))],
     cluster: Connection = CLUSTER,
 ) -> None:
     """Have another number of copies; those that run are not replaced."""
-    framework = _the_service(cluster, name)
-    _instruct(cluster, framework, {"do": "scale", "instances": instances})
+    _instruct(cluster, _the_service(cluster, name), {"do": "scale", "instances": instances})
     print(f"{name}: {instances} wanted")
 
 
-def restart(
-    name: Annotated[str, typer.Argument(help="The service's name.")],
-    wait: Wait = False,
-    cluster: Connection = CLUSTER,
-) -> None:
+def restart(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
     """Replace every copy by a new one of the same version, as an update does."""
     _change(cluster, name, "restart", wait)
 
 
-def retry(
-    name: Annotated[str, typer.Argument(help="The service's name.")],
-    wait: Wait = False,
-    cluster: Connection = CLUSTER,
-) -> None:
+def retry(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
     """Try now what waits after failures, was given up, or belongs to an update that has stopped."""
     _change(cluster, name, "retry", wait)
 
 
-def rollback(
-    name: Annotated[str, typer.Argument(help="The service's name.")],
-    wait: Wait = False,
-    cluster: Connection = CLUSTER,
-) -> None:
+def rollback(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
     """Go back to the last version before this one that ran well, copy by copy. The number of copies stays as it is."""
     _change(cluster, name, "rollback", wait)
 
 
 def _change(cluster: Connection, name: str, what: str, wait: bool) -> None:
-    framework = _the_service(cluster, name)
-    shown = _instruct(cluster, framework, {"do": what})
+    shown = _instruct(cluster, _the_service(cluster, name), {"do": what})
     print(f"{name}: {what}, to run version {shown['version']}", flush=True)
     if not shown["instances"]:
         note(f"mesos-actor: {name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
@@ -239,13 +211,10 @@ def _change(cluster: Connection, name: str, what: str, wait: bool) -> None:
 def _wait_until_updated(cluster: Connection, name: str) -> None:
     """Return when every copy runs the wanted version and is healthy. Ends with status 1 when the update has stopped, or
     a new service does not come up."""
-    from ...features.jobs.specs.durations import duration_ms
-
     told, last, since_s = "", "", time.monotonic()
     with activity(f"waiting for {name}") as shown:
         while True:
-            framework = _the_service(cluster, name)
-            row = _instruct(cluster, framework, {"do": "show"})
+            row = _instruct(cluster, _the_service(cluster, name), {"do": "show"})
             update = row["update"]
             if update["healthy"] == row["instances"] and not update["behind"]:
                 return
@@ -271,30 +240,20 @@ def _wait_until_updated(cluster: Connection, name: str) -> None:
             time.sleep(LOOK_AGAIN_S)
 
 
-def remove(name: Annotated[str, typer.Argument(help="The service's name.")], cluster: Connection = CLUSTER) -> None:
+def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     """End a service and all its copies. Their volumes stay until `volume destroy`."""
-    framework = _the_service(cluster, name)
-    _instruct(cluster, framework, {"do": "remove"})
+    _instruct(cluster, _the_service(cluster, name), {"do": "remove"})
     print(f"{name}: being removed")
 
 
 def _services(cluster: Connection, name: str) -> list[Row]:
     """Return the services that have not ended, optionally filtered by name."""
-    from .submission.jobs import named
-
-    rows = named(cluster, name)
+    rows = jobs.named(cluster, name)
     return [row for row in rows if row.get("labels", {}).get("mesos-actor/kind") == "service"]
 
 
 def _the_service(cluster: Connection, name: str) -> Row:
-    from .submission.jobs import ambiguity
-
-    found = _services(cluster, name)
-    if not found:
-        fail(f"there is no service {name!r}; see: mesos-actor service list")
-    if len(found) > 1:
-        fail(ambiguity("services", name, found))
-    return found[0]
+    return jobs.the_only("service", name, _services(cluster, name))
 
 
 def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> dict[str, Any]:
@@ -304,52 +263,16 @@ def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> di
             f"the scheduler of service {framework['name']} is {framework['state']}, and is not run by the cluster; "
             f"start its program again, or end the service with: mesos-actor teardown {framework['framework_id']}"
         )
-    from .submission.jobs import instruct
-
-    return instruct(cluster, framework["framework_id"], wanted)
+    return jobs.instruct(cluster, framework["framework_id"], wanted)
 
 
-def weight(
-    role: Annotated[str, typer.Argument(help="The role.")],
-    value: Annotated[str, typer.Argument(help="Its weight; 1 is the default, 2 gets twice as much.")],
-    cluster: Connection = CLUSTER,
-) -> None:
-    """Set how much a role counts when roles compete."""
-    from ...protocol.messages.clients import SetRoleWeight
-    from ...protocol.resources.bundle import Resources
-
-    if problem := role_error(role):
-        raise typer.BadParameter(problem)
-    try:
-        weight_milli = Resources.parse(f"weight:{value}").scalar("weight")
-    except InvalidInput:
-        weight_milli = 0
-    if weight_milli <= 0:
-        raise typer.BadParameter(f"{value} is no weight; give a number above 0 with at most three decimals")
-    cluster.order(SetRoleWeight(new_id(), Role(role), weight_milli))
-    print(f"{role}: weight {value}")
-
-
-def gone(agent: Annotated[str, typer.Argument(help="The agent's id.")], cluster: Connection = CLUSTER) -> None:
-    """Declare that an agent never comes back: its tasks are gone and its id is banned."""
-    from ...protocol.messages.clients import MarkAgentGone
-
-    cluster.order(MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
-    print(f"{agent} is gone")
-
-
-def completion(shell: Annotated[str, typer.Argument(help="bash, zsh or fish.")] = "bash") -> None:
-    """Print the script for completion in your shell. It completes commands, options, and the names of tasks, hosts,
-    services and frameworks.
-
-    \b
-    Example: mesos-actor completion bash > ~/.local/share/bash-completion/completions/mesos-actor
-    """
-    from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
-
-    from .app import COMPLETE_VARIABLE
-
-    if shell not in ("bash", "zsh", "fish"):
-        raise typer.BadParameter(f"{shell} is not one of bash, zsh, fish")
-    completion_init()
-    print(get_completion_script(prog_name="mesos-actor", complete_var=COMPLETE_VARIABLE, shell=shell))
+service = Group(
+    "Keep N copies of a task running: apply, list, scale, rollback.",
+    apply,
+    list_services,
+    scale,
+    restart,
+    retry,
+    rollback,
+    remove,
+)

@@ -12,10 +12,10 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.apps.cli import app, operate
-from mesos_actor.apps.cli.operate import SERVICES, why_blocked
+from mesos_actor.apps.cli import app, services
 from mesos_actor.apps.cli.operators import access
 from mesos_actor.apps.cli.output import print_rows
+from mesos_actor.apps.cli.services import SERVICES, why_blocked
 from mesos_actor.apps.cli.submission import jobs
 from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
@@ -103,7 +103,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     """The last copy of one that was removed ends between two questions to the master."""
     there: list[dict[str, Any]] = [row(labels={"mesos-actor/kind": "service"}, roles=["*"])]
 
-    def order(*_: Any) -> None:
+    def instruct(*_: Any) -> None:
         there[:] = [] if is_gone else there
         raise Unavailable("Framework c-0000 is not connected")
 
@@ -111,7 +111,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
         return list(there)
 
     monkeypatch.setattr(Connection, "query", query)
-    monkeypatch.setattr(Connection, "order", order)
+    monkeypatch.setattr(jobs, "instruct", instruct)
     monkeypatch.setattr(jobs, "submit", lambda *_: "c-0001")
     (tmp_path / "web.toml").write_text('name = "web"\nshell = "true"\n')
     with pytest.raises(SystemExit) as ended:
@@ -179,9 +179,9 @@ def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -
 def test_restart_of_a_service_without_copies_says_how_to_start_them(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], instances: int
 ) -> None:
-    monkeypatch.setattr(operate, "_the_service", lambda *_: row())
-    monkeypatch.setattr(operate, "_instruct", lambda *_: row(version=1, instances=instances))
-    operate.restart("web")
+    monkeypatch.setattr(services, "_the_service", lambda *_: row())
+    monkeypatch.setattr(services, "_instruct", lambda *_: row(version=1, instances=instances))
+    services.restart("web")
 
     assert ("service scale web N" in capsys.readouterr().err) == (instances == 0)
 

@@ -1,17 +1,37 @@
-"""`submit --again`: resubmits the unfinished part of an ended batch as a new batch."""
+"""`mesos-actor submit`. With `--again` it resubmits the unfinished part of an ended batch as a new batch."""
 
 from __future__ import annotations
 
-from typing import Any
+from functools import partial
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
 
 from ....features.jobs.batch.state import BatchState
-from ....features.jobs.specs.indexes import index_texts
+from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import batch_spec
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
 from ....runtime.connection import Connection
+from ..options import AFTER_DASHES, SLOWEST_CLUSTER
 from . import jobs
+from . import local_files as spec_files
+from .local_files import with_local_files
+from .one_command import (
+    FROM_INPUT,
+    ITEMS,
+    Given,
+    changed_fields,
+    command_lines,
+    is_spec,
+    refuse_task_options,
+    with_task_options,
+    without_spec_location,
+)
+from .output_files import submit_batch
 
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
@@ -83,3 +103,88 @@ def _changed(group: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     files = {file["name"]: file for file in (*group.get("files", ()), *changes.get("files", ()))}
     uris = dict.fromkeys((*group.get("uris", ()), *changes.get("uris", ())))
     return {**group, **changes, "files": list(files.values()), "uris": list(uris)}
+
+
+@with_task_options
+def submit(
+    ctx: typer.Context,
+    words: Annotated[
+        list[str] | None,
+        typer.Argument(
+            metavar="FILE | -- CMD…",
+            help="The batch, as TOML or JSON; - reads that from standard input, or commands, one a line. Or a command "
+            "after --, as for run.",
+        ),
+    ] = None,
+    *,
+    after: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="ID[:failed|:ended]",
+            help="Begin when this other batch has finished, has failed, or has ended in any way; may be repeated.",
+        ),
+    ] = None,
+    again: Annotated[
+        str,
+        typer.Option(
+            metavar="ID",
+            help="Submit a batch anew that has ended, and run only what has not finished. With --mem 4GiB it has more "
+            "memory, with --uri part.sh a mended file.",
+        ),
+    ] = "",
+    given: Given,
+    cluster: Connection = SLOWEST_CLUSTER,
+) -> None:
+    """Start a batch and return; prints its id. The cluster runs the batch's scheduler.
+
+    Tasks write the files of --stdout and --stderr where their host shares the directory; `wait` fetches the others.
+
+    \b
+    Examples:
+      mesos-actor submit --uri part.sh --instances 100 --max-running 10 -- ./part.sh
+      mesos-actor submit --cwd "$PWD" --each --max-failures 5 -- gzip ::: "${files[@]}"
+      mesos-actor submit - < commands.txt        one a line
+      mesos-actor submit --after ID --uri report.sh -- ./report.sh
+      mesos-actor submit --again ID
+      mesos-actor submit jobs.toml        with jobs.toml:
+        name = "count"
+        [[task]]
+        name = "map"
+        command = ["python3", "map.py"]
+        instances = 20
+        retries = 2
+        [[task]]
+        name = "reduce"
+        command = ["python3", "reduce.py"]
+        after = ["map"]
+    """
+    by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
+    if bool(again) + (by_options or len(words or []) == 1) != 1:
+        raise typer.BadParameter("give one FILE, or a command after --, or --again ID")
+    raw = b""
+    if words == [FROM_INPUT] and not by_options:
+        raw = spec_files.read_file(Path(FROM_INPUT))
+        if not is_spec(raw):
+            words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
+    predecessor = ""
+    if again:
+        data, predecessor = rest_of(cluster, again, with_local_files(changed_fields(ctx, given)))
+    elif by_options:
+        data = with_local_files(given(words or []))
+    else:
+        refuse_task_options(ctx, given)
+        file = Path((words or [""])[0])
+        data = spec_files.parse_spec(file, raw or spec_files.read_file(file))
+    if after and isinstance(data, dict):
+        data = {**data, "after": after if again else [*data.get("after", []), *after]}
+    try:
+        spec = batch_spec(data)
+        spec.check_names()
+    except InvalidInput as error:
+        raise (without_spec_location(error, data, "submit") if by_options else error) from None
+    for other, _ in spec.others():
+        if not cluster.query("frameworks", {"framework_id": other}):
+            raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
+    submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
+    # The cluster creates only one job for an operation id, so a batch gets only one successor.
+    print(submit_batch(cluster, spec, submission, again and f"again-{predecessor}"))

@@ -1,0 +1,213 @@
+"""Assembly of a master: its ports, its actor and its gateway. An agent does not import this module."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import ctypes
+import random
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+
+from ...actors.allocator.drf_allocator import DrfAllocator
+from ...actors.allocator.interface import Allocation
+from ...actors.master import Master
+from ...actors.master_parts.registry_client import MAX_SAMPLES
+from ...actors.metrics.series import Histogram
+from ...features.extensions import MASTER_EXTENSIONS
+from ...features.gateway.metrics.metered_master import MeteredMaster
+from ...features.history.shell.database import FileDatabase
+from ...features.history.shell.port import HistoryPort, Retention
+from ...features.jobs.shell.port import SchedulersPort
+from ...protocol.errors import ConfigError
+from ...protocol.messages.history import TaskHistory
+from ...protocol.messages.records import Location
+from ...raft.background_sync import Action, BackgroundSyncPort
+from ...raft.files import DirectoryFiles
+from ...raft.node import RegistryPort
+from ...raft.node_settings import NodeSettings
+from ...runtime.logs import Log
+from ...runtime.loop import Runtime
+from ...runtime.reserve import Reserve
+from ...runtime.work_directory import REGISTRY_DIRECTORY, location_of
+from ...transport.security import Keys
+from ...transport.zmq import ZmqTransport
+from ..gateway.supervisor import GatewayConfig, GatewaySupervisor
+from .process_metrics import of_leader
+from .start_config import ProcessRole, StartConfig, own_hosts, own_master
+
+
+class TimedAllocator(DrfAllocator):
+    """Times its runs for actors/master_parts/term_metrics.py, because actors may not read a clock."""
+
+    def __init__(self, max_outstanding_share_permille: int) -> None:
+        super().__init__(max_outstanding_share_permille)
+        self.runs = 0
+        self.run_times_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
+        self.run_durations = Histogram()
+
+    def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
+        started_s = time.perf_counter()
+        allocations = super().allocate(now_us, rng)
+        self.runs += 1
+        duration_s = time.perf_counter() - started_s
+        self.run_times_ms.append(1_000 * duration_s)
+        self.run_durations.add(duration_s)
+        return allocations
+
+
+class SyncThread:
+    """The thread on which a master syncs its registry's log when the disk is slow. Its first work creates it."""
+
+    def __init__(self) -> None:
+        self._pool = ThreadPoolExecutor(1, "registry")
+
+    def start(self, work: Action, on_done: Action) -> Action:
+        """See background_sync.Background. Call it on the running loop."""
+        loop = asyncio.get_running_loop()
+
+        def run() -> None:
+            try:
+                work()
+            finally:
+                loop.call_soon_threadsafe(on_done)
+
+        return self._pool.submit(run).result
+
+
+M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
+"""Parameters of mallopt(3)."""
+MAPPED_FROM_BYTES = 512 << 10
+KEPT_FREE_BYTES = 4 << 20
+
+
+def return_long_blocks() -> None:
+    """Give each long block a mapping of its own, so that the memory of long frames returns to the system.
+
+    By default glibc raises that threshold to the longest block freed so far, up to 32 MiB, and keeps shorter blocks in
+    its heaps. Does nothing with musl, which has no `mallopt` and a fixed threshold.
+    """
+    mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
+    if mallopt is not None:
+        mallopt(M_MMAP_THRESHOLD, MAPPED_FROM_BYTES)
+        mallopt(M_TRIM_THRESHOLD, KEPT_FREE_BYTES)
+
+
+HISTORY_DIRECTORY = "history"
+LOW_FACTOR = 2
+"""The history stops at this multiple of `disk_low_bytes`, before the master reports a full disk."""
+
+
+class MasterAssembly:
+    """`transport` may be called once the runtime has started."""
+
+    def __init__(
+        self, config: StartConfig, part: ProcessRole, keys: Keys | None, transport: Callable[[], ZmqTransport]
+    ) -> None:
+        self.config = config
+        #: The keys that encrypt secrets. The daemon replaces them in a rotation.
+        self.sealing_keys = () if keys is None else keys.sealing_keys
+        self._part = part
+        self._keys = keys
+        self._transport = transport
+        self._directory = config.directory(part.role)
+        self._name = own_master(config, part, own_hosts(config.masters))
+        self._history: HistoryPort | None = None
+
+    def reload(self, config: StartConfig) -> None:
+        """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
+        self.config = config
+        self._registry.use_settings(NodeSettings().with_master(config.master))
+        if self._history is not None:
+            self._history.retention = self._retention()
+
+    def add_to(self, runtime: Runtime, reserve: Reserve) -> None:
+        """Add the ports and the actor. Raises ConfigError."""
+        return_long_blocks()
+        self._registry = self._registry_port(reserve)
+        runtime.add_port("registry", self._registry)
+        if self.config.master.history_max_age_ms > 0:
+            self._history = self._history_port(runtime)
+            runtime.add_port("history", self._history)
+        schedulers = SchedulersPort(f"{__package__}.schedulers", self._transport, self.config.log_json)
+        runtime.add_port("schedulers", schedulers)
+        runtime.spawn("master", partial(self._master, runtime))
+
+    def _master(self, runtime: Runtime) -> Master:
+        settings, keeps_history = self.config.master, self._history is not None
+        share_permille = settings.max_outstanding_share_permille
+        if self.config.http:
+            measure = partial(of_leader, runtime, self._registry, self._history)
+            allocator = partial(TimedAllocator, share_permille)
+            made: Master = MeteredMaster(settings, allocator, measure, keeps_history, MASTER_EXTENSIONS)
+        else:
+            made = Master(settings, partial(DrfAllocator, share_permille), keeps_history, MASTER_EXTENSIONS)
+        made.cluster_keys = lambda: self.sealing_keys
+        return made
+
+    def _registry_port(self, reserve: Reserve) -> RegistryPort:
+        is_alone = self._part.role == "both"
+        return BackgroundSyncPort(
+            SyncThread().start,
+            lambda: DirectoryFiles(self._directory / REGISTRY_DIRECTORY, reserve.give_up),
+            self._name,
+            self.config.masters,
+            "trial" if is_alone else self.config.registry_start,
+            "" if self._keys is None else self._keys.fingerprint,
+            NodeSettings().with_master(self.config.master),
+            # A single-host cluster moves as a whole, so its location needs no check.
+            location=Location() if is_alone else location_of(self._directory),
+        )
+
+    def _history_port(self, runtime: Runtime) -> HistoryPort:
+        def database(_outlet: object) -> FileDatabase:
+            directory = self._directory / HISTORY_DIRECTORY
+            return FileDatabase(directory, lambda: LOW_FACTOR * self.config.master.disk_low_bytes)
+
+        tracer = _tracer(runtime, self.config.otlp_endpoint) if self.config.otlp_endpoint else None
+        return HistoryPort(self._name, self.config.masters, database, self._retention(), tracer)
+
+    def _retention(self) -> Retention:
+        return Retention(self.config.master.history_max_age_ms * 1_000, self.config.master.history_max_bytes)
+
+    def gateway(self, log: Log) -> contextlib.AbstractAsyncContextManager[object]:
+        """Start the HTTP gateway, if there is one; it runs until the end of the returned context.
+
+        Stop the master within that context. A master that saw its gateway exit would start the failover timeouts of the
+        HTTP frameworks, which default to zero.
+        """
+        config = self.config
+        if not config.http:
+            return contextlib.nullcontext()
+        own = self._transport().node.removeprefix("tcp://")
+        others = [one for one in config.masters if one != own] if len(config.masters) > 1 else []
+        settings = GatewayConfig(
+            masters=(own, *others),
+            directory=str(self._directory),
+            authorized="" if self._keys is None else str(self._keys.authorized),
+            hostname=config.hostname,
+            attributes=config.attributes,
+            trust=config.http_trust,
+            tls=config.http_tls,
+            log_json=config.log_json,
+            log_level=config.log_level,
+        )
+        return contextlib.aclosing(GatewaySupervisor(settings, config.announce, log))
+
+
+def _tracer(runtime: Runtime, endpoint: str) -> Callable[[Sequence[TaskHistory]], None]:
+    try:
+        from ...features.history.shell.otlp import TaskTracer, http_exporter
+    except ImportError as error:
+        raise ConfigError(f"otlp_endpoint: {error}; in a checkout, run: pip install '.[tracing]'") from None
+
+    loop = asyncio.get_running_loop()
+
+    def warn(text: str) -> None:
+        with contextlib.suppress(RuntimeError):  # the process is ending, and its loop is closed
+            loop.call_soon_threadsafe(runtime.log.event, "warning", "traces_not_exported", {"text": text})
+
+    return TaskTracer(http_exporter(endpoint, warn)).export

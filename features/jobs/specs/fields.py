@@ -1,0 +1,110 @@
+"""The fields that specs share, as users write them: names, roles, texts, durations, and indexes such as `20-29`."""
+
+from __future__ import annotations
+
+import difflib
+import re
+from collections.abc import Iterable
+
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Role, id_error, is_plain, plain_name, role_error
+from ....protocol.resources.ranges import canonical
+from ....protocol.resources.text import shown
+from ....protocol.validation.rules import MAX_DURATION_MS
+
+
+def parse_indexes(items: Iterable[int | str], instances: int, field: str) -> frozenset[int]:
+    """Parse `items`, which are numbers or inclusive ranges. Raises InvalidInput for anything else, and for an index
+    that is out of range for `instances`."""
+    found: set[int] = set()
+    for item in items:
+        match = re.fullmatch(r"([0-9]{1,9})(?:-([0-9]{1,9}))?", str(item).strip())
+        if match is None:
+            raise InvalidInput(f"{field}: cannot read {shown(str(item))}; write numbers and ranges such as 3 and 20-29")
+        first, last = int(match[1]), int(match[2] or match[1])
+        if not first <= last < instances:
+            raise InvalidInput(f"{field}: {item} is not within 0-{instances - 1}, the indexes of {instances} instances")
+        found.update(range(first, last + 1))
+    return frozenset(found)
+
+
+def index_texts(indexes: Iterable[int]) -> list[str]:
+    """The shortest items that `parse_indexes` reads as these indexes, in order."""
+    ranges = canonical((index, index) for index in indexes)
+    return [str(first) if first == last else f"{first}-{last}" for first, last in ranges]
+
+
+_MAX_YEARS = MAX_DURATION_MS // (365 * 24 * 3_600 * 1_000)
+_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
+
+Amount = int | float | str
+"""An amount in user syntax: `2`, `0.5`, `"512MiB"`. Floats are parsed from their shortest representation."""
+
+
+def duration_ms(value: Amount, field: str) -> int:
+    """Milliseconds in `value`: a number of seconds, or a text with a unit such as `10m` or `500ms`."""
+    match = re.fullmatch(r"(\d+(?:\.\d{1,3})?)\s*([a-z]*)", str(value).strip())
+    unit = _UNITS_MS.get(match[2] or "s") if match else None
+    if match is None or unit is None:
+        raise InvalidInput(
+            f"{field}: cannot read {shown(value)} as a duration; write a number and one of ms, s, m, h, d"
+        )
+    whole, _, fraction = match[1].partition(".")
+    # Check the length first: Python refuses to convert very long digit strings.
+    if len(whole) > len(str(MAX_DURATION_MS)):
+        milliseconds = MAX_DURATION_MS + 1
+    else:
+        milliseconds = int(whole) * unit + int(fraction.ljust(3, "0") or 0) * unit // 1_000
+    if milliseconds > MAX_DURATION_MS:
+        raise InvalidInput(f"{field}: {shown(value)} is longer than {_MAX_YEARS} years; write a shorter time")
+    return milliseconds
+
+
+MAX_INSTANCES = 100_000
+"""The most tasks one batch or service may have."""
+
+
+def check_name(name: str, where: str) -> None:
+    """Refuse a name that cannot be part of an id."""
+    problem = id_error(name) or (f"{name!r} is longer than 64 characters" if len(name) > 64 else None)
+    if problem:
+        raise InvalidInput(f"{where}.name: {problem}")
+
+
+def check_plain(name: str, where: str) -> None:
+    """Refuse a name that would need quotes in a shell."""
+    if not is_plain(name):
+        text = f"{where}.name: {name!r} is part of its tasks' ids, which would need quotes in a shell"
+        raise InvalidInput(
+            f"{text}; call it {plain_name(name, 'work')!r}, or anything of letters, digits, '_', '.', '-'"
+        )
+
+
+def check_range(value: int, least: int, most: int, field: str) -> None:
+    """Refuse a number that is too small or too large."""
+    if not least <= value <= most:
+        raise InvalidInput(f"{field}: {value} is not from {least} to {most}")
+
+
+def check_role(role: str) -> None:
+    """Refuse an invalid role name."""
+    check_text(role, "role")
+    problem = role_error(Role(role))
+    if problem:
+        raise InvalidInput(f"role: {problem}")
+
+
+def nearest(word: str, known: list[str]) -> str:
+    """A suffix for an error text that suggests the closest known word; empty if there is none."""
+    close = difflib.get_close_matches(word, known, n=1)
+    return f"; did you mean {close[0]!r}?" if close else ""
+
+
+def check_text(text: str, field: str) -> None:
+    """Refuse a text that cannot be sent in a message or passed to a program."""
+    if "\0" in text:
+        raise InvalidInput(f"{field}: {shown(text)} has a NUL character in it; leave that out")
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        raise InvalidInput(f"{field}: {shown(text)} is not valid Unicode text; write it in UTF-8") from None

@@ -8,6 +8,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
+from mesos_actor.apps.cli.options import COMPLETE_VARIABLE
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.runtime import client
 
@@ -46,7 +47,7 @@ def test_bash_gets_the_names(
     monkeypatch.setattr(client.Client, "pages", pages)
     monkeypatch.setenv("MESOS_ACTOR_MASTERS", "127.0.0.1:7")
     monkeypatch.setenv("MESOS_ACTOR_INSECURE", "1")
-    monkeypatch.setenv(app.COMPLETE_VARIABLE, "complete_bash")
+    monkeypatch.setenv(COMPLETE_VARIABLE, "complete_bash")
     monkeypatch.setenv("COMP_WORDS", "\n".join(["mesos-actor", *words.split("|")]))
     monkeypatch.setenv("COMP_CWORD", str(words.count("|") + 1))
     with pytest.raises(SystemExit):

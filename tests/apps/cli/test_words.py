@@ -15,6 +15,7 @@ import pytest
 import mesos_actor
 from mesos_actor._version import __version__
 from mesos_actor.apps.cli import app
+from mesos_actor.apps.cli.options import COMPLETE_VARIABLE
 from mesos_actor.apps.cli.views.status_view import quick_options
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
 from mesos_actor.runtime.connection import Connection
@@ -376,7 +377,7 @@ def test_what_is_piped_into_head_is_no_failure() -> None:
         ("", "MESOS_ACTOR_MASTERS", ("", "")),
         ("--key-dir k --masters a --masters b", "HOME", ("b", "k")),
         *((words, "HOME", None) for words in ("--json", "--masters", "--timeout 1", "--masters a -h")),
-        *(("", name, None) for name in ("MESOS_ACTOR_INSECURE", "MESOS_ACTOR_MASTRES", app.COMPLETE_VARIABLE)),
+        *(("", name, None) for name in ("MESOS_ACTOR_INSECURE", "MESOS_ACTOR_MASTRES", COMPLETE_VARIABLE)),
     ],
 )
 def test_status_skips_the_parser_only_where_that_changes_nothing(

@@ -44,7 +44,7 @@ class Account(Struct, eq=False):
 
 
 class Accounts:
-    """The accounts of all principals. Call `add` and `take` for every change to a framework record."""
+    """The accounts of all principals. Call `add` and `remove` for every change to a framework record."""
 
     def __init__(self) -> None:
         self.of: dict[Principal, Account] = {}

@@ -99,14 +99,7 @@ class BackgroundSyncPort(RegistryPort):
         if self._wait is None or number != self.background_syncs:
             return
         wait, self._wait, self._settling = self._wait, None, False
-        try:
-            wait()
-        except DiskFull as error:
-            self._wait_for_room(error)
-        except Exception as error:
-            self._fail_on_bug(error)
-            raise
-        else:
+        if self._guarded(wait):
             super()._settle()
         if self._waiting:
             self._catch_up()

@@ -11,6 +11,7 @@ sync is then truncated and must be appended again, so that nothing depends on da
 
 from __future__ import annotations
 
+import contextlib
 import errno
 import os
 from collections.abc import Callable
@@ -22,10 +23,9 @@ from ..runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, 
 from ..runtime.reserve import FULL, REFUSED
 from ..runtime.store import lock_directory, sync_directory
 from ..transport.descriptors import reserved
-from .memory_files import REPLACE_STEPS, SECTOR_BYTES, Died, MemoryFiles
 
-__all__ = ["REPLACE_STEPS", "Died", "DirectoryFiles", "Files", "MemoryFiles"]
-
+SECTOR_BYTES = 512
+"""The unit that a disk writes atomically."""
 MAX_OPEN_FILES = 4
 """Descriptors kept open for appending. A log needs two: the current segment and the one just finished."""
 
@@ -145,7 +145,9 @@ class DirectoryFiles:
         if self._failed:
             raise StorageError(self._failed)
         try:
-            self._sync()
+            self._sync_all()
+            for name in list(self._open)[:-MAX_OPEN_FILES]:
+                os.close(self._open.pop(name))
         except OSError as error:
             if error.errno in FULL and self._discard_unsynced():
                 self._make_room()  # for the retry, which starts by appending again
@@ -170,12 +172,10 @@ class DirectoryFiles:
         self._attempt(name, lambda: self._remove(name))
 
     def mark(self, data: bytes) -> None:
-        try:
+        with contextlib.suppress(OSError):  # the previous mark is still valid
             if self._mark < 0:
                 self._mark = self._opened(MARK_NAME, os.O_WRONLY | os.O_CREAT)
             os.pwrite(self._mark, data, 0)
-        except OSError:
-            return  # the previous mark is still valid
 
     def marked(self) -> bytes:
         try:
@@ -255,11 +255,6 @@ class DirectoryFiles:
         self._open[name] = descriptor
         return descriptor
 
-    def _sync(self) -> None:
-        self._sync_all()
-        for name in list(self._open)[:-MAX_OPEN_FILES]:
-            os.close(self._open.pop(name))
-
     def _sync_all(self) -> None:
         for name in self._dirty:
             os.fdatasync(self._open[name])
@@ -302,10 +297,8 @@ class DirectoryFiles:
         self._unlink(name)
 
     def _unlink(self, name: str) -> None:
-        try:
+        with contextlib.suppress(FileNotFoundError):
             os.unlink(name, dir_fd=self._directory)
-        except FileNotFoundError:
-            return
 
     def _release(self, name: str) -> None:
         self._dirty.pop(name, None)

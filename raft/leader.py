@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from ..protocol.ids import OperationId, Term
 from ..protocol.messages.base import Message
-from ..protocol.messages.raft import Appended, ChunkTaken, Origin, TakeOver
+from ..protocol.messages.raft import Appended, AppendEntries, ChunkTaken, Origin, TakeOver
 from ..protocol.messages.registry import ReplaceMember
 from .log import Journal
 from .membership import Membership
@@ -68,7 +68,7 @@ class LedReplica(Protocol):
     def origin(self) -> Origin: ...
     def send(self, peer: str, message: Message) -> None: ...
     def submit(self, data: bytes) -> int: ...
-    def encoded_snapshot(self) -> tuple[int, int, bytes] | None: ...
+    def encoded_snapshot(self) -> Blob | None: ...
 
 
 class Leadership:
@@ -127,40 +127,33 @@ class Leadership:
                 self._send_entries(peer, progress)
 
     def _send_entries(self, peer: str, progress: Progress) -> None:
+        journal = self._replica.journal
         for _ in range(MAX_BATCHES_AT_ONCE):
             before = progress.next_index
-            if before > self._replica.journal.last_index or progress.needs_snapshot(self._replica.journal):
+            if before > journal.last_index or progress.needs_snapshot(journal):
                 return
-            message = progress.entries(
-                self._replica.journal,
-                self._replica.origin,
-                self._replica.engine.commit_index,
-                self._round,
-                self._replica.now_us,
-            )
+            message = self._next_entries(progress)
             if progress.next_index == before:
                 return
             self._replica.send(peer, message)
 
+    def _next_entries(self, progress: Progress) -> AppendEntries:
+        replica = self._replica
+        return progress.entries(
+            replica.journal, replica.origin, replica.engine.commit_index, self._round, replica.now_us
+        )
+
     def _send(self, peer: str) -> None:
         replica, progress = self._replica, self.progress[peer]
         if not progress.needs_snapshot(replica.journal):
-            replica.send(
-                peer,
-                progress.entries(
-                    replica.journal, replica.origin, replica.engine.commit_index, self._round, replica.now_us
-                ),
-            )
-            return
-        blob = progress.blob or self._newest_blob()
-        if blob is not None:
+            replica.send(peer, self._next_entries(progress))
+        elif (blob := progress.blob or self._newest_blob()) is not None:
             replica.send(peer, progress.chunk(blob, replica.origin, self._round))
 
     def _newest_blob(self) -> Blob | None:
         replica = self._replica
         if self._blob is None or self._blob.index != replica.snapshot_index:
-            found = replica.encoded_snapshot()
-            self._blob = None if found is None else Blob(*found)
+            self._blob = replica.encoded_snapshot()
         return self._blob
 
     # -- answers ------------------------------------------------------------------------------------------------------
@@ -216,7 +209,7 @@ class Leadership:
         disk = replica.machine.disk_of(peer)
         if self.ready and disk not in ("", storage_id) and self._asking.get(peer) != storage_id:
             replica.send(peer, replica.members.hello(replica.engine.term, peer, storage_id, disk))
-            replica.members.complaints.append(
+            replica.members.warnings.append(
                 f"master {peer} speaks with another disk ({storage_id[:8]}) than the registry knows ({disk[:8]}): if "
                 "that one is lost, start it with --replace on an empty directory"
             )
@@ -287,7 +280,7 @@ class Leadership:
         elif (waiting.name, waiting.storage_id) == (name, storage_id):
             waiting.asked_s = replica.now_s
         else:
-            replica.members.complaints.append(
+            replica.members.warnings.append(
                 f"{name} waits with its new disk until that of {waiting.name} ({waiting.storage_id[:8]}) is let in"
             )
 
@@ -307,9 +300,9 @@ class Leadership:
 
     def _reset_progress(self, name: str, counts: bool) -> Progress:
         """Reset a master's progress, discarding the acknowledgements of its other disk."""
-        progress = Progress(self._replica.journal.last_index + 1, self._replica.now_s)
-        progress.counts = counts
-        self.progress[name] = progress
+        self.progress[name] = progress = Progress(
+            self._replica.journal.last_index + 1, self._replica.now_s, counts=counts
+        )
         self._replica.engine.matched(name, 0)
         return progress
 
@@ -330,7 +323,7 @@ class Leadership:
         if waiting is None or waiting.proposed:
             return
         if now_s - waiting.asked_s > REPLACE_SILENT_S:
-            self._replica.members.complaints.append(f"the new disk of {waiting.name} does not ask any more: given up")
+            self._replica.members.warnings.append(f"the new disk of {waiting.name} does not ask any more: given up")
             self._abandon_replacement()
         elif self._may_propose(waiting):
             waiting.proposed = True

@@ -59,7 +59,7 @@ class Membership:
         """Whether a disk was replaced since the last snapshot. A snapshot makes it count right after a restart."""
         #: founders that this learner has met
         self._told: set[str] = set()
-        self.complaints: list[str] = []
+        self.warnings: list[str] = []
         """Warnings for operators, which the owner logs and clears."""
 
     # -- the log ------------------------------------------------------------------------------------------------------
@@ -227,7 +227,7 @@ class Membership:
         elif not identity.founding:
             if identity.learner and message.founding and peer not in self._told:
                 self._told.add(peer)
-                self.complaints.append(
+                self.warnings.append(
                     f"{peer} waits to found a new cluster, in which nothing can be replaced: start this master with "
                     "--initialize on an empty directory"
                 )
@@ -236,7 +236,7 @@ class Membership:
             self._on_record = True
             self._record_disk(peer, message.origin.storage_id)
         elif message.founding and message.base_digest != identity.base_digest:
-            self.complaints.append(
+            self.warnings.append(
                 f"{peer} was prepared from another backup ({message.base_digest or 'none'}) than this master "
                 f"({identity.base_digest or 'none'}); import the same file on every master"
             )
@@ -265,7 +265,7 @@ class Membership:
         )
         if self.identity.learner:
             raise StorageError(f"registry: {text}: remove this directory and replace again with the cluster's own list")
-        self.complaints.append(text)
+        self.warnings.append(text)
 
     def _record_disk(self, peer: str, storage_id: str) -> bool:
         return self._heard.setdefault(peer, storage_id) == storage_id
@@ -281,7 +281,7 @@ class Membership:
                 "again with --initialize"
             )
         if not self._record_disk(peer, message.origin.storage_id):
-            self.complaints.append(f"{peer} {twice} begin again with --initialize")
+            self.warnings.append(f"{peer} {twice} begin again with --initialize")
             return False
         if me in message.heard:
             self._known_to.add(peer)

@@ -13,9 +13,8 @@ from msgspec import Struct, field
 
 from ..protocol.errors import DiskFull, StorageError
 from ..runtime.file_names import checked_name, explained
+from .files import SECTOR_BYTES
 
-SECTOR_BYTES = 512
-"""The unit that a disk writes atomically."""
 REPLACE_STEPS = ("begin", "written", "synced", "renamed", "done")
 """The steps after which `die_in_replace` can crash. The new file is durable only at `done`."""
 
@@ -26,7 +25,7 @@ class Died(Exception):
 
 class _File(Struct, eq=False):
     data: bytearray = field(default_factory=bytearray)
-    found_bytes: int | None = None
+    durable_bytes: int | None = None
     """The bytes of `data` that survive a crash; None if the file itself does not."""
 
 
@@ -85,10 +84,10 @@ class MemoryFiles:
         self.syncs += 1
         self._marks[0] = self._marks[1]
         for file in self._files.values():
-            if file.found_bytes is None:  # so the directory is synced too
+            if file.durable_bytes is None:  # so the directory is synced too
                 self._removed.clear()
                 self._renamed.clear()
-            file.found_bytes = len(file.data)
+            file.durable_bytes = len(file.data)
 
     def replace(self, name: str, data: bytes) -> None:
         checked_name(name)
@@ -98,11 +97,8 @@ class MemoryFiles:
         self._check_space(name)
         self._maybe_die("written")  # the temporary file is not modelled: opening the directory removes it
         self._maybe_die("synced")
-        new = _File()
-        new.data += data
-        new.found_bytes = len(data)
         self._renamed[name] = self._files.get(name)
-        self._files[name] = new
+        self._files[name] = _File(bytearray(data), len(data))
         self._maybe_die("renamed")
         self._renamed.clear()
         self._removed.clear()
@@ -116,12 +112,12 @@ class MemoryFiles:
         checked_name(name)
         file = self._files[name]
         del file.data[size_bytes:]
-        file.found_bytes = len(file.data)
+        file.durable_bytes = len(file.data)
 
     def remove(self, name: str) -> None:
         checked_name(name)
         file = self._files.pop(name, None)
-        if file is not None and file.found_bytes is not None:
+        if file is not None and file.durable_bytes is not None:
             self._removed.append((name, file))
 
     def mark(self, data: bytes) -> None:
@@ -161,16 +157,16 @@ class MemoryFiles:
         self._removed.clear()
         keep_bytes, torn = keep_bytes or {}, torn or {}
         for name, file in list(self._files.items()):
-            if file.found_bytes is None and name not in keep_bytes:
+            if file.durable_bytes is None and name not in keep_bytes:
                 del self._files[name]
                 continue
-            safe = file.found_bytes or 0
+            safe = file.durable_bytes or 0
             del file.data[safe + keep_bytes.get(name, 0) :]
             for sector in (holes or {}).get(name, ()):
                 begin, end = max(safe, sector * SECTOR_BYTES), min(len(file.data), (sector + 1) * SECTOR_BYTES)
                 file.data[begin:end] = bytes(max(0, end - begin))
             file.data += torn.get(name, b"")
-            file.found_bytes = len(file.data)
+            file.durable_bytes = len(file.data)
 
     def tear(self, rng: random.Random) -> None:
         """Simulate a power failure during a write: a random prefix or random sectors of each unsynced tail survive."""
@@ -181,14 +177,14 @@ class MemoryFiles:
         holes = {}
         for name in tails:
             file = self._files[name]
-            first, last = (file.found_bytes or 0) // SECTOR_BYTES, len(file.data) // SECTOR_BYTES
+            first, last = (file.durable_bytes or 0) // SECTOR_BYTES, len(file.data) // SECTOR_BYTES
             holes[name] = [sector for sector in range(first, last + 1) if rng.random() < 0.5]
         self.crash(tails, holes=holes)
 
     def unsynced_bytes(self) -> dict[str, int]:
         """Name -> size of the unsynced tail, for files that have one or whose creation is not durable."""
-        tails = {name: len(file.data) - (file.found_bytes or 0) for name, file in sorted(self._files.items())}
-        return {name: tail for name, tail in tails.items() if tail or self._files[name].found_bytes is None}
+        tails = {name: len(file.data) - (file.durable_bytes or 0) for name, file in sorted(self._files.items())}
+        return {name: tail for name, tail in tails.items() if tail or self._files[name].durable_bytes is None}
 
     def rot(self, place: int) -> None:
         """Flip one bit, selected from all files by `place`."""
@@ -212,10 +208,10 @@ class MemoryFiles:
 
     def _discard_unsynced(self) -> None:
         for name, file in list(self._files.items()):
-            if file.found_bytes is None:
+            if file.durable_bytes is None:
                 del self._files[name]
             else:
-                del file.data[file.found_bytes :]
+                del file.data[file.durable_bytes :]
 
     def _check_space(self, name: str) -> None:
         """Raise DiskFull if there is no space for a write."""

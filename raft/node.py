@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Generator, Mapping
-from typing import Any, Literal
+from typing import Any, Literal, TypeVarTuple
 
 import msgspec
 
@@ -51,6 +51,7 @@ from .files import Files
 from .log import write_identity
 from .node_settings import NodeSettings
 from .open_directory import Start, names_of, open_directory
+from .operator_requests import NOBODY
 from .progress import Absences, Clocks
 from .registry_state import Applied
 from .replica import Replica
@@ -124,7 +125,7 @@ ACCEPTS: Mapping[type[Message], Sender] = {
     **dict.fromkeys((*PEER_MESSAGES, DescribeMember, TransferLeadership, ReadRegistry), Sender.KEY_HOLDER),
     **dict.fromkeys((Propose, DiskSpace, ReportCondition, WhoLeads), Sender.PORT),
 }
-NOBODY = Address("")
+Arguments = TypeVarTuple("Arguments")
 APPLIED_A_TURN = 2_000
 """Entries applied before other messages get their turn."""
 COMPACT_AGAIN_S = 10.0
@@ -216,8 +217,7 @@ class RegistryPort:
         self._operators = operator_requests.OperatorRequests(self.replica, outlet, self._master)
         if opened.journal.cut_bytes:
             self._log("registry_log_cut", "warning", bytes=opened.journal.cut_bytes)
-        self._outlet.call_later(0, self._settle)
-        self._settling = True
+        self._settle_later()
 
     def use_settings(self, settings: NodeSettings) -> None:
         """Apply the settings that may change while the port runs."""
@@ -240,13 +240,7 @@ class RegistryPort:
             )
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        try:
-            self._receive(sender, principal, message)
-        except DiskFull as error:
-            self._wait_for_room(error)
-        except Exception as error:
-            self._fail_on_bug(error)
-            raise
+        self._guarded(self._receive, sender, principal, message)
 
     def _receive(self, sender: Address, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message) and (type(message) in ACCEPTS or principal != LOCAL):
@@ -283,11 +277,7 @@ class RegistryPort:
 
     def on_flush(self) -> None:
         """After the turn's messages: send a leader's entries, then sync and finish the turn."""
-        try:
-            self._flush()
-        except Exception as error:
-            self._fail_on_bug(error)
-            raise
+        self._guarded(self._flush)
 
     def _flush(self) -> None:
         if self.room.blocked_since_us:
@@ -301,8 +291,7 @@ class RegistryPort:
             self.replica.outbox = [item for item in self.replica.outbox if not isinstance(item[1], AppendEntries)]
             self._emit(early)
         if not self._settling:
-            self._settling = True
-            self._outlet.call_later(0, self._settle)
+            self._settle_later()
 
     def close(self) -> None:
         self._closed = True
@@ -319,15 +308,29 @@ class RegistryPort:
     def _settle(self) -> None:
         """Run one turn, unless the port is closed."""
         self._settling = False
-        if self._closed:
-            return
+        if not self._closed:
+            self._guarded(self._turn)
+
+    def _settle_later(self, delay_us: int = 0) -> None:
+        self._settling = True
+        self._outlet.call_later(delay_us, self._settle)
+
+    def _guarded(self, step: Callable[[*Arguments], object], *arguments: *Arguments) -> bool:
+        """Run a step of the replica, and return whether the disk had room for it. A bug is fatal, like a bad disk: a
+        half-updated replica must stop, and a restart trusts only the disk."""
         try:
-            self._turn()
+            step(*arguments)
         except DiskFull as error:
             self._wait_for_room(error)
+            return False
+        except StorageError:
+            raise
         except Exception as error:
-            self._fail_on_bug(error)
+            self._settling = True  # there is no next turn
+            text = f"registry: a bug has stopped this replica halfway, and it must not go on: {error!r}"
+            self._outlet.call_later(0, lambda: self._end(text))
             raise  # to be logged with its traceback
+        return True
 
     def _wait_for_room(self, error: DiskFull) -> None:
         """Hold messages that depend on the disk and retry the turn soon. A leader with peers eventually steps down."""
@@ -339,15 +342,7 @@ class RegistryPort:
             self._outlet.send(self._master, self._told)
         self._report_conditions()
         if not self._settling:
-            self._settling = True
-            self._outlet.call_later(RETRY_US, self._settle)
-
-    def _fail_on_bug(self, error: Exception) -> None:
-        """Make a bug fatal, like a bad disk: a half-updated replica must stop, and a restart trusts only the disk."""
-        if not isinstance(error, StorageError):
-            self._settling = True  # there is no next turn
-            text = f"registry: a bug has stopped this replica halfway, and it must not go on: {error!r}"
-            self._outlet.call_later(0, lambda: self._end(text))
+            self._settle_later(RETRY_US)
 
     @staticmethod
     def _end(text: str) -> None:
@@ -379,12 +374,11 @@ class RegistryPort:
         self._notify_master()
         self._report_conditions()
         self._operators.settle()
-        for text in replica.members.complaints:
+        for text in replica.members.warnings:
             self._log("registry_warning", "warning", text=text)
-        replica.members.complaints.clear()
+        replica.members.warnings.clear()
         if self._has_more() or self._writer.is_writing:
-            self._settling = True
-            self._outlet.call_later(0, self._settle)
+            self._settle_later()
         self._arm()
 
     def _has_more(self) -> bool:
@@ -489,8 +483,7 @@ class RegistryPort:
         )
         proposal = Proposal(OperationId("found"), Term(term), command, version=replica.members.version)
         replica.submit(encode_proposal(proposal))
-        self._settling = True
-        self._outlet.call_later(0, self._settle)
+        self._settle_later()
         replica.leadership.flush()
 
     def _notify_master(self) -> None:

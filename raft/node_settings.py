@@ -6,6 +6,7 @@ from typing import Protocol
 
 import msgspec
 
+from .log import SEGMENT_BYTES
 from .pysyncobj_core import Timing
 
 
@@ -26,7 +27,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
     """A snapshot is taken after this many entries."""
     keep_entries: int = 5_000
     """Entries kept in the log although a snapshot covers them, for followers that lag slightly."""
-    segment_bytes: int = 8 << 20
+    segment_bytes: int = SEGMENT_BYTES
     compact_bytes: int = 64 << 20
     """A snapshot is also taken after entries of this total size, because the log is held in memory."""
     snapshot_step_bytes: int = 4 << 20

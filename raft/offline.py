@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -23,7 +24,6 @@ from .open_directory import names_of
 from .snapshot import Snapshot, SnapshotStore
 from .state_machine import Image, RegistryStateMachine, encode_image
 
-SEGMENT_BYTES = 8 << 20
 ID_GAP = 100_000
 """Ids skipped on import, so that those of agents and frameworks admitted after the backup are not reused."""
 FIRST_INDEX = 2
@@ -36,18 +36,15 @@ def export_directory(path: Path, now_us: int) -> tuple[Backup, str]:
     if it is missing or empty."""
     if not path.is_dir():
         raise InvalidInput(f"{path}: there is no registry here; name the work directory of a stopped master")
-    files = DirectoryFiles(path)
-    try:
+    with closing(DirectoryFiles(path)) as files:
         return _read(path, files, now_us)
-    finally:
-        files.close()
 
 
 def _read(path: Path, files: Files, now_us: int) -> tuple[Backup, str]:
     identity = read_identity(files)
     if identity is None:
         raise InvalidInput(f"{path}: there is no registry here; name the work directory of a stopped master")
-    journal, machine = Journal.open(files, identity, SEGMENT_BYTES, salvage=True), RegistryStateMachine()
+    journal, machine = Journal.open(files, identity, salvage=True), RegistryStateMachine()
     snapshots = SnapshotStore(files)
     snapshot, fell_back = snapshots.load()
     applied, of_term = journal.first_index, 0
@@ -95,15 +92,12 @@ def import_directory(path: Path, backup: Backup, member: str, members: tuple[str
     if path.exists() and any(path.iterdir()):
         raise ConfigError(f"work_dir: {path} is not empty; a registry is imported into a new directory only")
     me, group = names_of(member, members)
-    files = DirectoryFiles(path)
-    try:
+    with closing(DirectoryFiles(path)) as files:
         identity = Identity(me, group, secrets.token_hex(16), founding=True, base_digest=digest(backup))
         term = max(1, backup.term)
         SnapshotStore(files).save(Snapshot(FIRST_INDEX, term, encode_image(Image(_records_for_import(backup.records)))))
-        journal = Journal.create(files, identity, SEGMENT_BYTES)
+        journal = Journal.create(files, identity)
         journal.setCurrentTerm(max(term, now_us // 1_000_000), None)
         journal.sync()
         journal.reset(FIRST_INDEX, term)
         write_identity(files, identity)
-    finally:
-        files.close()

@@ -53,7 +53,9 @@ def open_directory(
     identity = read_identity(files)
     if identity is None:
         _remove_unfinished_log(files)
-        identity = msgspec.structs.replace(_created(me, members, start, rng), location=location)
+        _check_first_start(members, start)
+        storage_id, is_learner = f"{rng.getrandbits(128):032x}", start == "replace"
+        identity = Identity(me, members, storage_id, founding=not is_learner, learner=is_learner, location=location)
         journal = Journal.create(files, identity, segment_bytes)
         write_identity(files, identity)
         return Opened(identity, journal, snapshots)
@@ -76,10 +78,8 @@ def check_start(identity: Identity | None, me: str, members: tuple[str, ...], st
     if identity.members != members or identity.member != me:
         raise ConfigError(
             f"masters: this registry belongs to {identity.member} of {','.join(identity.members)}, and was started "
-            f"as {me} "
-            f"of {','.join(members)}; start it with the list that it was made with, or move it with: mesos-actor "
-            "registry "
-            "export and import"
+            f"as {me} of {','.join(members)}; start it with the list that it was made with, or move it with: "
+            "mesos-actor registry export and import"
         )
     if start != "moved" and (why := copied(identity.location, location)):
         raise ConfigError(
@@ -93,8 +93,8 @@ def _check_first_start(members: tuple[str, ...], start: Start) -> None:
     if start in ("open", "moved"):
         raise ConfigError(
             "initialize: there is no registry in this work directory. A new cluster: start each of its masters once "
-            "with "
-            "--initialize. A master whose disk is lost: start it with --replace. Else: is this the right --work-dir?"
+            "with --initialize. A master whose disk is lost: start it with --replace. Else: is this the right "
+            "--work-dir?"
         )
     if start == "replace" and len(members) == 1:
         raise ConfigError(
@@ -114,12 +114,5 @@ def _remove_unfinished_log(files: Files) -> None:
         return
     raise StorageError(
         f"registry: its files are there ({', '.join(names[:3])} ...) but not the one that says whose they are "
-        "(identity); "
-        "restore it, or start this master with --replace on an empty directory"
+        "(identity); restore it, or start this master with --replace on an empty directory"
     )
-
-
-def _created(me: str, members: tuple[str, ...], start: Start, rng: random.Random) -> Identity:
-    _check_first_start(members, start)
-    storage_id = f"{rng.getrandbits(128):032x}"
-    return Identity(me, members, storage_id, founding=start != "replace", learner=start == "replace")

@@ -152,10 +152,6 @@ class OperatorRequests:
 
     # -- reading ------------------------------------------------------------------------------------------------------
 
-    def _log_read(self, order: Order) -> None:
-        """An audit line would change the registry that was read, so the copies of two masters could never be equal."""
-        self._outlet.log("registry_read", principal=order.principal, source=node_of(order.sender))
-
     def _read(self, order: Order, message: ReadRegistry, leader: Address) -> None:
         """Send the requested piece. A leader sends the first piece only after confirming that it still leads."""
         replica, sender = self._replica, order.sender
@@ -166,15 +162,15 @@ class OperatorRequests:
             else:
                 self._send_piece(sender, message.operation_id, export, message.offset_bytes)
         elif replica.machine.state.cluster is None and (message.stale or replica.leadership.ready):
-            text_ = "This master knows of no cluster yet: it waits for the others; see: mesos-actor masters"
-            self._refuse(sender, message.operation_id, "unavailable", text_)
+            text = "This master knows of no cluster yet: it waits for the others; see: mesos-actor masters"
+            self._refuse(sender, message.operation_id, "unavailable", text)
         elif message.stale:
-            self._send_first(order, message.operation_id)
+            self._serve_reader(order, message.operation_id)
         elif len(self._readers) < MAX_READERS and replica.leadership.read(message.operation_id):
             self._readers[message.operation_id] = order
         else:
-            text_ = "This master does not lead; ask the leader, or this one with --stale"
-            self._refuse(sender, message.operation_id, "not-leading", text_, leader)
+            text = "This master does not lead; ask the leader, or this one with --stale"
+            self._refuse(sender, message.operation_id, "not-leading", text, leader)
 
     def settle(self) -> None:
         """Answer the pending requests that have completed or failed."""
@@ -182,7 +178,7 @@ class OperatorRequests:
         for token in replica.leadership.ready_reads():
             reader = self._readers.pop(OperationId(token), None)
             if reader is not None:
-                self._send_first(reader, OperationId(token))
+                self._serve_reader(reader, OperationId(token))
         if self._readers and not replica.engine.leads:
             for operation_id, order in self._readers.items():
                 self._refuse(order.sender, operation_id, "not-leading", "This master no longer leads; ask again")
@@ -197,11 +193,11 @@ class OperatorRequests:
                 self._audit(order, text and f"unavailable: {text}")
                 del self._transfers[operation_id]
 
-    def _send_first(self, order: Order, operation_id: OperationId) -> None:
+    def _serve_reader(self, order: Order, operation_id: OperationId) -> None:
         retried = (one for one in self._exports.values() if one.readers.get(operation_id) == order)
         export = next(retried, None) or self._current_export()
         if export.is_complete:
-            self._answer(order, operation_id, export)
+            self._send_first_piece(order, operation_id, export)
         elif len(export.readers) < MAX_READERS:  # the others ask again
             export.readers[operation_id] = order
 
@@ -225,11 +221,12 @@ class OperatorRequests:
             self._outlet.call_later(STEP_PAUSE_US, lambda: self._continue(export))
             return
         for operation_id, order in export.readers.items():
-            self._answer(order, operation_id, export)
+            self._send_first_piece(order, operation_id, export)
 
-    def _answer(self, order: Order, operation_id: OperationId, export: _Export) -> None:
+    def _send_first_piece(self, order: Order, operation_id: OperationId, export: _Export) -> None:
         self._send_piece(order.sender, operation_id, export, 0)
-        self._log_read(order)
+        # An audit line would change the registry that was read, so the copies of two masters could never be equal.
+        self._outlet.log("registry_read", principal=order.principal, source=node_of(order.sender))
 
     def _send_piece(self, sender: Address, operation_id: OperationId, export: _Export, offset: int) -> None:
         leader = self._replica.engine.leader

@@ -11,10 +11,12 @@ program are not affected.
 
 from __future__ import annotations
 
+import _socket
 import hashlib
 import importlib.metadata
 import importlib.util
 import random
+import socket
 import sys
 import zlib
 from pathlib import Path
@@ -27,10 +29,11 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from ..protocol.errors import ConfigError
-from ..runtime.socket_repair import restore_inet_ntop
 from .log import Journal
 
-restore_inet_ntop()
+# Importing pysyncobj replaces it, for the whole program, with a function that works only on Windows
+# (findings/pysyncobj-import-breaks-inet-ntop.sh).
+socket.inet_ntop = _socket.inet_ntop
 
 PINNED_VERSION = "0.3.17"
 PINNED_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"
@@ -75,8 +78,7 @@ def load(source: Path | None = None) -> ModuleType:
     if version != PINNED_VERSION or digest != PINNED_SHA256:
         raise ConfigError(
             f"pysyncobj: version {version} with source {digest[:12]} is installed, but the registry is built on "
-            "exactly "
-            f"{PINNED_VERSION} with {PINNED_SHA256[:12]}; install pysyncobj=={PINNED_VERSION}"
+            f"exactly {PINNED_VERSION} with {PINNED_SHA256[:12]}; install pysyncobj=={PINNED_VERSION}"
         )
     spec = importlib.util.spec_from_file_location(_OWN_NAME, path)
     assert spec is not None and spec.loader is not None

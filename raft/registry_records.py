@@ -22,7 +22,6 @@ from ..protocol.messages.registry import (
     FrameworkRecord,
     MemberRecord,
     QuotaRecord,
-    SecretRecord,
     WeightRecord,
     key_of,
     name_in_key,
@@ -144,28 +143,15 @@ class RegistryState:
         found: AnyClusterRecord | None = self.tables[kind].get(name)
         return found
 
-    def drop_quota(self, record: QuotaRecord) -> str:
-        self.size_bytes -= _size(record)
-        del self.quotas[record.role]
-        return key_of(record)
-
-    def drop_secret(self, record: SecretRecord) -> str:
-        self.size_bytes -= _size(record)
-        del self.tables[SecretRecord][record.path]
-        return key_of(record)
-
-    def drop_agent(self, record: AgentRecord) -> str:
-        self.size_bytes -= _size(record)
-        del self.agents[record.agent_id]
-        if self.by_registration.get(record.registration) == record.agent_id:
+    def drop(self, record: AnyClusterRecord) -> str:
+        """Delete a record, and return its key."""
+        del self.tables[type(record)][name_in_key(record)]
+        self.size_bytes -= self.accounts.remove(record) if isinstance(record, FrameworkRecord) else _size(record)
+        if isinstance(record, FrameworkRecord):
+            self.live_frameworks -= not record.removed
+            self.by_operation.pop(self.operation(record.info, record.operation_id), None)
+        elif isinstance(record, AgentRecord) and self.by_registration.get(record.registration) == record.agent_id:
             del self.by_registration[record.registration]
-        return key_of(record)
-
-    def drop_framework(self, record: FrameworkRecord) -> str:
-        self.size_bytes -= self.accounts.remove(record)
-        del self.frameworks[record.framework_id]
-        self.live_frameworks -= not record.removed
-        self.by_operation.pop(self.operation(record.info, record.operation_id), None)
         return key_of(record)
 
     # -- size limits --------------------------------------------------------------------------------------------------
@@ -216,7 +202,7 @@ class RegistryState:
             return ()
         account, accounts = self.accounts.of.get(principal), self.accounts
         while max_bytes and account is not None and account.removed and account.size_bytes > max_bytes:
-            forgotten.append(self.drop_framework(self.frameworks[account.removed[0][1]]))
+            forgotten.append(self.drop(self.frameworks[account.removed[0][1]]))
         while accounts.removed_bytes and (
             accounts.size_bytes > self.max_bytes // 2 or self.size_bytes > self.max_bytes
         ):
@@ -227,7 +213,7 @@ class RegistryState:
         """Evict the next removed framework, which must exist, and return its key. (See Accounts.next_forgotten.)"""
         next_one = self.accounts.next_forgotten(by_bytes=by_bytes)
         assert next_one is not None
-        return self.drop_framework(self.frameworks[next_one])
+        return self.drop(self.frameworks[next_one])
 
 
 def _age(name: AgentId | FrameworkId) -> tuple[int, str]:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from ..protocol import audit
 from ..protocol.errors import InvalidInput
@@ -116,7 +117,7 @@ def _oldest(records: Iterable[Any], count: int) -> list[Any]:
 def _found_cluster(state: RegistryState, command: FoundCluster) -> Applied:
     """Found the cluster with the command's members. A repeat or a restored registry keeps its id and counters."""
     before = state.cluster or ClusterRecord(command.cluster_id)
-    cluster = msgspec.structs.replace(before, key_fingerprint=command.key_fingerprint)
+    cluster = replace(before, key_fingerprint=command.key_fingerprint)
     state.put(cluster)
     members = tuple(MemberRecord(name, storage_id, command.now_us) for name, storage_id in command.members)
     names = {member.name for member in members}
@@ -144,7 +145,7 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
     known = state.by_registration.get(command.registration)
     if known is not None:
         return _update_agent(state, cluster, UpdateAgent(known, command.info, command.now_us))
-    info = msgspec.structs.replace(command.info, resources=shared(command.info.resources))
+    info = replace(command.info, resources=shared(command.info.resources))
     new = AgentRecord(
         agent_id(cluster.cluster_id, cluster.next_agent), info, command.registration, "admitted", command.now_us
     )
@@ -155,9 +156,9 @@ def _admit_agent(state: RegistryState, cluster: ClusterRecord, command: AdmitAge
         forgettable = _oldest((r for r in state.agents.values() if r.state == "unreachable"), 1)
         if not forgettable:
             return NotApplied("full", f"The registry holds {len(state.agents)} agents, the most it may")
-        removed = (state.drop_agent(forgettable[0]),)
+        removed = (state.drop(forgettable[0]),)
     state.put(new)
-    cluster = msgspec.structs.replace(cluster, next_agent=cluster.next_agent + 1)
+    cluster = replace(cluster, next_agent=cluster.next_agent + 1)
     state.put(cluster)
     return Applied((new, cluster), (*removed, *state.make_room()))
 
@@ -178,7 +179,7 @@ def _update_agent(state: RegistryState, _cluster: ClusterRecord, command: Update
     if record.state == "admitted" and record.info == command.info:
         return Applied((record,))
     since = record.since_us if record.state == "admitted" else command.now_us
-    changed = msgspec.structs.replace(record, info=command.info, state="admitted", since_us=since, volumes=())
+    changed = replace(record, info=command.info, state="admitted", since_us=since, volumes=())
     if state.version > 1 and (problem := state.room_error(changed)):
         return NotApplied("full", problem)
     state.put(changed)
@@ -190,10 +191,10 @@ def _mark_unreachable(state: RegistryState, _cluster: ClusterRecord, command: Ma
     if isinstance(record, NotApplied):
         return record
     if record.state != "unreachable":
-        record = msgspec.structs.replace(record, state="unreachable", since_us=command.now_us)
+        record = replace(record, state="unreachable", since_us=command.now_us)
         if state.version >= 4 and command.volumes != ():
-            listed = msgspec.structs.replace(record, volumes=command.volumes)
-            record = msgspec.structs.replace(record, volumes=None) if state.room_error(listed) else listed
+            listed = replace(record, volumes=command.volumes)
+            record = replace(record, volumes=None) if state.room_error(listed) else listed
         state.put(record)
     return Applied((record,))
 
@@ -203,7 +204,7 @@ def _mark_gone(state: RegistryState, _cluster: ClusterRecord, command: MarkGone)
     if record is None:
         return NotApplied("unknown-agent", f"Agent {command.agent_id} is not known")
     if record.state != "gone":
-        record = msgspec.structs.replace(record, state="gone", since_us=command.now_us)
+        record = replace(record, state="gone", since_us=command.now_us)
         state.put(record)
     return Applied((record,))
 
@@ -227,7 +228,7 @@ def _admit_framework(
     if state.version > 1 and (problem := _bound_error(state, new, command)):
         return NotApplied("full", problem)
     state.put(new)
-    cluster = msgspec.structs.replace(cluster, next_framework=cluster.next_framework + 1)
+    cluster = replace(cluster, next_framework=cluster.next_framework + 1)
     state.put(cluster)
     return Applied((new, cluster), state.make_room(new.info.principal, command.max_bytes))
 
@@ -251,10 +252,10 @@ def _update_framework(state: RegistryState, _cluster: ClusterRecord, command: Up
         return NotApplied("removed", "Framework has been removed")
     info = command.info
     if state.version > 1:  # an update never changes a framework's owner
-        info = msgspec.structs.replace(info, principal=record.info.principal, user=record.info.user)
+        info = replace(info, principal=record.info.principal, user=record.info.user)
     if record.job is not None:  # only the submitted name is known to be unique
-        info = msgspec.structs.replace(info, name=record.info.name)
-    changed = msgspec.structs.replace(record, info=info, deadline_us=command.deadline_us)
+        info = replace(info, name=record.info.name)
+    changed = replace(record, info=info, deadline_us=command.deadline_us)
     if state.version > 1 and info != record.info:  # otherwise only the deadline changes, which is never refused
         if problem := info_error(command):
             return NotApplied("invalid", problem)
@@ -271,15 +272,15 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
     if record.removed:
         return Applied((record,))
     outcome = command.outcome.encode("utf-8", "replace")[:MAX_OUTCOME_BYTES].decode("utf-8", "ignore")
-    changed = msgspec.structs.replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome)
-    changed = msgspec.structs.replace(changed, job=job_rules.after_removal(record.job, outcome))
+    job = job_rules.after_removal(record.job, outcome)
+    changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome, job=job)
     state.put(changed)
     surplus = len(state.frameworks) - state.live_frameworks - MAX_REMOVED_FRAMEWORKS
     if surplus <= 0:
         return Applied((changed,))
     if state.version == 1:
         dropped = _oldest((r for r in state.frameworks.values() if r.removed), surplus)
-        return Applied((changed,), tuple(state.drop_framework(r) for r in dropped))
+        return Applied((changed,), tuple(state.drop(r) for r in dropped))
     return Applied((changed,), tuple(state.forget_removed(by_bytes=False) for _ in range(surplus)))
 
 
@@ -297,8 +298,8 @@ def _set_cordon(state: RegistryState, _cluster: ClusterRecord, command: SetCordo
             return NotApplied("invalid", problem)
         if record.cordon is not None:
             base = record.cordon if cordon.drain is None else cordon
-            cordon = msgspec.structs.replace(base, reason=cordon.reason or record.cordon.reason)
-    record = msgspec.structs.replace(record, cordon=cordon)
+            cordon = replace(base, reason=cordon.reason or record.cordon.reason)
+    record = replace(record, cordon=cordon)
     state.put(record)
     return Applied((record,))
 
@@ -353,7 +354,7 @@ def _append_to_job(state: RegistryState, _cluster: ClusterRecord, command: Appen
 
 
 def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes: int) -> Applied | NotApplied:
-    changed = msgspec.structs.replace(record, job=job)
+    changed = replace(record, job=job)
     if problem := state.account_error(changed, max_bytes):
         return NotApplied("full", problem)
     state.put(changed)
@@ -397,7 +398,7 @@ def _set_quotas(state: RegistryState, _cluster: ClusterRecord, command: SetQuota
     for record in records:
         state.put(record)
     cleared = [state.quotas[one.role] for one in command.quotas if one.is_empty and one.role in state.quotas]
-    return Applied(records, (*map(state.drop_quota, cleared), *state.make_room()))
+    return Applied(records, (*map(state.drop, cleared), *state.make_room()))
 
 
 def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: AppendAudit) -> Applied:
@@ -419,9 +420,9 @@ def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecre
     if before is None and (command.replaces or not command.sealed):
         return NotApplied("invalid", f"There is no secret {command.path!r}; see: mesos-actor secret list")
     if before is not None and not command.sealed:
-        return Applied((), (state.drop_secret(before),))
+        return Applied((), (state.drop(before),))
     if before is not None and command.replaces:
-        record = msgspec.structs.replace(before, sealed=command.sealed) if before.sealed == command.replaces else before
+        record = replace(before, sealed=command.sealed) if before.sealed == command.replaces else before
     elif sum(one.principal in team and one is not before for one in records.values()) >= MAX_SECRETS:
         holder = state.access.holder_text(record.principal)
         return NotApplied("full", f"{holder} has set {MAX_SECRETS} secrets, the most it may; remove some")
@@ -436,8 +437,7 @@ def _collect(state: RegistryState, _cluster: ClusterRecord, command: CollectReco
     # An agent with volumes stays: once forgotten it cannot return, and a service would start on an empty volume.
     agents = [r for r in state.agents.values() if r.state == "unreachable" and r.since_us < before and r.volumes == ()]
     frameworks = [r for r in state.frameworks.values() if r.removed and r.since_us < before]
-    removed = [state.drop_agent(r) for r in agents] + [state.drop_framework(r) for r in frameworks]
-    return Applied((), tuple(removed))
+    return Applied((), (*map(state.drop, agents), *map(state.drop, frameworks)))
 
 
 _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotApplied]] = {

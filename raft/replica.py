@@ -18,6 +18,7 @@ import math
 import random
 import zlib
 from collections.abc import Callable
+from typing import Any
 
 from ..protocol.errors import PeerError, StorageError
 from ..protocol.ids import Term
@@ -37,6 +38,7 @@ from ..protocol.messages.raft import (
 from .leader import Leadership
 from .log import Identity, Journal
 from .membership import Membership
+from .progress import Blob
 from .pysyncobj_core import Engine, Timing
 from .segment import REPAIR
 from .snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
@@ -221,7 +223,7 @@ class Replica:
         self.now_s = now_s
         ours, theirs = self.members.cluster_id, message.origin.cluster_id
         if ours and theirs and ours != theirs:
-            self.members.complaints.append(
+            self.members.warnings.append(
                 f"{peer} belongs to cluster {theirs} and this master to {ours}; check --masters and the work "
                 "directories"
             )
@@ -317,12 +319,12 @@ class Replica:
     def _on_append(self, peer: str, message: AppendEntries) -> None:
         """Handle AppendEntries. Never truncates matching entries or overwrites committed ones."""
         if not self._follow(peer, message.origin.term):
-            self.send(peer, Appended(self.origin, message.round, 0, False))
+            self._refuse(peer, message, 0)
             return
         self.ahead_us = message.ahead_us
         journal, previous, entries = self.journal, message.prev_index, message.entries
         if entries and any(entry.index != previous + 1 + at for at, entry in enumerate(entries)):
-            self.members.complaints.append(f"{peer} sent entries with a hole")
+            self.members.warnings.append(f"{peer} sent entries with a hole")
             return
         first, last = journal.first_index, journal.last_index
         if previous > last:
@@ -369,13 +371,13 @@ class Replica:
         self.journal.deleteEntriesFrom(index - self.journal.first_index)
         self.members.truncated(index)
 
-    def _refuse(self, peer: str, message: AppendEntries, next_index: int) -> None:
+    def _refuse(self, peer: str, message: AppendEntries | InstallChunk, next_index: int) -> None:
         self.send(peer, Appended(self.origin, message.round, next_index, False))
 
     def _on_chunk(self, peer: str, message: InstallChunk) -> None:
         """Handle a snapshot chunk. A snapshot is installed only if it is complete, intact and newer than our state."""
         if not self._follow(peer, message.origin.term):
-            self.send(peer, Appended(self.origin, message.round, 0, False))
+            self._refuse(peer, message, 0)
             return
         if message.index <= self.engine.commit_index:
             self.send(peer, Appended(self.origin, message.round, self.engine.commit_index + 1, True))
@@ -390,7 +392,7 @@ class Replica:
         try:
             snapshot = decode_snapshot(blob)
         except PeerError as error:
-            self.members.complaints.append(f"the snapshot of {peer} cannot be used: {error}")
+            self.members.warnings.append(f"the snapshot of {peer} cannot be used: {error}")
             return
         self._install(snapshot)
         self.send(peer, Appended(self.origin, message.round, message.index + 1, True))
@@ -464,22 +466,22 @@ class Replica:
         self.journal.trim(index, keep_entries)
         return len(image)
 
-    def encoded_snapshot(self) -> tuple[int, int, bytes] | None:
-        """The newest snapshot encoded for sending, as (index, checksum, bytes); None if there is none."""
+    def encoded_snapshot(self) -> Blob | None:
+        """The newest snapshot encoded for sending; None if there is none."""
         if (newest := self._snapshots.newest_encoded()) is None:
             return None
         index, blob = newest
-        return index, zlib.crc32(blob), blob
+        return Blob(index, zlib.crc32(blob), blob)
 
-    _HANDLERS: dict[type, Callable[[Replica, str, PeerMessage], None]] = {
-        RequestVote: _on_request_vote,  # type: ignore[dict-item]
-        Vote: _on_vote,  # type: ignore[dict-item]
-        AppendEntries: _on_append,  # type: ignore[dict-item]
-        Appended: _on_appended,  # type: ignore[dict-item]
-        InstallChunk: _on_chunk,  # type: ignore[dict-item]
-        ChunkTaken: _on_chunk_taken,  # type: ignore[dict-item]
-        TakeOver: _on_take_over,  # type: ignore[dict-item]
-        Hello: _on_hello,  # type: ignore[dict-item]
+    _HANDLERS: dict[type, Callable[[Replica, str, Any], None]] = {
+        RequestVote: _on_request_vote,
+        Vote: _on_vote,
+        AppendEntries: _on_append,
+        Appended: _on_appended,
+        InstallChunk: _on_chunk,
+        ChunkTaken: _on_chunk_taken,
+        TakeOver: _on_take_over,
+        Hello: _on_hello,
     }
 
 

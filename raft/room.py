@@ -13,7 +13,7 @@ from ..protocol.messages.registry import NEW_WORK
 from .replica import Replica
 
 RETRY_US = 200_000
-STAND_DOWN_US = 1_000_000
+STEP_DOWN_US = 1_000_000
 """A leader with peers steps down after being unable to write for this long."""
 
 
@@ -66,7 +66,7 @@ class Room:
 
     def must_step_down(self) -> bool:
         """Whether writes have been failing for too long to remain leader."""
-        return bool(self.blocked_since_us) and self._now_us() - self.blocked_since_us >= STAND_DOWN_US
+        return bool(self.blocked_since_us) and self._now_us() - self.blocked_since_us >= STEP_DOWN_US
 
     def refusal(self, command: Message) -> str:
         """Why `command` cannot be written now; empty if it may be tried."""

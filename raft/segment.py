@@ -25,12 +25,13 @@ import msgspec
 
 from ..protocol.errors import LocalError, StorageError
 from ..runtime.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
+from .files import SECTOR_BYTES
 
 Entry = tuple[bytes, int, int]
 """`(command, index, term)`"""
 
 FORMAT_VERSION = 2
-HEADER_BYTES = 512
+HEADER_BYTES = SECTOR_BYTES
 MAX_COMMAND_BYTES = 1 << 20
 """A larger command is refused: it would hold up the replication of all others (etcd's default is 1.5 MiB)."""
 MAX_VOTE_BYTES = 300
@@ -44,8 +45,6 @@ _RECORD = struct.Struct("<2sIII")
 _RECORD_BYTES = _RECORD.size
 _CHECKED_FROM = 6
 """The checksum covers a record from here on: its length, its batch and its body."""
-SECTOR_BYTES = 512
-"""The unit that a disk writes atomically. A header is one sector."""
 _LENGTH = struct.Struct("<H")
 _LENGTH_AND_BATCH = struct.Struct("<II")
 _SEED = struct.Struct("<16sQ")

@@ -20,7 +20,7 @@ from .handshakes import Handshakes
 from .zmq_links import SENDS_TOO_MUCH, Connection, TransportState
 from .zmq_sockets import received_bytes
 
-LOOK_S = 0.1
+CHECK_S = 0.1
 """How often the size of the process is read, while it has untrusted connections."""
 GROWTH_BYTES = 32 << 20
 """The growth of the process after which all untrusted connections are measured."""
@@ -110,9 +110,9 @@ class BufferGuard:
 
     def _watch_buffers(self) -> None:
         if self._timer is None:
-            self._timer = self._state.loop.call_later(LOOK_S, self._look_at_buffers)
+            self._timer = self._state.loop.call_later(CHECK_S, self._check_buffers)
 
-    def _look_at_buffers(self) -> None:
+    def _check_buffers(self) -> None:
         self._timer = None
         if not (self.handshakes or self._state.connections.client_count):
             return

@@ -25,7 +25,7 @@ import os
 import secrets
 import stat
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -376,29 +376,16 @@ def _make_directory(path: Path) -> None:
 
 def _create_file(path: Path, content: bytes, mode: int) -> bool:
     """Create `path` atomically. Returns False if it exists."""
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
-    try:
-        _write_file(draft, content, mode)
-        try:
-            os.link(draft, path)
-        except FileExistsError:
-            return False
+    with _draft_of(path, content, mode) as draft, contextlib.suppress(FileExistsError):
+        os.link(draft, path)
         return True
-    except OSError as error:
-        raise SecurityError(f"{path} cannot be written: {error.strerror}") from error
-    finally:
-        with contextlib.suppress(FileNotFoundError):
-            draft.unlink()
+    return False
 
 
 def replace_file(path: Path, content: bytes, mode: int) -> None:
     """Create or replace `path` atomically. Raises SecurityError."""
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
-    try:
-        _write_file(draft, content, mode)
+    with _draft_of(path, content, mode) as draft:
         draft.replace(path)
-    except OSError as error:
-        raise SecurityError(f"{path} cannot be written: {error.strerror}") from error
 
 
 def _publish(key_dir: Path, name: str, secret: bytes) -> None:
@@ -408,9 +395,18 @@ def _publish(key_dir: Path, name: str, secret: bytes) -> None:
         _create_file(path, zmq.curve_public(secret), 0o644)
 
 
-def _write_file(path: Path, content: bytes, mode: int) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode)
-    with os.fdopen(descriptor, "wb") as file:
-        file.write(content + b"\n")
-        file.flush()
-        os.fsync(file.fileno())
+@contextlib.contextmanager
+def _draft_of(path: Path, content: bytes, mode: int) -> Iterator[Path]:
+    """Yield a synced temporary file beside `path`. Raises SecurityError, also for an OSError in the block."""
+    draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
+    try:
+        with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
+            file.write(content + b"\n")
+            file.flush()
+            os.fsync(file.fileno())
+        yield draft
+    except OSError as error:
+        raise SecurityError(f"{path} cannot be written: {error.strerror}") from error
+    finally:
+        with contextlib.suppress(OSError):
+            draft.unlink()

@@ -78,7 +78,7 @@ class Authenticator:
         self._socket.bind(ZAP_ADDRESS)
         self._descriptor = self._socket.fileno()
         self._loop.add_reader(self._descriptor, self._drain)
-        self._loop.call_soon(self._drain_again)
+        self._loop.call_soon(self._drain)
         self._check = self._loop.call_later(_CHECK_S, self._check_authorized)
 
     def authorize_executor(self, container_id: ContainerId, seed: bytes) -> Keys:
@@ -152,17 +152,15 @@ class Authenticator:
 
     def _drain(self) -> None:
         for _ in range(_TURN):
+            if self._socket.closed:
+                return
             try:
                 parts = self._socket.recv_multipart(zmq.NOBLOCK)
             except zmq.Again:
                 return
             self._answer(parts)
         # The descriptor is edge-triggered and more requests may be waiting: yield, then continue.
-        self._loop.call_soon(self._drain_again)
-
-    def _drain_again(self) -> None:
-        if not self._socket.closed:
-            self._drain()
+        self._loop.call_soon(self._drain)
 
     def _answer(self, parts: list[bytes]) -> None:
         if len(parts) < _PARTS:  # only ZeroMQ itself can reach this socket

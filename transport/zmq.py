@@ -71,7 +71,7 @@ _ZERO_COPY_RECV = 10
 _LOCAL = Principal("local")
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
 _REKEY_RETRY_S = 1.0
-_PROVE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
+_PROBE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
 
 
 class ZmqTransport:
@@ -108,7 +108,7 @@ class ZmqTransport:
         """Are called with the new keys when the key directory has changed, before any link ends because of that."""
         self._settings = settings = settings or TransportSettings()
         self._loop = asyncio.get_running_loop()
-        self._state = state = TransportState(settings, self._loop, report or _log_event, self._lose)
+        self._state = state = TransportState(settings, self._loop, report or _log_event, self._end_link)
         self.counters, self._links, self._connections = state.counters, state.links, state.connections
         self._keys = security
         self._ring: KeyRing | None = None
@@ -122,7 +122,7 @@ class ZmqTransport:
         self._first_dialled = Node("")
         self._dirty: list[Link] = []
         #: Connections on which no frame was sent yet; see `_sweep`.
-        self._unproven: list[Connection] = []
+        self._unprobed: list[Connection] = []
         self._sweep_timer: asyncio.TimerHandle | None = None
         #: Whether `_finish_closing` is scheduled.
         self._finishing = False
@@ -198,12 +198,12 @@ class ZmqTransport:
             self._state.count("new_key_not_used", error=str(error))
             self._loop.call_later(_REKEY_RETRY_S, self._review_keys)
             return
-        ended, self._unproven = self._connections.take_all(), []
+        ended, self._unprobed = self._connections.take_all(), []
         self._guard.handshakes.clear()
         self._authenticator.revoke_unseeded()
         self._state.listener = self._new_listener(descriptor)
         for connection in ended:
-            self._forget(connection)
+            self._detach(connection, "disconnected")
         self._state.report("listening_with_new_key", {"connections_closed": len(ended)})
 
     def _follow_keys(self) -> None:
@@ -224,7 +224,7 @@ class ZmqTransport:
             if link.dialled is not None and link.dialled.up and link.dialled.handshake is not None:
                 valid = (way.server_public for way in self._handshakes_for(link))
                 if link.dialled.handshake.server_public not in valid:
-                    self._lose(link, REVOKED)
+                    self._end_link(link, REVOKED)
 
     def _is_valid(self, connection: Connection) -> bool:
         return self._authenticator is None or self._authenticator.principal_of(connection.key) == connection.principal
@@ -331,12 +331,12 @@ class ZmqTransport:
         self._first_dialled = self._first_dialled or node
         return self.node if node == self._first_dialled else Node(f"{self.node}{zlib.crc32(node.encode()):08x}")
 
-    def _lose(self, link: Link, reason: str, linger_ms: int = 0) -> None:
+    def _end_link(self, link: Link, reason: str, linger_ms: int = 0) -> None:
         """End the epoch: notify both sides and drop queued messages. The next use begins a new epoch."""
         if self._closed or self._links.get(link.node) is not link:
             return
         del self._links[link.node]
-        self._hang_up(link, linger_ms)
+        self._close_dialled(link, linger_ms)
         if link.route is not None:
             self._refuse(link.route, reason)
         self._sender.forget(link)
@@ -348,7 +348,7 @@ class ZmqTransport:
             self._state.count("link_ended", node=link.node, reason=reason)
         self._receiver.report_link_lost(link.node, link.account)
 
-    def _hang_up(self, link: Link, linger_ms: int) -> None:
+    def _close_dialled(self, link: Link, linger_ms: int) -> None:
         if link.dialled is not None:
             self._dialled.pop(link.node, None)
             link.dialled.close(linger_ms)
@@ -356,7 +356,6 @@ class ZmqTransport:
 
     def _refuse(self, connection: Connection, reason: str) -> None:
         """Stop using `connection` and send the reason to the peer."""
-        link, connection.link = connection.link, None
         assert self._state.listener is not None
         try:
             self._sender.send_frame(connection, empty_frame(self.node, connection.outgoing, reason))
@@ -369,9 +368,7 @@ class ZmqTransport:
                 return reason in (FULL, TOO_MANY) or self._connections.has(connection)
 
             self._state.listener.hang_up(connection.descriptor, stands, GOODBYE_S)
-        if link is not None and link.route is connection:
-            link.route = None
-            self._lose(link, reason)
+        self._detach(connection, reason)
 
     # -- outbound connections ------------------------------------------------------------------------------------------
 
@@ -414,7 +411,7 @@ class ZmqTransport:
         elif not dialled.up:
             dialled.close(0)
             if not self._dial(link, ways[following % len(ways)]):
-                self._lose(link, "cannot-connect")
+                self._end_link(link, "cannot-connect")
 
     def _on_dialled_event(self, dialled: Dialled, event: int) -> None:
         link = self._links.get(dialled.node)
@@ -433,7 +430,7 @@ class ZmqTransport:
             self._state.count("refused.by-peer", node=dialled.node, text="our key is not known there")
             if self._ring is not None and self._ring.refresh():
                 self._loop.call_soon(self._review_keys)
-            self._lose(link, "not-admitted")  # ZeroMQ would not try again by itself
+            self._end_link(link, "not-admitted")  # ZeroMQ would not try again by itself
         elif event != zmq.EVENT_DISCONNECTED:
             self._try_next_key(link, dialled)
         elif dialled.up:
@@ -443,7 +440,7 @@ class ZmqTransport:
         self._receiver.drain_dialled(dialled, NO_BUDGET)  # read the remaining frames: at most ZeroMQ's high-water mark
         link = self._links.get(dialled.node)
         if link is not None and link.dialled is dialled:
-            self._lose(link, "disconnected")
+            self._end_link(link, "disconnected")
 
     # -- inbound connections -------------------------------------------------------------------------------------------
 
@@ -478,14 +475,14 @@ class ZmqTransport:
             self._finish_closing_soon()
             return
         for connection in self._connections.take_closed():
-            self._forget(connection)
+            self._detach(connection, "disconnected")
 
-    def _forget(self, connection: Connection) -> None:
-        """End the link of a connection that is closed."""
+    def _detach(self, connection: Connection, reason: str) -> None:
+        """Drop the connection's further frames, and end its link."""
         link, connection.link = connection.link, None
         if link is not None and link.route is connection:
             link.route = None
-            self._lose(link, "disconnected")
+            self._end_link(link, reason)
 
     def _admit(self, routing_id: bytes, part: zmq.Frame, frame: Frame | Bulk) -> Connection | None:
         """Register a connection at its first frame, and attach it to its link or refuse it."""
@@ -496,8 +493,7 @@ class ZmqTransport:
         # First handle disconnect events of earlier connections with the same descriptor.
         self._state.listener.monitor.drain()
         principal, key = (ANONYMOUS, b"") if self._keys is None else read_user_id(str(part.get("User-Id")))
-        descriptor = part.get(zmq.SRCFD)
-        assert isinstance(descriptor, int)
+        descriptor = int(part.get(zmq.SRCFD))
         epoch = self._mint.next(time.time_ns() // 1_000)
         is_client, room = not is_trusted(principal), room_for(principal)
         connection = Connection(routing_id, descriptor, principal, key, frame.node, is_client, room, Outgoing(epoch))
@@ -516,7 +512,7 @@ class ZmqTransport:
             self._state.count(f"refused.{objection}", node=frame.node, principal=principal)
             self._refuse(connection, objection)
         else:
-            self._unproven.append(connection)
+            self._unprobed.append(connection)
             self._sweep_later()
         return connection
 
@@ -536,7 +532,7 @@ class ZmqTransport:
                 return "claimed"
             if connection.older_than(link.route):
                 return "late"
-            self._lose(link, "replaced")  # the peer was started again, or opened a new epoch
+            self._end_link(link, "replaced")  # the peer was started again, or opened a new epoch
             link = self._links.get(node)  # the link-loss callback may have dialled the node again
         if link is None:
             account = node if is_trusted(connection.principal) else connection.principal
@@ -544,7 +540,7 @@ class ZmqTransport:
                 return "claimed"  # our actors have not yet seen the previous owner's link end
             link = self._links[node] = Link(node, self.node, account, connection.born_us, connection.born_us)
         if link.path is None:
-            self._hang_up(link, 0)  # our outbound connection is not up yet; send on the inbound one
+            self._close_dialled(link, 0)  # our outbound connection is not up yet; send on the inbound one
             link.path = connection
         link.route = connection
         connection.link = link
@@ -617,19 +613,19 @@ class ZmqTransport:
         now_us = monotonic_us()
         for link in list(self._dialled.values()):
             if link.path is None and now_us - link.opened_us > self._settings.connect_timeout_ms * 1_000:
-                self._lose(link, "connect-timeout")
+                self._end_link(link, "connect-timeout")
             elif not link.watched and now_us - link.used_us > self._settings.idle_ms * 1_000:
-                self._lose(link, "idle", self._settings.linger_ms)
+                self._end_link(link, "idle", self._settings.linger_ms)
         if self._settings.heartbeat_interval_ms:
             self._watch_silence()
-        unproven, self._unproven = self._unproven, []
+        unproven, self._unprobed = self._unprobed, []
         for connection in unproven:
-            if now_us - connection.born_us < _PROVE_AFTER_US:
-                self._unproven.append(connection)
+            if now_us - connection.born_us < _PROBE_AFTER_US:
+                self._unprobed.append(connection)
             else:
-                self._prove(connection)
+                self._probe(connection)
         self._sender.after_sending()
-        if self._links or self._unproven:
+        if self._links or self._unprobed:
             self._sweep_later()
 
     def _watch_silence(self) -> None:
@@ -646,9 +642,9 @@ class ZmqTransport:
                     link.batches.append(Batch(ping=True))
                 self._sender.transmit(link)
             elif link.silent_ms >= ping_ms + settings.heartbeat_timeout_ms:
-                self._lose(link, "silent")
+                self._end_link(link, "silent")
 
-    def _prove(self, connection: Connection) -> None:
+    def _probe(self, connection: Connection) -> None:
         """Send one empty frame, to detect a connection that closed before its first frame was read."""
         link = connection.link
         if link is None or link.ready_frame is not None:  # retrying a blocked frame detects it too

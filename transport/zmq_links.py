@@ -198,13 +198,13 @@ class Link(Struct, eq=False):
         return True
 
     def next_frame(self) -> bytes | None:
-        """The next frame to send. Returns the same frame until `frame_left` is called."""
+        """The next frame to send. Returns the same frame until `pop_frame` is called."""
         if self.ready_frame is None and self.batches and self.path is not None:
             outgoing = self.path.outgoing
             self.ready_frame = self.batches[0].frame(self.name, outgoing.epoch, outgoing.stamp())
         return self.ready_frame
 
-    def frame_left(self) -> int:
+    def pop_frame(self) -> int:
         """Remove the sent frame from the queue and return its message count."""
         batch = self.batches.popleft()
         self.ready_frame = None
@@ -219,7 +219,7 @@ class TransportState(Struct, eq=False):
     settings: TransportSettings
     loop: asyncio.AbstractEventLoop
     report: Report
-    lose: Callable[[Link, str], None]
+    end_link: Callable[[Link, str], None]
     """Ends a link, with the reason."""
     links: dict[Node, Link] = {}
     connections: Connections = field(default_factory=Connections)

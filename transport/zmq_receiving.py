@@ -213,20 +213,14 @@ class Receiver:
         data = _contents(part)
         found = self._decode(data, "", len(data) >= MAX_CLIENT_VALUES)
         if found is None:
-            if len(data) > SMALL_FRAME_BYTES:
-                self._hang_up_on_stranger(part)
+            if len(data) > SMALL_FRAME_BYTES:  # there is no epoch for sending a notice
+                assert self._state.listener is not None
+                self._state.listener.hang_up(int(part.get(zmq.SRCFD)), lambda: True, 0)
             return 1
         connection = self._admit(routing_id, part, found[0])
         if connection is None or connection.link is None:
             return 1
         return self._accept_frame(connection.link, connection, *found, len(data))
-
-    def _hang_up_on_stranger(self, part: zmq.Frame) -> None:
-        """Close a connection whose first frame is large and unreadable. There is no epoch for sending a notice."""
-        assert self._state.listener is not None
-        descriptor = part.get(zmq.SRCFD)
-        assert isinstance(descriptor, int)
-        self._state.listener.hang_up(descriptor, lambda: True, 0)
 
     def _decode(
         self, data: bytes | memoryview, node: str, late: bool = False
@@ -239,7 +233,7 @@ class Receiver:
             self._state.count("dropped.undecodable", node=node, error=str(error))
             link = self._state.links.get(Node(node))
             if link is not None and isinstance(error, FrameTooFull):
-                self._state.lose(link, FRAME_TOO_FULL)
+                self._state.end_link(link, FRAME_TOO_FULL)
             return None
 
     def _accept_frame(
@@ -252,10 +246,10 @@ class Receiver:
             self._state.count("dropped.late", node=link.node)
             return 1
         if verdict is FrameVerdict.NEW_EPOCH and (not fresh or frame.sequence != 1):
-            self._state.lose(link, "new-epoch")
+            self._state.end_link(link, "new-epoch")
             return 1
         if frame.notice:
-            self._state.lose(link, f"peer:{frame.notice[:100]}")
+            self._state.end_link(link, f"peer:{frame.notice[:100]}")
             return 1
         link.silent_ms = 0
         count = len(frame.envelopes)
@@ -345,7 +339,7 @@ class Receiver:
         self._counters["dropped.cut-off"] += self.intake.drop(account.name, node)
         link = self._state.links.get(node)
         if link is not None:
-            self._state.lose(link, SENDS_TOO_MUCH)
+            self._state.end_link(link, SENDS_TOO_MUCH)
 
     def _is_behind(self, name: str, messages: int = BEHIND_MESSAGES) -> bool:
         """Whether the account has more than `messages` queued messages."""
@@ -365,14 +359,9 @@ class Receiver:
         for item in envelopes:
             if self._closed:
                 return
-            if type(item) is Envelope:
-                envelope = item
-            else:
-                assert isinstance(item, msgspec.Raw)
-                found = self._decode_late(node, principal, item)
-                if found is None:
-                    continue
-                envelope = found
+            envelope = self._decode_late(node, principal, item) if isinstance(item, msgspec.Raw) else item
+            if envelope is None:
+                continue
             if "/" in envelope.sender:
                 self._state.count("dropped.malformed", node=node)
                 continue

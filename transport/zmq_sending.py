@@ -77,7 +77,7 @@ class Sender:
             counters = self._counters
             counters["frames_sent"] += 1
             counters["bytes_sent"] += len(frame)
-            if count := link.frame_left():
+            if count := link.pop_frame():
                 counters["messages_sent"] += count
                 link.used_us = monotonic_us()
 
@@ -147,7 +147,7 @@ class Sender:
                     break
                 waiting_bytes -= sizes_bytes[link]
                 self._state.count("cut_off", node=link.node, account=account, unread_bytes=sizes_bytes[link])
-                self._state.lose(link, DOES_NOT_READ)
+                self._state.end_link(link, DOES_NOT_READ)
 
     def _count_unsent(self) -> dict[Link, int]:
         """Return the unwritten bytes of each link that has any. pyzmq reports a written frame a little late."""

@@ -140,7 +140,8 @@ class Dialled:
         self.unread = False
         self._loop = loop
         self.socket = context.socket(zmq.DEALER)
-        try:
+        with contextlib.ExitStack() as on_error:
+            on_error.callback(self.socket.close)
             _set_common(self.socket, settings)
             self.socket.linger = 0
             self.socket.immediate = True  # queue nothing until the connection is established
@@ -153,18 +154,12 @@ class Dialled:
                 self.socket.curve_publickey = handshake.public
                 self.socket.curve_secretkey = handshake.secret
             self.monitor = Monitor(context, loop, self.socket, str(epoch), lambda event, _value: on_event(self, event))
-        except BaseException:
-            self.socket.close()
-            raise
-        try:
+            on_error.callback(self.monitor.close)
             self.socket.connect(node)
             self._descriptor = self.socket.fileno()
             self._loop.add_reader(self._descriptor, on_readable, self)
             self._loop.call_soon(on_readable, self)
-        except BaseException:
-            self.monitor.close()
-            self.socket.close()
-            raise
+            on_error.pop_all()
 
     def close(self, linger_ms: int) -> None:
         """Close the socket. Frames that ZeroMQ has buffered may still be sent within `linger_ms`."""
@@ -224,10 +219,9 @@ class Listener:
             self.monitor.close()
             self.socket.close(0)
             raise cannot_listen(listen, error) from error
-        bound = self.socket.getsockopt(zmq.LAST_ENDPOINT)
-        assert isinstance(bound, bytes)
+        bound = self.socket.getsockopt_string(zmq.LAST_ENDPOINT)
         #: 0: a unix socket.
-        self.port = int(bound.rstrip(b"\0").rpartition(b":")[2]) if listen.startswith("tcp://") else 0
+        self.port = int(bound.rpartition(":")[2]) if listen.startswith("tcp://") else 0
         self._descriptor = self.socket.fileno()
         self._loop.add_reader(self._descriptor, on_readable)
         self._loop.call_soon(on_readable)

@@ -20,8 +20,8 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
-from ...raft.files import MemoryFiles
 from ...raft.log import read_identity
+from ...raft.memory_files import MemoryFiles
 from ...raft.node import RegistryPort
 from ...raft.node_settings import NodeSettings
 from ...raft.open_directory import Start

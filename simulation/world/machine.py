@@ -9,7 +9,7 @@ from collections.abc import Iterable
 from ...protocol.errors import MesosActorError
 from ...protocol.ids import Principal
 from ...protocol.messages.base import Record
-from ...raft.files import MemoryFiles
+from ...raft.memory_files import MemoryFiles
 from ...runtime.actor_system import Write
 from ...runtime.store import decode_rows, encode_writes
 from .faults import DISK, Fate

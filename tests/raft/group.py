@@ -12,8 +12,8 @@ from mesos_actor.protocol.ids import ClusterId, OperationId, Role, Term
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.raft import AppendEntries, LogEntry, Origin
 from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight
-from mesos_actor.raft.files import MemoryFiles
 from mesos_actor.raft.log import Identity, Journal, write_identity
+from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.open_directory import Start, open_directory
 from mesos_actor.raft.pysyncobj_core import NO_OP, Timing
 from mesos_actor.raft.replica import PeerMessage, Replica
@@ -74,7 +74,7 @@ class Group:
         """(index, term, data) by all lives of a member."""
         self.answers: dict[OperationId, tuple[str, int, Result]] = {}
         """What a leader may answer its clients: operation -> (leader, index, result)."""
-        self.complaints: list[tuple[str, str]] = []
+        self.warnings: list[tuple[str, str]] = []
         self._pending: dict[str, dict[int, tuple[int, OperationId]]] = {name: {} for name in self.names}
         self._founding: dict[str, int] = {}
         self._operations = 0
@@ -164,8 +164,8 @@ class Group:
         replica.members.settle()
         self.keep_identity(name)
         self._propose_founding(name)
-        self.complaints += [(name, text) for text in replica.members.complaints]
-        replica.members.complaints.clear()
+        self.warnings += [(name, text) for text in replica.members.warnings]
+        replica.members.warnings.clear()
 
     def keep_identity(self, name: str) -> None:
         members = self.up[name].members
@@ -214,7 +214,7 @@ class Group:
         end_s = self.now_s + within_s
         while not reached():
             if self.now_s > end_s:
-                raise NotSoon(f"not within {within_s} s; {self.complaints[-3:]}")
+                raise NotSoon(f"not within {within_s} s; {self.warnings[-3:]}")
             self.turn()
 
     def elect(self, name: str) -> Replica:

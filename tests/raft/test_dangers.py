@@ -31,8 +31,8 @@ from mesos_actor.protocol.messages.registry import Committed, ProposalRefused, P
 from mesos_actor.raft import progress as progress_module
 from mesos_actor.raft import pysyncobj_core as engine_module
 from mesos_actor.raft import state_machine as machine_module
-from mesos_actor.raft.files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.log import MAX_COMMAND_BYTES
+from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.pysyncobj_core import NO_OP
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.snapshot import Snapshot, SnapshotStore, encode_snapshot
@@ -473,7 +473,7 @@ def test_r10_a_damaged_snapshot_changes_nothing() -> None:
         assert answer == ChunkTaken(lone.replica.origin, 1, 90, 0)
     garbage = b"garbage"
     lone.hear("b", _snapshot_message(lone, 90, 1, garbage, zlib.crc32(garbage)))
-    assert "cannot be used" in lone.replica.members.complaints[-1]
+    assert "cannot be used" in lone.replica.members.warnings[-1]
     assert not any(isinstance(message, Appended) for _, message in lone.settle())
 
     assert lone.snapshots.load() == good

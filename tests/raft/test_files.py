@@ -16,8 +16,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
-from mesos_actor.raft.files import REPLACE_STEPS, Died, DirectoryFiles, Files, MemoryFiles
-from mesos_actor.raft.memory_files import SECTOR_BYTES
+from mesos_actor.raft.files import SECTOR_BYTES, DirectoryFiles, Files
+from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 
 Open = Callable[[], Files]
 

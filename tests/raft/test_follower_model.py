@@ -134,7 +134,7 @@ def follow(data: st.DataObject) -> None:
                 lone.settle()
                 model.term = max(model.term, leader.term)
                 assert lone.replica.journal[0:] == before
-                assert "hole" in lone.replica.members.complaints[-1]
+                assert "hole" in lone.replica.members.warnings[-1]
         else:
             commit = data.draw(st.integers(1, leader.committed), label="commit")
             message = lone.append(peer, leader.term, (previous, leader.term_at(previous)), entries, commit)

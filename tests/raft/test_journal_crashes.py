@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.raft.files import Died, MemoryFiles
 from mesos_actor.raft.log import Entry, Identity, Journal
+from mesos_actor.raft.memory_files import Died, MemoryFiles
 from tests.repetitions import thorough
 
 ME = Identity("a", ("a", "b", "c"), "0123456789abcdef" * 2)

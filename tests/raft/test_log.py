@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 from mesos_actor.protocol.errors import DiskFull, InternalError, LocalError, StorageError
 from mesos_actor.raft import log as journal_module
 from mesos_actor.raft import segment as segment_module
-from mesos_actor.raft.files import REPLACE_STEPS, Died, DirectoryFiles, MemoryFiles
+from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.log import MAX_COMMAND_BYTES, Entry, Identity, Journal, read_identity, write_identity
+from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.segment import HEADER_BYTES, MAX_VOTE_BYTES, EntryRecord, encode_record, segment_name
 from mesos_actor.runtime.high_water import encode_mark
 

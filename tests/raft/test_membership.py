@@ -15,8 +15,9 @@ from mesos_actor.protocol.messages.records import Location
 from mesos_actor.protocol.messages.registry import ClusterRecord, FrameworkRecord, WeightRecord
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.raft.backup import Backup, decode_backup, encode_backup
-from mesos_actor.raft.files import REPLACE_STEPS, Died, DirectoryFiles, MemoryFiles
+from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.log import Identity, Journal, read_identity, write_identity
+from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.offline import export_directory, import_directory
 from mesos_actor.raft.open_directory import Start, names_of, open_directory
@@ -167,7 +168,7 @@ def test_a_learner_is_let_in_and_then_counts() -> None:
     group.start("c")
     with pytest.raises(StorageError, match="was replaced; its directory must not be used again"):
         group.run(5)
-    assert any("master c speaks with another disk" in text for _, text in group.complaints)
+    assert any("master c speaks with another disk" in text for _, text in group.warnings)
 
 
 def test_an_old_disk_that_hears_of_its_successor_says_so() -> None:
@@ -346,11 +347,11 @@ def test_a_replacement_that_was_given_up_is_forgotten() -> None:
     replaced(group, "e")
     group.run(1)
     assert group.up["e"].members.waiting
-    assert any("e waits with its new disk until that of d" in text for _, text in group.complaints)
+    assert any("e waits with its new disk until that of d" in text for _, text in group.warnings)
     group.crash("d")
     group.heal()
     group.until(lambda: not group.up["e"].members.waiting)
-    assert any("the new disk of d does not ask any more: given up" in text for _, text in group.complaints)
+    assert any("the new disk of d does not ask any more: given up" in text for _, text in group.warnings)
     group.files["d"] = old
     group.start("d")
     group.until(group.same)
@@ -415,7 +416,7 @@ def test_a_disk_that_is_to_replace_nobody_is_told_so() -> None:
     group.start("b", "initialize")
     group.start("c", "replace")
     group.run(3)
-    told = [text for name, text in group.complaints if name == "c"]
+    told = [text for name, text in group.warnings if name == "c"]
     assert len(told) == 2  # once by each
     assert "waits to found a new cluster, in which nothing can be replaced: start this master with --init" in told[0]
 
@@ -461,7 +462,7 @@ def test_a_founder_never_takes_another_disk_for_the_same() -> None:
     with pytest.raises(StorageError, match="empty the directories of all masters and begin again with --initialize"):
         group.run(5)
     assert group.up["a"].members.disk_of("c") == first
-    assert any("c was initialized twice" in text for _, text in group.complaints)
+    assert any("c was initialized twice" in text for _, text in group.warnings)
 
 
 def test_nobody_votes_before_all_are_known_to_know_each_other() -> None:
@@ -581,7 +582,7 @@ def test_members_with_another_list_are_told() -> None:
     lone = Lone()
     hello = Hello(lone.origin("b", 1), ("a", "b"), True)
     lone.hear("b", hello)
-    assert "start all with the same list" in lone.replica.members.complaints[-1]
+    assert "start all with the same list" in lone.replica.members.warnings[-1]
 
 
 def test_a_master_of_another_cluster_is_not_heard() -> None:
@@ -593,7 +594,7 @@ def test_a_master_of_another_cluster_is_not_heard() -> None:
     lone.hear("b", RequestVote(stranger, 99, Term(9)))
     lone.hear("b", RequestVote(stranger, 99, Term(9), transfer=True))
     assert lone.replica.engine.term == 1
-    assert "belongs to cluster other" in lone.replica.members.complaints[-1]
+    assert "belongs to cluster other" in lone.replica.members.warnings[-1]
     assert not [message for _, message in lone.settle() if isinstance(message, Vote)]
 
 
@@ -811,7 +812,7 @@ def test_different_backups_do_not_make_a_cluster(tmp_path: Path) -> None:
         group.start(name)
     group.run(10)
     assert not any(replica.engine.leads for replica in group.up.values())
-    assert any("prepared from another backup" in text for _, text in group.complaints)
+    assert any("prepared from another backup" in text for _, text in group.warnings)
 
 
 def test_disks_of_before_the_restore_are_refused(tmp_path: Path) -> None:
@@ -833,7 +834,7 @@ def test_disks_of_before_the_restore_are_refused(tmp_path: Path) -> None:
         group.run(5)
     group.crash("c")
     assert (group.leader.name, group.leader.engine.term) == (leader, term)
-    assert any("master c speaks with another disk" in text for _, text in group.complaints)
+    assert any("master c speaks with another disk" in text for _, text in group.warnings)
     group.crash("b" if leader == "a" else "a")
     operation = group.submit(leader, 9)
     group.run(5)

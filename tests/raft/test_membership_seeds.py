@@ -12,9 +12,9 @@ import random
 import pytest
 
 from mesos_actor.protocol.errors import StorageError
-from mesos_actor.raft.files import MemoryFiles
 from mesos_actor.raft.leader import Leadership
 from mesos_actor.raft.membership import Membership
+from mesos_actor.raft.memory_files import MemoryFiles
 from tests.raft.group import Group, NotSoon, founded
 from tests.repetitions import thorough
 

@@ -11,7 +11,7 @@ from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.containers import DiskSpace, ReportCondition
 from mesos_actor.protocol.messages.registry import AdmitFramework, MarkUnreachable
 from mesos_actor.protocol.messages.values import FrameworkInfo
-from mesos_actor.raft.room import STAND_DOWN_US, Room
+from mesos_actor.raft.room import STEP_DOWN_US, Room
 
 NEW = AdmitFramework(FrameworkInfo("f"), "", 0)  # type: ignore[arg-type]
 OLD = MarkUnreachable(AgentId("a"), 0)
@@ -42,7 +42,7 @@ def test_without_any_all_is_refused_and_after_a_while_others_lead() -> None:
     assert room.refusal(OLD) == "This master can keep nothing now: /w: it is read-only"
     assert room.condition == "nothing can be kept: /w: it is read-only"
     assert not room.must_step_down()
-    clock.now_us += STAND_DOWN_US
+    clock.now_us += STEP_DOWN_US
     assert room.must_step_down()
     room.blocked_since_us = 0
     assert not room.must_step_down()

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import InternalError, LocalError, PeerError, StorageError
 from mesos_actor.raft import snapshot as module
-from mesos_actor.raft.files import REPLACE_STEPS, Died, MemoryFiles
+from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.snapshot import (
     MAX_SNAPSHOT_BYTES,
     Assembly,

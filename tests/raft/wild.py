@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.raft import Vote
 from mesos_actor.raft import progress as progress_module
-from mesos_actor.raft.files import MemoryFiles
+from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.raft.replica import Replica
 from tests.raft.group import TIMING, Group, Letter, founded

@@ -53,7 +53,7 @@ def test_growth_counts_from_the_lowest_size() -> None:
 def master(request: pytest.FixtureRequest, world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch) -> ZmqEnd:
     """A listener whose process seems to grow all the time."""
     monkeypatch.setattr(buffer_guard, "resident_bytes", itertools.count(0, GROWTH_BYTES).__next__)
-    monkeypatch.setattr(buffer_guard, "LOOK_S", 0.005)
+    monkeypatch.setattr(buffer_guard, "CHECK_S", 0.005)
     if request.param == "direct":
         return world.listening(keys, settings=SMALL)
     request.addfinalizer((stack := ExitStack()).close)

@@ -16,13 +16,23 @@ MAX_TEXT_CHARS = 64 << 10
 """Limit on an error text. Mesos echoes the whole rest of an unparsable line."""
 
 
-class CallError(PeerError):
-    """A refused request. `status` and `text` are the response's status and body."""
+STATUS_TEXTS = {
+    401: "401 Unauthorized.",
+    403: "403 Forbidden.",
+    404: "404 Not Found.",
+    405: "405 Method Not Allowed.",
+    501: "501 Not Implemented.",
+    503: "503 Service Unavailable.",
+}
 
-    def __init__(self, status: int, text: str) -> None:
-        super().__init__(status, text[:MAX_TEXT_CHARS])
+
+class CallError(PeerError):
+    """A refused request. `status` and `text` are the response's status and body; `text` defaults to Mesos' own."""
+
+    def __init__(self, status: int, text: str | None = None) -> None:
         self.status = status
-        self.text = text[:MAX_TEXT_CHARS]
+        self.text = STATUS_TEXTS[status] if text is None else text[:MAX_TEXT_CHARS]
+        super().__init__(status, self.text)
 
     def __str__(self) -> str:
         return self.text
@@ -65,23 +75,13 @@ def log_defect(ctx: Context, error: Defect) -> None:
 
 
 TEXT = (("Content-Type", "text/plain; charset=utf-8"),)
-STATUS_TEXTS = {
-    401: "401 Unauthorized.",
-    403: "403 Forbidden.",
-    404: "404 Not Found.",
-    405: "405 Method Not Allowed.",
-    501: "501 Not Implemented.",
-    503: "503 Service Unavailable.",
-}
 
 
 def answer(ctx: Context, request: HttpRequest, status: int, text: str | None = None, headers: Headers = ()) -> None:
     """Send a plain-text response. `text` defaults to Mesos' text for the status, or to an empty body."""
     words = STATUS_TEXTS.get(status, "") if text is None else text
-    ctx.send(
-        HTTP,
-        HttpResponse(request.exchange, status, (*headers, *(TEXT if words or status >= 400 else ())), words.encode()),
-    )
+    kind = TEXT if words or status >= 400 else ()
+    ctx.send(HTTP, HttpResponse(request.exchange, status, (*headers, *kind), words.encode()))
 
 
 def answer_data(ctx: Context, request: HttpRequest, data: bytes, kind: str = JSON) -> None:
@@ -96,6 +96,12 @@ class WrongMethod(CallError):
         names = ", ".join(f"'{name}'" for name in allowed)
         super().__init__(405, f"{STATUS_TEXTS[405]} Expecting one of {{ {names} }}, but received '{method}'.")
         self.allowed = allowed
+
+
+def check_method(request: HttpRequest, *allowed: str) -> None:
+    """Raise WrongMethod unless the request's method is allowed."""
+    if request.method not in allowed:
+        raise WrongMethod(request.method, *allowed)
 
 
 def refuse(ctx: Context, request: HttpRequest, error: CallError) -> None:

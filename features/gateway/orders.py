@@ -72,13 +72,13 @@ class Orders:
         The leader authorizes and audits each message as one of the client's. Raises CallError if one exceeds a limit of
         the protocol, or too many orders are pending.
         """
-        master, access = self._mirror.state.master, self._mirror.access
+        access = self._mirror.access
         # With `as_client`, the process's own key is the client's.
-        audits = master is not None and master.access is not None and not self._mirror.question.as_client
+        audits = self._mirror.state.master is not None and not self._mirror.question.as_client
         kind = type(messages[0]).__name__ if messages else ""
         if access.order_error(request.principal, kind):
             if not messages or not (audits or kind == "Teardown"):
-                raise CallError(403, "403 Forbidden.")  # the leader would take the order as ours
+                raise CallError(403)  # the leader would take the order as ours
             if kind in ORDER_RIGHTS:
                 messages = messages[:1]  # one refusal is enough for the audit log, and fills no queue
         try:

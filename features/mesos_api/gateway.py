@@ -96,7 +96,7 @@ class MasterGateway(Actor):
 
     @handles(HttpRequest, sender=Sender.PORT)
     def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
-        self.facts.verbosity.note(ctx, request)
+        self.facts.process.verbosity.note(ctx, request)
         self.feed.mirror.reader = request.principal
         try:
             routes.dispatch(ctx, self.routes, request, "/master")

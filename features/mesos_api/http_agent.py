@@ -6,7 +6,7 @@ those of Mesos; the prefix `/slave(1)` and a trailing slash are optional.
 
 from __future__ import annotations
 
-import functools
+from functools import partial
 
 from ...actors.actor import Context, handles
 from ...actors.agent import Agent
@@ -15,7 +15,7 @@ from ...protocol.ids import Address
 from ...protocol.messages.http import HttpDrained, HttpGone, HttpRequest
 from ...protocol.ownership import EXECUTOR_PRINCIPAL
 from ...protocol.senders import Sender
-from ..gateway.answers import STATUS_TEXTS, CallError
+from ..gateway.answers import CallError
 from ..gateway.routes import Route, dispatch
 from ..history.accountant import Accountant
 from .agent.endpoints import AgentEndpoints
@@ -47,24 +47,19 @@ class AgentApis:
             view, agent.reports, agent.requests, agent.conditions, agent.extensions.get(Accountant)
         )
         endpoints = AgentEndpoints(view, measurements)
-        operator_api = AgentOperatorApi(view, files, measurements, self._nested)
-        process = ProcessEndpoints(view.flags, measurements.metrics, "slave", FAMILIES)
+        self._process = process = ProcessEndpoints(view.flags, measurements.metrics, "slave", FAMILIES)
+        operator_api = AgentOperatorApi(view, process, files, measurements, self._nested)
         for_clients = {
-            **process.routes(READONLY),
-            "/logging/toggle": Route(view.verbosity.toggle, READWRITE, of_master=False),
+            **process.routes(READONLY, READWRITE),
             "/containers": Route(endpoints.containers, READONLY, reads_body=False),
-            "/monitor/statistics": Route(
-                functools.partial(endpoints.containers, with_status=False), READONLY, reads_body=False
-            ),
+            "/monitor/statistics": Route(partial(endpoints.containers, with_status=False), READONLY, reads_body=False),
             "/mesos.internal.FrameworkToExecutorMessage": Route(self._executor_api.on_driver_message, READWRITE),
         }
         self.routes = {path: _closed_to_executors(route) for path, route in for_clients.items()}
         # These show an executor only what is its own.
         self.routes["/api/v1/executor"] = Route(self._executor_api.on_request, realm="")
         for kind in RECEIVED:
-            self.routes[f"/mesos.internal.{kind}Message"] = Route(
-                functools.partial(self._native.on_request, kind), READWRITE
-            )
+            self.routes[f"/mesos.internal.{kind}Message"] = Route(partial(self._native.on_request, kind), READWRITE)
         self.routes["/api/v1"] = Route(operator_api.on_request, READWRITE)
         self.routes["/state"] = Route(endpoints.state, READONLY)
         for do in (files.browse, files.read, files.download, files.debug):
@@ -81,7 +76,7 @@ class AgentApis:
 
     @handles(HttpRequest, sender=Sender.PORT)
     def on_http_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
-        self._view.verbosity.note(ctx, request)
+        self._process.verbosity.note(ctx, request)
         # A request whose body is streamed has not waited for its principal's turn.
         dispatch(ctx, self._streamed_routes if request.more else self.routes, request, "/slave(1)")
 
@@ -108,7 +103,7 @@ def _refuse_stream(_ctx: Context, request: HttpRequest) -> None:
 def _closed_to_executors(route: Route) -> Route:
     def do(ctx: Context, request: HttpRequest) -> None:
         if request.principal.startswith(EXECUTOR_PRINCIPAL):
-            raise CallError(403, STATUS_TEXTS[403])
+            raise CallError(403)
         route.do(ctx, request)
 
     return route._replace(do=do) if route.realm else route

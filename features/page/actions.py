@@ -19,7 +19,7 @@ from ...protocol.messages.clients import Instruct, KillByOperator, Order
 from ...protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
 from ...protocol.messages.http import HttpRequest
 from ...protocol.messages.scheduler import Teardown
-from ..gateway.answers import JSON, CallError, WrongMethod
+from ..gateway.answers import JSON, CallError, check_method
 from ..gateway.mirroring.mirror import Mirror
 from ..gateway.orders import Orders, status_of
 
@@ -65,16 +65,15 @@ class Actions:
     def rights(self, principal: str) -> dict[str, object]:
         """Return the reader's `name` in the audit log, and whether it may act on its `own` work, on all work that it
         sees (`kill`), and on `hosts`."""
-        master, access = self._mirror.state.master, self._mirror.access
-        if self._orders is None or master is None or master.access is None:  # None: an older leader does not tell
+        access = self._mirror.access
+        if self._orders is None or self._mirror.state.master is None:
             return {"name": "", "own": False, "kill": False, "hosts": False}
         name = self._mirror.principal if self._mirror.question.as_client else principal
         return {"name": name, "own": True, "kill": access.has(name, "kill"), "hosts": access.has(name, "hosts")}
 
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
         """Send the order; `Orders` responds with the leader's answer. Raises CallError for an invalid request."""
-        if request.method != "POST":
-            raise WrongMethod(request.method, "POST")
+        check_method(request, "POST")
         # Another site can send this type only after a CORS preflight, which no route allows. That also covers
         # browsers whose Origin and Sec-Fetch-Site headers a proxy has removed.
         if request.headers.get("content-type") != JSON:

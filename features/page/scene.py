@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
 from typing import Any
+
+from msgspec import Struct
 
 from ...protocol.messages.events import ROLE_EVENT_KINDS
 from .polls import Polls
@@ -20,8 +21,7 @@ DEFAULT_ROWS, MAX_ROWS = 200, 5_000
 """Rows of a list in one view, unless the parameter `limit` asks for more; and the most that it may ask for."""
 
 
-@dataclass(slots=True)
-class Scene:
+class Scene(Struct):
     """The input of one view. The view adds the rows that it looks at to `scanned`, which paces it."""
 
     visibility: Visibility

@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Any
 
 import msgspec
@@ -28,7 +27,7 @@ from ...protocol.messages.watching import TaskRow
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL
 from ..gateway import routes
-from ..gateway.answers import HTTP, JSON, CallError, WrongMethod, answer
+from ..gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_method
 from ..gateway.mirroring.feed import Feed
 from ..gateway.orders import Orders
 from .actions import Actions
@@ -64,14 +63,13 @@ ViewKey = tuple[str, tuple[tuple[str, str], ...]]
 """(who looks, the view's name and parameters)"""
 
 
-@dataclass(slots=True)
-class _Stream:
+class _Stream(msgspec.Struct):
     principal: str
     query: dict[str, str]
     cursor: str
     """The state of the tiles that the browser has."""
     once: bool
-    sent: dict[str, bytes] = field(default_factory=dict)
+    sent: dict[str, bytes] = {}
     """The digest of each part that the browser has. The parts themselves could take gigabytes."""
     output: OutputReader | None = None
 
@@ -95,11 +93,10 @@ class _Part:
 _TOO_LARGE = {"view": _Part("view", {"failure": "The open pages are too large together. Close some."})}
 
 
-@dataclass(slots=True)
-class _Built:
+class _Built(msgspec.Struct):
     """A view's encoded parts, and when they are out of date."""
 
-    parts: dict[str, _Part] = field(default_factory=dict)
+    parts: dict[str, _Part] = {}
     due_us: int = 0
     task_number: int = -1
     """In the view of a task: its number in the mirror."""
@@ -162,8 +159,7 @@ class Page:
 
     def _on_stream(self, ctx: Context, request: HttpRequest) -> None:
         """Only note the request. The work is done by the timer, within the limits that all pages share."""
-        if request.method != "GET":
-            raise WrongMethod(request.method, "GET")
+        check_method(request, "GET")
         if len(request.query) > MAX_QUERY_CHARS:
             raise CallError(400, f"The query has {len(request.query)} characters; at most {MAX_QUERY_CHARS} are read")
         query = routes.query_of(request)
@@ -336,8 +332,7 @@ MAX_LAG_BYTES = 4 * READ_BYTES
 READ_US, TIMEOUT_US = SECOND_US // 2, 5 * SECOND_US
 
 
-@dataclass(slots=True)
-class _File:
+class _File(msgspec.Struct):
     offset_bytes: int = -READ_BYTES
     asked: str = ""
     """The id of the read that is under way."""

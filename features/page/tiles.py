@@ -8,7 +8,6 @@ from __future__ import annotations
 import hashlib
 from collections import deque
 from collections.abc import Iterable
-from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 import msgspec
@@ -33,15 +32,14 @@ Load = list[int]
 """Thousandths of each of KINDS, and then the number of tasks."""
 
 
-@dataclass(slots=True)
-class Tile:
+class Tile(msgspec.Struct):
     """One host. `version` is that of the refresh that last changed it."""
 
     row: AgentRow
     loads: dict[tuple[str, str], Load]
     """(framework, role) -> what its tasks and executors hold here."""
     version: int
-    encoded: dict[str, msgspec.Raw] = field(default_factory=dict)
+    encoded: dict[str, msgspec.Raw] = {}
     """The tile as those who see everything get it."""
 
 

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass, field
 from functools import partial
 from heapq import nlargest
 from itertools import chain, islice
 from typing import Any
 
+from msgspec import Struct
 from msgspec.structs import asdict
 
 from ...actors.access.visibility import restricted_agent
@@ -25,6 +25,7 @@ from ...protocol.messages.values import Offer
 from ...protocol.messages.watching import TaskRow
 from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.validation.quotas import lineage
 from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from ..jobs.scoring import Placement
 from .polls import STALE_US
@@ -229,8 +230,7 @@ _OF_FRAMEWORK = {
 _ROUTINE = {"framework-subscribed", "framework-removed", "task-killed"}
 
 
-@dataclass(slots=True)
-class Step:
+class Step(Struct):
     """Events of one kind in a story."""
 
     first: Event
@@ -238,12 +238,11 @@ class Step:
     count: int = 1
 
 
-@dataclass(slots=True)
-class Story:
+class Story(Struct):
     """The first step is the cause. `events` has all events in order."""
 
-    steps: dict[str, Step] = field(default_factory=dict)
-    events: list[Event] = field(default_factory=list)
+    steps: dict[str, Step] = {}
+    events: list[Event] = []
 
     def add(self, event: Event) -> None:
         self.events.append(event)
@@ -438,19 +437,14 @@ def _closest(scene: Scene, agent: MirroredAgent, name: str, wanted: int, free: i
 
 def _exceeded_limit(scene: Scene, role: str, wanted: dict[str, int]) -> str:
     for name, quota in scene.visibility.state.quotas.items():
-        if not _is_within(role, name):
+        if name not in lineage(role):
             continue
-        loads = [load for other, load in scene.tiles.roles.items() if _is_within(other, name)]
+        loads = [load for other, load in scene.tiles.roles.items() if name in lineage(other)]
         for kind, limit in quota.limits.items():
             used = sum(load[KINDS.index(kind)] for load in loads) if kind in KINDS else 0
             if kind in wanted and used + wanted[kind] > limit:
                 return f"The role {name} is limited to {_words(kind, limit)}, and uses {_words(kind, used)}."
     return ""
-
-
-def _is_within(role: str, parent: str) -> bool:
-    """Whether `role` is `parent` or below it."""
-    return role == parent or role.startswith(f"{parent}/")
 
 
 MAX_PROBLEMS = 100
@@ -663,22 +657,17 @@ def host(scene: Scene, query: Query) -> Parts:
     return {"view": {"host": described, "tasks": task_list(scene, tasks, limit_of(query)), "stories": told}}
 
 
-def _with_parents(role: str) -> Iterable[str]:
-    parts = role.split("/")
-    return ("/".join(parts[: depth + 1]) for depth in range(len(parts)))
-
-
 def roles(scene: Scene, query: Query) -> Parts:
     """The roles as a tree, each with the use of all roles below it, its weight, its quota and its largest holders."""
     visibility, state = scene.visibility, scene.visibility.state
     used: dict[str, Load] = {}
     for role, load in scene.tiles.roles.items():
-        for name in {visibility.role(one) for one in _with_parents(role)} - {OTHERS} or {OTHERS}:
+        for name in {visibility.role(one) for one in lineage(role)} - {OTHERS} or {OTHERS}:
             add(used, name, load)
     kind = KINDS.index(query["resource"]) if query.get("resource") in KINDS else 0
     holders = [(scene.tiles.frameworks.get(one.row.framework_id, _NOTHING), one) for one in visibility.frameworks()]
     holders = sorted((pair for pair in holders if pair[0][kind]), key=lambda pair: -pair[0][kind])
-    named = {name for role in (*state.weights, *state.quotas) for name in _with_parents(role) if visibility.role(name)}
+    named = {name for role in (*state.weights, *state.quotas) for name in lineage(role) if visibility.role(name)}
     rows = []
     for name in sorted({*used, *named}, key=lambda name: (name == OTHERS, name.split("/")))[:MAX_ROLES]:
         quota, load = state.quotas.get(Role(name)), used.get(name, _NOTHING)

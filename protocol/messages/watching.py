@@ -57,8 +57,8 @@ class MasterRow(Value, frozen=True):
     conditions: Few[Condition] = ()
     """Current problems of the masters."""
     maintenance: Maintenance = Maintenance()
-    access: AccessTable | None = None
-    """None: the leader runs a release without access tables. A client's key gets only its own rights."""
+    access: AccessTable = AccessTable()
+    """A client's key gets only its own rights."""
 
 
 class RoleRow(Value, frozen=True):

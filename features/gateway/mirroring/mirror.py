@@ -16,7 +16,6 @@ from msgspec.structs import replace
 from ....actors.access.visibility import restricted_agent
 from ....protocol.access import Access
 from ....protocol.ids import OperationId, Term
-from ....protocol.messages.access import AccessTable
 from ....protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
 from .mirrored_state import MirroredAgent, MirroredState
 
@@ -182,7 +181,7 @@ def _apply(state: MirroredState, changes: Changes) -> list[Event]:
     removed: list[Event] = []
     if changes.master is not None:
         state.master = changes.master
-        state.access.load(changes.master.access or AccessTable())
+        state.access.load(changes.master.access)
     for role in changes.roles:
         state.put_role(role)
     for framework in changes.frameworks:

@@ -119,18 +119,14 @@ class HttpServer:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
-        elif isinstance(message, HttpResponse):
-            connection = self._connections.get(message.exchange)
-            if connection is not None:
-                if not message.more:
-                    del self._connections[message.exchange]
-                connection.respond(message.status, message.headers, message.body, message.more)
-        elif isinstance(message, HttpChunks):
-            connection = self._connections.get(message.exchange)
-            if connection is not None:
-                if message.last:
-                    del self._connections[message.exchange]
-                connection.write(message.chunks, message.last)
+        elif isinstance(message, HttpResponse) and (connection := self._connections.get(message.exchange)):
+            if not message.more:
+                del self._connections[message.exchange]
+            connection.respond(message.status, message.headers, message.body, message.more)
+        elif isinstance(message, HttpChunks) and (connection := self._connections.get(message.exchange)):
+            if message.last:
+                del self._connections[message.exchange]
+            connection.write(message.chunks, message.last)
 
     def close(self) -> None:
         self._handshakes.close()

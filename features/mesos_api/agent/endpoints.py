@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-from msgspec import Raw
-from msgspec.json import encode
-
 from ....actors.actor import SECOND_US, Context
 from ....protocol.ids import node_of
 from ....protocol.messages.http import HttpRequest
@@ -15,7 +12,6 @@ from ...gateway.routes import query_of
 from ..conversion.terms import AGENT_CAPABILITIES, is_multi_role
 from ..conversion.translation import Json, domain_field
 from ..master.endpoint_json import attributes_json, by_role, full, resources_json, task_json
-from ..master.message_parts import json_list
 from ..master.process_endpoints import VERSION, answer_json
 from .measurements import Measurements, container_status
 from .view import AgentView, ExecutorView, FrameworkView
@@ -33,7 +29,7 @@ class AgentEndpoints:
         with only_reading():
             answer_json(ctx, request, self._state(request))
 
-    def _state(self, request: HttpRequest) -> bytes:
+    def _state(self, request: HttpRequest) -> Json:
         view, settings = self._view, self._view.settings
         frameworks = view.frameworks(request.principal)
         allocated = total([one.resources for one in view.running()])
@@ -61,13 +57,13 @@ class AgentEndpoints:
         if view.registration.connected:
             found["master_hostname"] = node_of(view.registration.master).removeprefix("tcp://").rpartition(":")[0]
         found["flags"] = view.flags(request)
-        found["frameworks"] = json_list(self._framework(one) for one in frameworks if one.is_active)
-        found["completed_frameworks"] = json_list(self._framework(one) for one in frameworks if not one.is_active)
-        return encode(found)
+        found["frameworks"] = [self._framework(one) for one in frameworks if one.is_active]
+        found["completed_frameworks"] = [self._framework(one) for one in frameworks if not one.is_active]
+        return found
 
-    def _framework(self, framework: FrameworkView) -> bytes:
+    def _framework(self, framework: FrameworkView) -> Json:
         info = framework.info
-        found = {
+        return {
             "id": framework.framework_id,
             "name": info.name,
             "user": info.user,
@@ -75,18 +71,15 @@ class AgentEndpoints:
             "checkpoint": True,
             "hostname": info.hostname,
             **({"roles": info.roles} if is_multi_role(info) else {"role": next(iter(info.roles), "*")}),
-            "executors": json_list(self._executor(one) for one in framework.executors if one.is_running),
-            "completed_executors": json_list(self._executor(one) for one in framework.executors if not one.is_running),
+            "executors": [self._executor(one) for one in framework.executors if one.is_running],
+            "completed_executors": [self._executor(one) for one in framework.executors if not one.is_running],
         }
-        return encode(found)
 
-    def _executor(self, executor: ExecutorView) -> bytes:
-        def tasks(*lists: str) -> Raw:
-            return json_list(
-                encode(task_json(row, self._view.address)) for name in lists for row in executor.tasks[name]
-            )
+    def _executor(self, executor: ExecutorView) -> Json:
+        def tasks(*lists: str) -> list[Json]:
+            return [task_json(row, self._view.address) for name in lists for row in executor.tasks[name]]
 
-        found = {
+        return {
             "id": executor.executor_id,
             "name": executor.name,
             "source": executor.source,
@@ -99,7 +92,6 @@ class AgentEndpoints:
             "queued_tasks": tasks("queued"),
             "completed_tasks": tasks("completed", "terminated"),
         }
-        return encode(found)
 
     def containers(self, ctx: Context, request: HttpRequest, with_status: bool = True) -> None:
         """Answer `/containers`, or without `with_status` `/monitor/statistics`. Raises CallError."""
@@ -118,6 +110,6 @@ class AgentEndpoints:
             return {"container_id": executor.container_id, **found, "status": container_status(executor)}
 
         def then(ctx: Context, measured: list[tuple[ExecutorView, Json]]) -> None:
-            answer_json(ctx, request, encode([row(*one) for one in measured if wanted in (None, one[0].container_id)]))
+            answer_json(ctx, request, [row(*one) for one in measured if wanted in (None, one[0].container_id)])
 
         self._measurements.containers(ctx, request.principal, then)

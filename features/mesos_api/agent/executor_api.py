@@ -18,7 +18,7 @@ from ....protocol.messages.executors import ExecutorUpdate, ShutdownYourself
 from ....protocol.messages.http import AwaitDrain, HttpChunks, HttpRequest, HttpResponse
 from ....protocol.messages.scheduler import FromExecutor, ToExecutor
 from ....protocol.ownership import EXECUTOR_PRINCIPAL
-from ...gateway.answers import HTTP, JSON, STATUS_TEXTS, CallError, WrongMethod, answer
+from ...gateway.answers import HTTP, JSON, CallError, answer, check_method
 from ..conversion.translation import Json
 from ..encoding.codec import READERS, accepted_kind, check_post, read_protobuf, records
 from .executor_events import BacklogTotal, EventBacklog, events_of, status_of
@@ -106,7 +106,7 @@ class ExecutorApi:
             message = FromExecutor(executor.framework_id, agent_id, executor.info.executor_id, call["message"]["data"])
             self._executors.on_from_executor(ctx, executor, message)
         elif call["type"] != "HEARTBEAT":
-            raise CallError(501, STATUS_TEXTS[501])
+            raise CallError(501)
         answer(ctx, request, 202)
         if subscription.backlog.is_overrun:
             self._close(ctx, subscription)
@@ -180,8 +180,7 @@ class ExecutorApi:
 
     def on_driver_message(self, ctx: Context, request: HttpRequest) -> None:
         """Relay a native scheduler driver's FrameworkToExecutorMessage, at most once. Raises CallError."""
-        if request.method != "POST":
-            raise WrongMethod(request.method, "POST")
+        check_method(request, "POST")
         sent = read_protobuf("mesos.internal.FrameworkToExecutorMessage", request.body)
         framework_id, agent_id, executor_id = (
             sent[f"{name}_id"]["value"] for name in ("framework", "agent", "executor")

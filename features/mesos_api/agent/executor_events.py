@@ -33,6 +33,7 @@ from ..conversion.translation import (
     check_status_of,
     discovery_json,
     labels_json,
+    present,
 )
 from ..encoding.schema import INTEGERS
 from ..master.operator_messages import framework_info, plain
@@ -46,23 +47,20 @@ REPORTED_AS_FAILED = ("LOST", "DROPPED", "GONE", "GONE_BY_OPERATOR")
 def executor_info(executor: Executor) -> Json:
     """Return the mesos.v1.ExecutorInfo, including the environment and data that only the executor may see."""
     info = executor.info
-    found: Json = {
+    return {
         "type": "CUSTOM",
         "executor_id": {"value": info.executor_id},
         "framework_id": {"value": executor.framework_id},
         "command": _command_info(info.command),
         "resources": plain(info.resources, executor.role),
+        **present(labels=labels_json(info.labels), data=info.data, name=info.name, source=info.source),
+        **present(container=info.command.container and container_json(info.command.container)),
     }
-    if info.labels:
-        found["labels"] = labels_json(info.labels)
-    if info.command.container is not None:
-        found["container"] = container_json(info.command.container)
-    return found | {name: value for name in ("data", "name", "source") if (value := getattr(info, name))}
 
 
 def _uri_json(uri: Uri) -> Json:
     found: Json = {"value": uri.path, "executable": uri.executable, "extract": uri.extract or uri.auto_extract}
-    return found | {name: value for name in ("cache", "output_file") if (value := getattr(uri, name))}
+    return found | present(cache=uri.cache, output_file=uri.output_file)
 
 
 def _command_info(command: Command) -> Json:
@@ -71,13 +69,8 @@ def _command_info(command: Command) -> Json:
         found["value"] = command.argv[0]
     if not command.shell:
         found["arguments"] = list(command.argv)
-    if command.env:
-        found["environment"] = {"variables": [{"name": name, "value": value} for name, value in command.env.items()]}
-    if command.uris:
-        found["uris"] = list(map(_uri_json, command.uris))
-    if command.user:
-        found["user"] = command.user
-    return found
+    environment = present(variables=[{"name": name, "value": value} for name, value in command.env.items()])
+    return found | present(environment=environment, uris=list(map(_uri_json, command.uris)), user=command.user)
 
 
 def _kill_policy(grace_ms: int) -> Json:
@@ -94,12 +87,8 @@ def _task_info(task: Task, executor: Executor, described: Json, agent_id: Json) 
     }
     if task.kill_grace_ms != DEFAULT_KILL_GRACE_MS:
         found["kill_policy"] = _kill_policy(task.kill_grace_ms)
-    if task.data:
-        found["data"] = task.data
-    if task.discovery is not None:
-        found["discovery"] = discovery_json(task.discovery)
-    if task.labels:
-        found["labels"] = labels_json(task.labels)
+    discovery = task.discovery and discovery_json(task.discovery)
+    found |= present(data=task.data, discovery=discovery, labels=labels_json(task.labels))
     return found | {purpose: check_json(check, purpose) for purpose, check in task.checks().items()}
 
 

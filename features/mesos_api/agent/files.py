@@ -11,6 +11,7 @@ import stat
 from collections.abc import Callable
 from urllib.parse import quote
 
+from msgspec import Raw
 from msgspec.json import encode
 from msgspec.structs import replace
 
@@ -31,8 +32,8 @@ from ....protocol.senders import Sender
 from ...gateway.answers import HTTP, STATUS_TEXTS, CallError, refuse
 from ...gateway.routes import query_of
 from ..conversion.translation import Json
-from ..master.process_endpoints import answer_json
-from .view import AgentView, Reply
+from ..master.process_endpoints import Reply, answer_json
+from .view import AgentView
 
 FILES = local("files")
 PAGE_BYTES = 64 << 10
@@ -69,7 +70,7 @@ class Files:
         if not container:
             raise CallError(404, missing)
         if not may_read(self._view.workload, request.principal, FrameworkId(framework), ContainerId(container)):
-            raise CallError(403, STATUS_TEXTS[403])
+            raise CallError(403)
         return InspectPath(request.exchange, FrameworkId(framework), ContainerId(container), inner.strip("/"))
 
     def _inspect(
@@ -145,7 +146,7 @@ class Files:
 
         def then(ctx: Context, found: PathContents) -> None:
             infos = [_file_info(path, one, stat.filemode(one.mode), float(one.modified_s)) for one in found.entries]
-            answer_json(ctx, request, encode(infos))
+            answer_json(ctx, request, infos)
 
         self._inspect(ctx, request, path, self._locate(request, path), then)
 
@@ -157,7 +158,7 @@ class Files:
             # As in Mesos the bytes pass unchanged, valid UTF-8 or not: clients add their count to the offset.
             data = encode(found.data.decode("latin-1")).decode().encode("latin-1")
             begin = found.size_bytes if offset < 0 else found.offset_bytes
-            answer_json(ctx, request, b'{"data":%b,"offset":%d}' % (data, begin))
+            answer_json(ctx, request, {"data": Raw(data), "offset": begin})
 
         wanted = 0 if offset < 0 else PAGE_BYTES if length < 0 else length
         self._read(ctx, request, path, max(0, offset), wanted, then)
@@ -169,7 +170,7 @@ class Files:
             real = self._view.directory(executor)
             runs = f"/frameworks/{executor.framework_id}/executors/{executor.executor_id}/runs"
             paths |= dict.fromkeys((f"{runs}/{executor.container_id}", f"{runs}/latest", real), real)
-        answer_json(ctx, request, encode(paths))
+        answer_json(ctx, request, paths)
 
     def download(self, ctx: Context, request: HttpRequest) -> None:
         """Answer `/files/download`. A large file is streamed at the client's pace."""

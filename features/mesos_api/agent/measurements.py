@@ -18,11 +18,11 @@ from ....protocol.messages.containers import Usage
 from ....protocol.messages.http import HostLoad, MeasureHost
 from ....protocol.resources.bundle import MILLI
 from ....protocol.senders import Sender
-from ...gateway.answers import STATUS_TEXTS, CallError
+from ...gateway.answers import CallError
 from ...history.accountant import Accountant
 from ..conversion.translation import Json
 from ..master.endpoint_json import resources_json
-from ..master.metrics import of_host
+from ..master.metrics import Family, of_host
 from .view import AgentView, ExecutorView
 
 MAX_WAITING = 1_000
@@ -45,32 +45,13 @@ OF_ABSENT_FEATURES = (
 """Metrics that are always 0, as in a Mesos agent that has these features turned off."""
 
 FAMILIES = (
-    ("mesos_slave_registered", "gauge", "1 if the agent is registered with a master.", "", {"": "slave/registered"}),
-    ("mesos_slave_uptime_seconds", "gauge", "Time since the agent started.", "", {"": "slave/uptime_secs"}),
-    ("mesos_slave_frameworks_active", "gauge", "Frameworks on the agent.", "", {"": "slave/frameworks_active"}),
-    (
-        "mesos_slave_executor_state",
-        "gauge",
-        "Executors by state.",
-        "state",
-        {name: f"slave/executors_{name}" for name in EXECUTOR_STATES},
-    ),
-    (
-        "mesos_slave_task_states_current",
-        "gauge",
-        "Live tasks by state.",
-        "state",
-        {name: f"slave/tasks_{name}" for name in LIVE_STATES},
-    ),
-    (
-        "mesos_slave_task_states_exit",
-        "counter",
-        "Ended tasks by state.",
-        "state",
-        {name: f"slave/tasks_{name}" for name in END_STATES},
-    ),
+    Family("registered", "gauge", "1 if the agent is registered with a master.", "slave/registered"),
+    Family("uptime_seconds", "gauge", "Time since the agent started.", "slave/uptime_secs"),
+    Family("frameworks_active", "gauge", "Frameworks on the agent.", "slave/frameworks_active"),
+    Family("executor_state", "gauge", "Executors by state.", "slave/executors_", "state", EXECUTOR_STATES),
+    Family("task_states_current", "gauge", "Live tasks by state.", "slave/tasks_", "state", LIVE_STATES),
+    Family("task_states_exit", "counter", "Ended tasks by state.", "slave/tasks_", "state", END_STATES),
 )
-"""Prometheus' metric families, in the form of master/metrics.py."""
 
 
 def snapshot(view: AgentView, updates: Mapping[str, int], now_us: int) -> Metrics:
@@ -172,7 +153,7 @@ class Measurements:
     def metrics(self, ctx: Context, exchange: int, then: Callable[[Context, Metrics], None]) -> None:
         """Call `then` with the metrics of the agent and its host."""
         if len(self._waiting) >= MAX_WAITING:
-            raise CallError(503, STATUS_TEXTS[503])
+            raise CallError(503)
         self._waiting[exchange] = then
         ctx.send(local("host"), MeasureHost(exchange))
 
@@ -188,15 +169,10 @@ class Measurements:
         """Call `then` with each running container that `reader` may see, and its statistics."""
 
         def measured(ctx: Context, usages: Mapping[ContainerId, Usage]) -> None:
-            running = (one for one in self._view.running() if one.container_id in usages)
+            visible = (one for one in self._view.running() if self._view.is_visible(reader, one))
             then(
-                ctx,
-                [
-                    (one, statistics(one, usages[one.container_id]))
-                    for one in running
-                    if self._view.is_visible(reader, one)
-                ],
+                ctx, [(one, statistics(one, usages[one.container_id])) for one in visible if one.container_id in usages]
             )
 
         if not self._requests.measure(ctx, measured, reader):
-            raise CallError(503, STATUS_TEXTS[503])
+            raise CallError(503)

@@ -25,7 +25,7 @@ from ....protocol.messages.records import ExecutorRecord
 from ....protocol.messages.scheduler import FromExecutor
 from ....protocol.messages.values import Status
 from ....protocol.senders import Sender
-from ...gateway.answers import CallError, WrongMethod, answer
+from ...gateway.answers import CallError, answer, check_method
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, write_protobuf
 from ..master.operator_messages import framework_info
@@ -70,8 +70,7 @@ class NativeExecutors:
 
     def on_request(self, kind: str, ctx: Context, request: HttpRequest) -> None:
         """Carry out a message of type `kind`, one of RECEIVED. Raises CallError."""
-        if request.method != "POST":
-            raise WrongMethod(request.method, "POST")
+        check_method(request, "POST")
         self._api.check_identified(request)
         sent = read_protobuf(f"mesos.internal.{kind}Message", request.body)
         sent = sent.get("update", sent)

@@ -38,7 +38,7 @@ from ...gateway.answers import HTTP, JSON, CallError, answer, refuse
 from ..conversion.translation import Json, command_of
 from ..encoding.codec import PROTOBUF, READERS, accepted_kind, records
 from ..encoding.recordio import RecordReader
-from .view import Reply
+from ..master.process_endpoints import Reply
 
 RECORDIO = "application/recordio"
 MAX_INPUTS = 128

@@ -2,26 +2,23 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from ....actors.actor import Context
-from ....actors.metrics.series import mesos_named
-from ....protocol.ids import Principal
 from ....protocol.messages.http import HttpRequest
 from ....protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
-from ...gateway.answers import JSON, STATUS_TEXTS, CallError, answer_data, only_reading
+from ...gateway.answers import JSON, CallError, only_reading
 from ..conversion.operations import operations_message
 from ..conversion.translation import Json
-from ..encoding.codec import PROTOBUF, READERS, WRITERS, accepted_kind, check_post
-from ..master.message_parts import PartWriter
+from ..encoding.codec import PROTOBUF, READERS, check_post
 from ..master.operator_messages import framework_info, plain, task_message
-from ..master.process_endpoints import VERSION
+from ..master.process_endpoints import ProcessEndpoints, Reply, reply_to
 from .files import Files
 from .measurements import Measurements, container_status
 from .nested_containers import RECORDIO, NestedContainers
-from .view import AgentView, ExecutorView, FrameworkView, Reply
+from .view import AgentView, ExecutorView, FrameworkView
 
 WAITS = ("WAIT_CONTAINER", "WAIT_NESTED_CONTAINER")
 NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"
@@ -31,25 +28,32 @@ NO_PROVIDERS = "Missing required flag --resource_provider_config_dir"
 class AgentOperatorApi:
     """Decodes calls, and passes each to the part that answers it."""
 
-    def __init__(self, view: AgentView, files: Files, measurements: Measurements, nested: NestedContainers) -> None:
-        self._view = view
+    def __init__(
+        self,
+        view: AgentView,
+        process: ProcessEndpoints,
+        files: Files,
+        measurements: Measurements,
+        nested: NestedContainers,
+    ) -> None:
         self._measurements = measurements
         self._nested = nested
         self._reads: dict[str, Callable[[HttpRequest], Json]] = {
+            **process.reads,
+            "GET_STATE": lambda request: _state(view, view.frameworks(request.principal)),
+            "GET_TASKS": lambda request: _tasks(view, view.executors(request.principal)),
+            "GET_EXECUTORS": lambda request: _executors(view.executors(request.principal)),
+            "GET_FRAMEWORKS": lambda request: _frameworks(view.frameworks(request.principal)),
             "GET_AGENT": lambda _: {"agent_info": view.agent_info()},
-            "GET_FLAGS": lambda request: {"flags": _pairs(view.flags(request))},
-            "GET_HEALTH": lambda _: {"healthy": True},
-            "GET_LOGGING_LEVEL": lambda _: {"level": view.verbosity.level},
             "GET_OPERATIONS": lambda request: operations_message(
                 one for one in view.resources.record.finished if may_act_for(one.principal, request.principal)
             ),
             "GET_RESOURCE_PROVIDERS": lambda _: {},
-            "GET_VERSION": lambda _: {"version_info": VERSION},
         }
         self._deferred: dict[str, Callable[[Context, HttpRequest, Json, Reply], None]] = {
             "GET_CONTAINERS": self._get_containers,
-            "GET_METRICS": self._get_metrics,
-            "SET_LOGGING_LEVEL": lambda ctx, request, call, _: view.verbosity.on_call(ctx, request, call),
+            "GET_METRICS": lambda ctx, request, _, reply: process.get_metrics(ctx, request, reply),
+            "SET_LOGGING_LEVEL": lambda ctx, request, call, _: process.verbosity.on_call(ctx, request, call),
             "LIST_FILES": files.list_files,
             "READ_FILE": files.read_file,
             **dict.fromkeys(WAITS, nested.wait),
@@ -75,36 +79,23 @@ class AgentOperatorApi:
             self._nested.calls[kind](ctx, request, payload)
             return
         if is_executor and kind not in WAITS:
-            raise CallError(403, STATUS_TEXTS[403])
-        media_type = accepted_kind(request)
-
-        def reply(ctx: Context, result: Json | None) -> None:
-            response = {"type": kind} if result is None else {"type": kind, kind.lower(): result}
-            answer_data(ctx, request, WRITERS[media_type]("agent.Response", response), media_type)
-
+            raise CallError(403)
+        reply = reply_to(request, "agent.Response", kind)
         if kind in self._reads:
-            reply(ctx, self._reads[kind](request))
-        elif kind in STATE_CALLS:
             with only_reading():
-                data = state_response(self._view, PartWriter(media_type), kind, request.principal)
-            answer_data(ctx, request, data, media_type)
+                reply(ctx, self._reads[kind](request))
         elif kind in self._deferred:
             self._deferred[kind](ctx, request, payload, reply)
         elif kind.endswith("_RESOURCE_PROVIDER_CONFIG"):
             raise CallError(500, NO_PROVIDERS)
         else:
-            raise CallError(501, STATUS_TEXTS[501])
-
-    def _get_metrics(self, ctx: Context, request: HttpRequest, _call: Json, reply: Reply) -> None:
-        self._measurements.metrics(
-            ctx, request.exchange, lambda ctx, found: reply(ctx, {"metrics": _pairs(mesos_named(found))})
-        )
+            raise CallError(501)
 
     def _get_containers(self, ctx: Context, request: HttpRequest, _call: Json, reply: Reply) -> None:
         def then(ctx: Context, measured: list[tuple[ExecutorView, Json]]) -> None:
             containers = [
                 {
-                    **executor_ids(executor),
+                    **_executor_ids(executor),
                     "executor_name": executor.name,
                     "container_id": {"value": executor.container_id},
                     "container_status": container_status(executor),
@@ -117,68 +108,43 @@ class AgentOperatorApi:
         self._measurements.containers(ctx, request.principal, then)
 
 
-def _pairs(values: Mapping[str, object]) -> list[Json]:
-    return [{"name": name, "value": value} for name, value in values.items()]
-
-
 # -- tasks, executors and frameworks -----------------------------------------------------------------------------------
 
-STATE_CALLS = ("GET_STATE", "GET_TASKS", "GET_EXECUTORS", "GET_FRAMEWORKS")
 TASK_LISTS = ("pending", "queued", "launched", "terminated", "completed")
-GETS = "agent.Response.Get"
 
 
-def state_response(view: AgentView, writer: PartWriter, kind: str, reader: Principal) -> bytes:
-    """Return the Response to one of STATE_CALLS, with what `reader` may see now."""
-    if kind == "GET_TASKS":
-        result = _tasks(writer, view.executors(reader), view.address)
-    elif kind == "GET_EXECUTORS":
-        result = _executors(writer, view.executors(reader))
-    elif kind == "GET_FRAMEWORKS":
-        result = _frameworks(writer, view.frameworks(reader))
-    else:
-        result = _state(writer, view.frameworks(reader), view.address)
-    return writer.joined("agent.Response", {kind.lower(): result}, type=kind)
+def _state(view: AgentView, frameworks: list[FrameworkView]) -> Json:
+    executors = [executor for framework in frameworks for executor in framework.executors]
+    return {
+        "get_tasks": _tasks(view, executors),
+        "get_executors": _executors(executors),
+        "get_frameworks": _frameworks(frameworks),
+    }
 
 
-def executor_ids(executor: ExecutorView) -> Json:
-    """Return the fields that identify the executor."""
+def _tasks(view: AgentView, executors: list[ExecutorView]) -> Json:
+    return {
+        f"{name}_tasks": [task_message(row, view.address) for one in executors for row in one.tasks[name]]
+        for name in TASK_LISTS
+    }
+
+
+def _executors(executors: list[ExecutorView]) -> Json:
+    found: Json = {"executors": [], "completed_executors": []}
+    for one in executors:
+        kind = {"type": "CUSTOM"} if one.is_custom else {"name": one.name, "source": one.source}
+        info = {**_executor_ids(one), **kind, "resources": plain(one.own_resources, one.role)}
+        found["executors" if one.is_running else "completed_executors"].append({"executor_info": info})
+    return found
+
+
+def _executor_ids(executor: ExecutorView) -> Json:
     return {"framework_id": {"value": executor.framework_id}, "executor_id": {"value": executor.executor_id}}
 
 
-def _tasks(writer: PartWriter, executors: list[ExecutorView], address: str) -> bytes:
-    def written(name: str) -> Iterable[bytes]:
-        return (writer.write("Task", task_message(row, address)) for one in executors for row in one.tasks[name])
-
-    return writer.joined(f"{GETS}Tasks", {f"{name}_tasks": written(name) for name in TASK_LISTS})
-
-
-def _executor(one: ExecutorView) -> Json:
-    kind = {"type": "CUSTOM"} if one.is_custom else {"name": one.name, "source": one.source}
-    return {"executor_info": {**executor_ids(one), **kind, "resources": plain(one.own_resources, one.role)}}
-
-
-def _executors(writer: PartWriter, executors: list[ExecutorView]) -> bytes:
-    def written(is_running: bool) -> Iterable[bytes]:
-        found = (one for one in executors if one.is_running == is_running)
-        return (writer.write(f"{GETS}Executors.Executor", _executor(one)) for one in found)
-
-    return writer.joined(f"{GETS}Executors", {"executors": written(True), "completed_executors": written(False)})
-
-
-def _frameworks(writer: PartWriter, frameworks: list[FrameworkView]) -> bytes:
-    def written(is_active: bool) -> Iterable[bytes]:
-        infos = (framework_info(one.framework_id, one.info) for one in frameworks if one.is_active == is_active)
-        return (writer.write(f"{GETS}Frameworks.Framework", {"framework_info": info}) for info in infos)
-
-    return writer.joined(f"{GETS}Frameworks", {"frameworks": written(True), "completed_frameworks": written(False)})
-
-
-def _state(writer: PartWriter, frameworks: list[FrameworkView], address: str) -> bytes:
-    executors = [executor for framework in frameworks for executor in framework.executors]
-    parts = {
-        "get_tasks": _tasks(writer, executors, address),
-        "get_executors": _executors(writer, executors),
-        "get_frameworks": _frameworks(writer, frameworks),
-    }
-    return writer.joined(f"{GETS}State", parts)
+def _frameworks(frameworks: list[FrameworkView]) -> Json:
+    found: Json = {"frameworks": [], "completed_frameworks": []}
+    for one in frameworks:
+        info = framework_info(one.framework_id, one.info)
+        found["frameworks" if one.is_active else "completed_frameworks"].append({"framework_info": info})
+    return found

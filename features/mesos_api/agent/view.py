@@ -7,13 +7,11 @@ environment or data, because ZeroMQ clients cannot read these from an agent eith
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable
 from functools import cache, partial
 from typing import NamedTuple
 
 import msgspec
 
-from ....actors.actor import Context
 from ....actors.agent_parts.client_requests import may_see
 from ....actors.agent_parts.registration import Registration
 from ....actors.agent_parts.workload import Executor, TaskRun, Workload
@@ -26,13 +24,9 @@ from ....protocol.messages.watching import TaskRow
 from ....protocol.resources.bundle import Resources
 from ..conversion.translation import Json, attributes_json, domain_field
 from ..master.operator_messages import plain
-from ..master.process_endpoints import Verbosity
 
 FORGOTTEN = FrameworkInfo("", capabilities=())
 """Stands for the description of a framework whose ended tasks were read from disk."""
-
-Reply = Callable[[Context, Json | None], None]
-"""Sends the payload of an agent.Response; None: a response without one."""
 
 
 class ExecutorView(msgspec.Struct, kw_only=True):
@@ -89,7 +83,6 @@ class AgentView:
         self.sandboxes = f"{work_dir}/sandboxes"
         self.started_us = 0
         self.address = f"tcp://{settings.http_endpoint}/agent"
-        self.verbosity = Verbosity()
         self._work_dir = work_dir
 
     @property

@@ -19,8 +19,8 @@ from ....protocol.resources.operations import Kind, ResourceOperation
 from ....protocol.resources.text import milli_of
 from ....protocol.validation.mounts import mount_of
 from ...gateway.answers import CallError
+from ...gateway.mirroring.mirror import COUNTED_OUT
 from ...gateway.mirroring.mirrored_state import MirroredState
-from .terms import COUNTED_OUT
 from .translation import Json, resources_of
 
 OPERATOR_CALLS: dict[str, Kind] = {

@@ -8,14 +8,14 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ....protocol.ids import Principal
+from ....protocol.ids import Principal, host_of
 from ....protocol.messages.values import AgentInfo, FrameworkInfo, Status
-from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
+from ....protocol.messages.watching import AgentRow, ExecutorRow
 from ....protocol.ownership import may_act_for
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.entry import summed
 from ....protocol.task_state import TERMINAL, Reason, Source, TaskState
-from ...gateway.mirroring.mirror import Transition
+from ...gateway.mirroring.mirror import COUNTED_OUT, Transition
 from ...gateway.mirroring.mirrored_state import Holder, MirroredFramework
 from .translation import REASONS
 
@@ -32,7 +32,6 @@ AGENT_CAPABILITIES = (
 )
 FRAMEWORK_CAPABILITIES = ("MULTI_ROLE", "RESERVATION_REFINEMENT", "PARTITION_AWARE", "TASK_KILLING_STATE")
 """Capabilities reported for frameworks that use this cluster's own protocol."""
-COUNTED_OUT = ("unreachable", "gone")
 RECOVERING = "recovering"
 NAMES = {str(reason): name for reason, name in REASONS.items()}
 OF_MASTER = frozenset(
@@ -55,12 +54,7 @@ OF_EXECUTOR = frozenset({Reason.NONE, Reason.COMMAND_FAILED, Reason.MAX_COMPLETI
 
 def pid_of(info: AgentInfo) -> str:
     """Return the agent's libprocess pid, `slave(1)@ip:port`, from which clients take its HTTP address."""
-    return f"slave(1)@{ip_of(info)}:{agent_port(info)}"
-
-
-def ip_of(info: AgentInfo) -> str:
-    """Return the host part of the agent's address."""
-    return info.address.removeprefix("tcp://").rpartition("/")[0].rpartition(":")[0].strip("[]")
+    return f"slave(1)@{host_of(info.address)}:{agent_port(info)}"
 
 
 def agent_port(info: AgentInfo) -> int:
@@ -88,10 +82,6 @@ def capabilities_of(info: FrameworkInfo) -> Sequence[str]:
 def is_multi_role(info: FrameworkInfo) -> bool:
     """Return whether the framework is MULTI_ROLE capable."""
     return "MULTI_ROLE" in capabilities_of(info)
-
-
-def state_of(row: TaskRow) -> str:
-    return f"TASK_{row.state}"
 
 
 def source_of(reason: str) -> str:

@@ -103,14 +103,7 @@ class Capabilities(NamedTuple):
 def capabilities_of(info: Json) -> Capabilities:
     """Return the capabilities in a mesos.v1.FrameworkInfo."""
     has = {one.get("type") for one in info.get("capabilities", ())}
-    return Capabilities(
-        "MULTI_ROLE" in has,
-        "RESERVATION_REFINEMENT" in has,
-        "PARTITION_AWARE" in has,
-        "TASK_KILLING_STATE" in has,
-        "REGION_AWARE" in has,
-        "SHARED_RESOURCES" in has,
-    )
+    return Capabilities(*(name.upper() in has for name in Capabilities._fields))
 
 
 def framework_info(info: Json, principal: str) -> FrameworkInfo:
@@ -129,12 +122,17 @@ def framework_info(info: Json, principal: str) -> FrameworkInfo:
     )
 
 
+def present(**fields: object) -> Json:
+    """Return the fields that are not empty, for a message that omits the others."""
+    return {name: value for name, value in fields.items() if value}
+
+
 def labels_of(message: Json) -> dict[str, str]:
     return {one["key"]: one.get("value", "") for one in message.get("labels", {}).get("labels", ())}
 
 
 def labels_json(labels: Mapping[str, str]) -> Json:
-    return {"labels": [{"key": key, "value": value} for key, value in labels.items()]}
+    return present(labels=[{"key": key, "value": value} for key, value in labels.items()])
 
 
 # -- resources --------------------------------------------------------------------------------------------------------

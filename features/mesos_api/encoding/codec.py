@@ -16,7 +16,7 @@ import msgspec
 
 from ....protocol.errors import LocalError
 from ....protocol.messages.http import HttpRequest
-from ...gateway.answers import JSON, CallError, WrongMethod, only_reading
+from ...gateway.answers import JSON, CallError, check_method, only_reading
 from . import json_reader, wire
 from .recordio import record
 from .schema import MAX_VALUES, message, struct
@@ -105,8 +105,7 @@ WRITERS = {JSON: write_json, PROTOBUF: write_protobuf}
 
 def check_post(request: HttpRequest) -> None:
     """Raise CallError unless the request is a POST with a supported content type. Checks run in Mesos' order."""
-    if request.method != "POST":
-        raise WrongMethod(request.method, "POST")
+    check_method(request, "POST")
     kind = request.headers.get("content-type")
     if kind is None:
         raise CallError(400, "Expecting 'Content-Type' to be present")

@@ -31,7 +31,6 @@ from ..conversion.terms import (
     is_multi_role,
     offered_by,
     pid_of,
-    state_of,
     transitions,
     used_by,
 )
@@ -295,7 +294,7 @@ def task_json(row: TaskRow, agent_address: str) -> Json:
         "framework_id": row.framework_id,
         "executor_id": row.executor_id,
         "slave_id": row.agent_id,
-        "state": state_of(row),
+        "state": f"TASK_{row.state}",
         "resources": _bundle_json(row.resources),
         "role": row.role,
         "statuses": statuses,

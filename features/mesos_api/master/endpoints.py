@@ -22,7 +22,7 @@ from ....protocol.messages.quotas import Quota
 from ....protocol.messages.watching import TaskRow
 from ....protocol.resources import ranges
 from ....protocol.resources.bundle import MILLI, Resources
-from ...gateway.answers import JSON, CallError, WrongMethod, answer, only_reading
+from ...gateway.answers import JSON, CallError, answer, check_method, only_reading
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from ...gateway.routes import READONLY, READWRITE, Route, query_of
 from ..conversion.terms import RECOVERING, is_active, is_listed, offered_by, used_by
@@ -40,10 +40,9 @@ from .endpoint_json import (
 from .facts import Facts
 from .hosts_and_quotas import cluster_status_json, numbers, quota_status, schedule_json
 from .message_parts import json_list
-from .metrics import FAMILIES
 from .operator_api import OperatorApi
-from .operator_messages import held_by_role, roles_of, weight_of
-from .process_endpoints import VERSION, ProcessEndpoints, answer_json
+from .operator_messages import held_by_role, roles_of, weight_of, weights_message
+from .process_endpoints import VERSION, answer_json
 
 TASK_LIMIT = 100
 """The default `limit` of `/tasks` (Mesos: src/master/constants.hpp)."""
@@ -56,22 +55,21 @@ class Endpoints:
         self._facts = facts
         self._json = EndpointJson(facts.mirror)
         self.routes = {
-            **ProcessEndpoints(facts.flags, facts.measure, "master", FAMILIES).routes(READONLY),
-            "/logging/toggle": Route(facts.verbosity.toggle, READWRITE, of_master=False),
+            **facts.process.routes(READONLY, READWRITE),
             "/redirect": Route(self._redirect, realm="", exact=True),
-            "/state": self._large(self._state),
-            "/state-summary": self._large(self._state_summary),
-            "/slaves": self._large(self._slaves),
-            "/frameworks": self._large(self._frameworks),
-            "/tasks": self._large(self._tasks),
-            "/roles": self._large(self._roles),
-            "/maintenance/status": Route(self._maintenance),
-            "/files/debug": Route(lambda ctx, request: answer_json(ctx, request, b"{}"), of_master=False),
+            "/state": self._reading(self._state),
+            "/state-summary": self._reading(self._state_summary),
+            "/slaves": self._reading(self._slaves),
+            "/frameworks": self._reading(self._frameworks),
+            "/tasks": self._reading(self._tasks),
+            "/roles": self._reading(self._roles),
+            "/maintenance/status": self._reading(lambda _: cluster_status_json(facts.state)),
+            "/files/debug": Route(lambda ctx, request: answer_json(ctx, request, {}), of_master=False),
             **{f"/files/{name}": Route(_no_file, of_master=False) for name in ("browse", "read", "download")},
         }
 
-    def _large(self, build: Callable[[HttpRequest], bytes]) -> Route:
-        """The route of an endpoint whose answer grows with the cluster."""
+    def _reading(self, build: Callable[[HttpRequest], Json]) -> Route:
+        """The route of an endpoint that describes the cluster."""
 
         def do(ctx: Context, request: HttpRequest) -> None:
             self._facts.check_known()
@@ -112,17 +110,12 @@ class Endpoints:
                 both[framework.row.unregistered_us > 0].append(framework)
         return both
 
-    def _maintenance(self, ctx: Context, request: HttpRequest) -> None:
-        self._facts.check_known()
-        answer_json(ctx, request, encode(cluster_status_json(self._facts.state)))
-
-    def _state(self, request: HttpRequest) -> bytes:
+    def _state(self, request: HttpRequest) -> Json:
         self._json.tasks.keep(self._facts.state.tasks)
         self._json.offers.keep(self._facts.state.offers)
         agents, (frameworks, completed) = self._agents(), self._known_frameworks()
-        master, version = self._facts.master(request.here), VERSION
-        active = self._census()["active"]
-        about = version | {
+        master, active = self._facts.master(request.here), self._census()["active"]
+        return VERSION | {
             "start_time": self._facts.elected_s(),
             "elected_time": self._facts.elected_s(),
             "id": master["id"],
@@ -136,8 +129,6 @@ class Endpoints:
             "leader": master["pid"],
             "leader_info": {name: master[name] for name in ("id", "pid", "port", "hostname")},
             "flags": self._facts.flags(request),
-        }
-        found = {
             "slaves": json_list(map(agent_json, agents)),
             "recovered_slaves": self._recovered(),
             "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
@@ -145,9 +136,8 @@ class Endpoints:
             "orphan_tasks": (),
             "unregistered_frameworks": (),
         }
-        return encode(about | found)
 
-    def _state_summary(self, request: HttpRequest) -> bytes:
+    def _state_summary(self, request: HttpRequest) -> Json:
         frameworks, _ = self._known_frameworks()
         on_agents: dict[str, set[str]] = {}
         with_agents: dict[str, set[AgentId]] = {}
@@ -174,26 +164,23 @@ class Endpoints:
             for one in frameworks
         )
         hostname = self._facts.master(request.here)["hostname"]
-        found = {"hostname": hostname, "slaves": json_list(slaves), "frameworks": json_list(map(encode, summaries))}
-        return encode(found)
+        return {"hostname": hostname, "slaves": json_list(slaves), "frameworks": list(summaries)}
 
-    def _slaves(self, request: HttpRequest) -> bytes:
+    def _slaves(self, request: HttpRequest) -> Json:
         wanted = query_of(request).get("slave_id")
         agents = [agent for agent in self._agents() if wanted in (None, agent.row.agent_id)]
         recovered = [one for one in self._recovered() if wanted in (None, one["id"])]
-        found = {"slaves": json_list(map(agent_in_full, agents)), "recovered_slaves": recovered}
-        return encode(found)
+        return {"slaves": json_list(map(agent_in_full, agents)), "recovered_slaves": recovered}
 
-    def _frameworks(self, request: HttpRequest) -> bytes:
+    def _frameworks(self, request: HttpRequest) -> Json:
         frameworks, completed = self._known_frameworks(query_of(request).get("framework_id"))
-        found = {
+        return {
             "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
             "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
             "unregistered_frameworks": (),
         }
-        return encode(found)
 
-    def _tasks(self, request: HttpRequest) -> bytes:
+    def _tasks(self, request: HttpRequest) -> Json:
         query = query_of(request)
         framework_id, task_id = query.get("framework_id"), query.get("task_id")
         tasks = self._facts.state.tasks.values()
@@ -201,9 +188,9 @@ class Endpoints:
         rows.sort(key=_first_status_us, reverse=query.get("order") != "asc")
         limit, offset = _number(query.get("limit"), TASK_LIMIT), max(0, _number(query.get("offset"), 0))
         shown = rows[offset : offset + limit] if limit >= 0 else rows[offset:]
-        return encode({"tasks": json_list(map(self._json.task, shown))})
+        return {"tasks": json_list(map(self._json.task, shown))}
 
-    def _roles(self, request: HttpRequest) -> bytes:
+    def _roles(self, request: HttpRequest) -> Json:
         state = self._facts.state
         held, reserved = held_by_role(state), _reserved(agent.row.total for agent in self._agents())
         none = (Resources(), Resources())
@@ -225,7 +212,7 @@ class Endpoints:
                     "frameworks": frameworks,
                 }
             )
-        return encode({"roles": found})
+        return {"roles": found}
 
 
 def _no_file(ctx: Context, request: HttpRequest) -> None:
@@ -294,21 +281,20 @@ class EndpointOrders:
         self._api.tear_down(ctx, request, framework_id)
 
     def _weights(self, ctx: Context, request: HttpRequest) -> None:
-        _check_method(request, "GET", "PUT")
+        check_method(request, "GET", "PUT")
         self._facts.check_known()
         if request.method == "GET":
-            weights = self._facts.state.weights
-            answer_json(ctx, request, encode([{"role": name, "weight": one / MILLI} for name, one in weights.items()]))
+            answer_json(ctx, request, weights_message(self._facts.state).get("weight_infos", []))
             return
         failed = f"Failed to parse update weights request JSON '{request.body.decode('utf-8', 'replace')}': "
         infos = _listed("master.Call.UpdateWeights", "weight_infos", request.body, failed)
         self._api.set_weights(ctx, request, infos)
 
     def _quota(self, ctx: Context, request: HttpRequest) -> None:
-        _check_method(request, "GET", "POST", "DELETE")
+        check_method(request, "GET", "POST", "DELETE")
         self._facts.check_known()
         if request.method == "GET":
-            answer_json(ctx, request, encode(quota_status(self._facts.state)))
+            answer_json(ctx, request, quota_status(self._facts.state))
             return
         if request.method == "POST":
             text = request.body.decode("utf-8", "replace")
@@ -323,16 +309,16 @@ class EndpointOrders:
         self._api.change_quotas("REMOVE_QUOTA", ctx, request, {"role": "/".join(parts[2:]), "path": path})
 
     def _schedule(self, ctx: Context, request: HttpRequest) -> None:
-        _check_method(request, "GET", "POST")
+        check_method(request, "GET", "POST")
         self._facts.check_known()
         if request.method == "GET":
-            answer_json(ctx, request, encode(schedule_json(self._facts.state)))
+            answer_json(ctx, request, schedule_json(self._facts.state))
         else:
             call = {"schedule": _parsed("maintenance.Schedule", request.body, "")}
             self._api.change_hosts("UPDATE_MAINTENANCE_SCHEDULE", ctx, request, call)
 
     def _machine(self, kind: str, ctx: Context, request: HttpRequest) -> None:
-        _check_method(request, "POST")
+        check_method(request, "POST")
         call = {"machines": _listed("master.Call.StartMaintenance", "machines", request.body, "")}
         self._api.change_hosts(kind, ctx, request, call)
 
@@ -340,26 +326,17 @@ class EndpointOrders:
         what = "volumes" if kind.endswith("VOLUMES") else "resources"
         form = _form(request, "slaveId", what)
         failed = f"Error parsing '{what}' query parameter in the request body: "
-        listed = _listed(
-            "master.Call.ReserveResources", "resources", form[what].encode(), failed, agent_id={"value": ""}
-        )
+        parse = partial(_listed, "master.Call.ReserveResources", failed=failed, agent_id={"value": ""})
+        call = {"agent_id": {"value": form["slaveId"]}, what: parse("resources", form[what].encode())}
         self._facts.check_known()
-        call = {"agent_id": {"value": form["slaveId"]}, what: listed}
         if "source" in form:
-            call["source"] = _listed(
-                "master.Call.ReserveResources", "source", form["source"].encode(), failed, agent_id={"value": ""}
-            )
+            call["source"] = parse("source", form["source"].encode())
         self._api.change_resources(kind, ctx, request, call)
-
-
-def _check_method(request: HttpRequest, *allowed: str) -> None:
-    if request.method not in allowed:
-        raise WrongMethod(request.method, *allowed)
 
 
 def _form(request: HttpRequest, *names: str) -> dict[str, str]:
     """Return the fields of a posted form. Raises CallError if one of `names` is missing."""
-    _check_method(request, "POST")
+    check_method(request, "POST")
     found = dict(parse_qsl(request.body.decode("utf-8", "replace"), keep_blank_values=True))
     for name in names:
         if name not in found:

@@ -21,7 +21,7 @@ from ..conversion.translation import Json, domain_field
 from . import metrics
 from .event_streams import MAX_STREAMS, EventStreams
 from .metrics import ClusterSeries, of_quotas
-from .process_endpoints import Verbosity
+from .process_endpoints import ProcessEndpoints
 
 HOST = local("host")
 """Address of the port that measures the host's load."""
@@ -43,7 +43,7 @@ class Facts:
     def __init__(self, feed: Feed, streams: EventStreams, own: Address, hostname: str, attributes: Attributes) -> None:
         self.domain = domain_field(attributes)
         self.feed = feed
-        self.verbosity = Verbosity()
+        self.process = ProcessEndpoints(self.flags, self.measure, "master", metrics.FAMILIES)
         self.mirror = feed.mirror
         self._streams = streams
         self._own = own
@@ -125,7 +125,7 @@ class Facts:
         if not self.mirror.access.sees_all(reader):
             raise CallError(403, "403 Forbidden. The metrics describe all teams, and need the right 'view'")
         if len(self._asked) >= MAX_QUESTIONS:
-            raise CallError(503, "503 Service Unavailable.")
+            raise CallError(503)
         self._asked[exchange] = reader, tell
         if ctx.now_us < self._fresh_until_us or not self.feed.leader:
             ctx.send(HOST, MeasureHost(exchange))

@@ -28,9 +28,9 @@ from ....protocol.resources.bundle import MAX_SCALAR_MILLI, MILLI
 from ....protocol.validation.hosts import MAX_DRAIN_MS, NOT_CORDONED, canonical, check_maintenance, machine_ids
 from ....protocol.validation.quotas import INVALID, overcommitment, quota_error, updated
 from ...gateway.answers import CallError
+from ...gateway.mirroring.mirror import COUNTED_OUT
 from ...gateway.mirroring.mirrored_state import MirroredState
-from ..conversion.terms import COUNTED_OUT
-from ..conversion.translation import Json, unavailability_json
+from ..conversion.translation import Json, present, unavailability_json
 
 AGENT_CALLS = ("DEACTIVATE_AGENT", "DRAIN_AGENT", "REACTIVATE_AGENT")
 ACTIONS = {"UPDATE_MAINTENANCE_SCHEDULE": "replace", "START_MAINTENANCE": "down", "STOP_MAINTENANCE": "up"}
@@ -157,9 +157,9 @@ def quota_status(state: MirroredState) -> Json:
             for part in (quota.guarantees, quota.limits)
         )
         resources = [{"name": name, "type": "SCALAR", "scalar": scalar} for name, scalar in guarantees.items()]
-        infos.append(_non_empty(role=role, guarantee=resources))
-        configs.append(_non_empty(role=role, guarantees=guarantees, limits=limits))
-    return _non_empty(infos=infos, configs=configs)
+        infos.append(present(role=role, guarantee=resources))
+        configs.append(present(role=role, guarantees=guarantees, limits=limits))
+    return present(infos=infos, configs=configs)
 
 
 # -- drains and maintenance as Mesos' messages -------------------------------------------------------------------------
@@ -188,7 +188,7 @@ def schedule_json(state: MirroredState) -> Json:
         }
         for one in _maintenance(state).windows
     ]
-    return _non_empty(windows=windows)
+    return present(windows=windows)
 
 
 def cluster_status_json(state: MirroredState) -> Json:
@@ -206,17 +206,13 @@ def cluster_status_json(state: MirroredState) -> Json:
     maintenance = _maintenance(state)
     down = set(map(canonical, maintenance.down))
     draining = [
-        _non_empty(id=msgspec.to_builtins(machine), statuses=statuses.get(canonical(machine)))
+        present(id=msgspec.to_builtins(machine), statuses=statuses.get(canonical(machine)))
         for window in maintenance.windows
         for machine in window.machines
         if canonical(machine) not in down
     ]
-    return _non_empty(draining_machines=draining, down_machines=msgspec.to_builtins(list(maintenance.down)))
+    return present(draining_machines=draining, down_machines=msgspec.to_builtins(list(maintenance.down)))
 
 
 def _maintenance(state: MirroredState) -> Maintenance:
     return Maintenance() if state.master is None else state.master.maintenance
-
-
-def _non_empty(**fields: object) -> Json:
-    return {name: value for name, value in fields.items() if value}

@@ -6,7 +6,8 @@ Values are computed from the mirror. Metrics that this cluster does not measure 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec.json import encode
 
@@ -229,73 +230,61 @@ def _framework(framework: MirroredFramework, counts: Counts) -> Metrics:
 
 PLAIN = ("system/", "registrar/", "allocator/mesos/allocation_run_", "master/event_queue_")
 """Prefixes of the metrics that become gauges of the same name."""
-Family = tuple[str, str, str, str, dict[str, str]]
-FAMILIES: Sequence[Family] = (
-    ("mesos_master_elected", "gauge", "1 if the master of this host leads.", "", {"": "master/elected"}),
-    ("mesos_master_uptime_seconds", "gauge", "How long the leader leads.", "", {"": "master/uptime_secs"}),
-    ("mesos_master_offers_pending", "gauge", "Offers without an answer.", "", {"": "master/outstanding_offers"}),
-    (
-        "mesos_master_slaves_state",
-        "gauge",
-        "Agents by state.",
-        "state",
-        {
-            "connected_active": "master/slaves_active",
-            "connected_inactive": "master/slaves_inactive",
-            "disconnected_inactive": "master/slaves_disconnected",
-            "unreachable": "master/slaves_unreachable",
-        },
-    ),
-    (
-        "mesos_master_frameworks_state",
-        "gauge",
-        "Frameworks by state.",
-        "state",
-        {
-            "connected_active": "master/frameworks_active",
-            "connected_inactive": "master/frameworks_inactive",
-            "disconnected_inactive": "master/frameworks_disconnected",
-        },
-    ),
-    (
-        "mesos_master_task_states_current",
-        "gauge",
-        "Tasks that go on, by state.",
-        "state",
-        {name: f"master/tasks_{name}" for name in GOING_ON},
-    ),
-    (
-        "mesos_master_task_states_exit",
+
+
+class Family(NamedTuple):
+    """A Prometheus family, named as in mesos_exporter after `mesos_master_` or `mesos_slave_`. Its value is the Mesos
+    metric `metric`. With a `label`, each of `suffixes` completes that name, and is the label's value."""
+
+    name: str
+    kind: str
+    help: str
+    metric: str
+    label: str = ""
+    suffixes: Iterable[str] = ("",)
+    renamed: Mapping[str, str] = {}
+    """Suffix -> the label's value, where they differ."""
+
+
+_STATES = {"active": "connected_active", "inactive": "connected_inactive", "disconnected": "disconnected_inactive"}
+FAMILIES = (
+    Family("elected", "gauge", "1 if the master of this host leads.", "master/elected"),
+    Family("uptime_seconds", "gauge", "How long the leader leads.", "master/uptime_secs"),
+    Family("offers_pending", "gauge", "Offers without an answer.", "master/outstanding_offers"),
+    Family("slaves_state", "gauge", "Agents by state.", "master/slaves_", "state", (*_STATES, "unreachable"), _STATES),
+    Family("frameworks_state", "gauge", "Frameworks by state.", "master/frameworks_", "state", _STATES, _STATES),
+    Family("task_states_current", "gauge", "Tasks that go on, by state.", "master/tasks_", "state", GOING_ON),
+    Family(
+        "task_states_exit",
         "counter",
         "Tasks that ended, by how they did.",
+        "master/tasks_",
         "state",
-        {("errored" if name == "error" else name): f"master/tasks_{name}" for name in ENDS},
+        ENDS,
+        {"error": "errored"},
     ),
-    (
-        "mesos_master_messages",
+    Family(
+        "messages",
         "counter",
         "Messages that the leader received, by type.",
+        "master/messages_",
         "type",
-        {name: f"master/messages_{name}" for name in MESSAGE_METRICS},
+        MESSAGE_METRICS,
     ),
-    ("mesos_master_allocation_runs", "counter", "Runs of the allocator.", "", {"": "allocator/mesos/allocation_runs"}),
+    Family("allocation_runs", "counter", "Runs of the allocator.", "allocator/mesos/allocation_runs"),
 )
-"""Prometheus families: name, type, help, label, and the Mesos metric of each label value. Names are
-mesos_exporter's."""
 
 
-def exposition(
-    metrics: Metrics, open_metrics: bool, prefix: str = "master", families: Sequence[Family] = FAMILIES
-) -> str:
+def exposition(metrics: Metrics, open_metrics: bool, prefix: str, families: Sequence[Family]) -> str:
     """Format `metrics` in Prometheus' text format, or in OpenMetrics."""
     lines: list[str] = []
-    for name, kind, text, label, values in families:
-        total = "_total" if kind == "counter" else ""
-        lines += heading(name, kind, text, open_metrics)
-        for value, metric in values.items():
-            labels = f'{{{label}="{value}"}}' if label else ""
-            if metric in metrics:
-                lines.append(f"{name}{total}{labels} {metrics[metric]!r}")
+    for one in families:
+        family, total = f"mesos_{prefix}_{one.name}", "_total" if one.kind == "counter" else ""
+        lines += heading(family, one.kind, one.help, open_metrics)
+        for suffix in one.suffixes:
+            labels = f'{{{one.label}="{one.renamed.get(suffix, suffix)}"}}' if one.label else ""
+            if one.metric + suffix in metrics:
+                lines.append(f"{family}{total}{labels} {metrics[one.metric + suffix]!r}")
     for name in MEASURED:
         family = f"mesos_{prefix}_{name}"
         lines += [f"# TYPE {family} gauge", f"# HELP {family} Free and used {name}; mem and disk in MiB."]

@@ -10,7 +10,6 @@ from collections.abc import Callable, Iterable
 from functools import partial
 
 from ....actors.actor import Context
-from ....actors.metrics.series import mesos_named
 from ....protocol.ids import AgentId, FrameworkId, OperationId, Role, role_error
 from ....protocol.messages.clients import MarkAgentGone, SetRoleWeight
 from ....protocol.messages.http import HttpRequest
@@ -20,7 +19,7 @@ from ...gateway.answers import CallError, answer_data, only_reading
 from ...gateway.orders import Orders
 from ..conversion.operations import OPERATOR_CALLS, operations_message, resource_order
 from ..conversion.translation import Json
-from ..encoding.codec import READERS, WRITERS, accepted_kind, check_post
+from ..encoding.codec import READERS, accepted_kind, check_post
 from .event_streams import EventStreams
 from .facts import Facts
 from .hosts_and_quotas import (
@@ -34,7 +33,7 @@ from .hosts_and_quotas import (
 )
 from .message_parts import PartWriter
 from .operator_messages import OperatorReads, weights_message
-from .process_endpoints import VERSION
+from .process_endpoints import reply_to
 
 MAX_MILLI = 1_000_000_000
 """The largest weight that masters take, in thousandths."""
@@ -50,14 +49,8 @@ class OperatorApi:
         self._streams = streams
         self._reads: dict[str, OperatorReads] = {}
         """By media type."""
-        self._simple: dict[str, Callable[[HttpRequest], Json]] = {
-            "GET_HEALTH": lambda _request: {"healthy": True},
-            "GET_VERSION": lambda _request: {"version_info": VERSION},
-            "GET_FLAGS": lambda request: {
-                "flags": [{"name": name, "value": value} for name, value in facts.flags(request).items()]
-            },
-            "GET_LOGGING_LEVEL": lambda _request: {"level": facts.verbosity.level},
-            "GET_MASTER": lambda request: facts.master_message(request.here),
+        self._of_process = facts.process.reads | {"GET_MASTER": lambda request: facts.master_message(request.here)}
+        self._of_cluster: dict[str, Callable[[HttpRequest], Json]] = {
             "GET_WEIGHTS": lambda _request: weights_message(facts.state),
             "GET_MAINTENANCE_STATUS": lambda _request: {"status": cluster_status_json(facts.state)},
             "GET_MAINTENANCE_SCHEDULE": lambda _request: {"schedule": schedule_json(facts.state)},
@@ -66,7 +59,7 @@ class OperatorApi:
         }
         self._do: dict[str, Do] = {
             "GET_METRICS": self._get_metrics,
-            "SET_LOGGING_LEVEL": facts.verbosity.on_call,
+            "SET_LOGGING_LEVEL": facts.process.verbosity.on_call,
             "LIST_FILES": no_file,
             "READ_FILE": no_file,
             "SUBSCRIBE": self._subscribe,
@@ -87,25 +80,19 @@ class OperatorApi:
             self._facts.check_known()
             self._do[kind](ctx, request, call.get(kind.lower(), {}))
             return
-        media_type = accepted_kind(request)
-        if kind in (
-            "GET_OPERATIONS",
-            "GET_WEIGHTS",
-            "GET_QUOTA",
-            "GET_MAINTENANCE_STATUS",
-            "GET_MAINTENANCE_SCHEDULE",
-        ):
-            self._facts.check_known()
-        if kind in self._simple:
-            found = {"type": kind, kind.lower(): self._simple[kind](request)}
-            answer_data(ctx, request, WRITERS[media_type]("master.Response", found), media_type)
+        reply = reply_to(request, "master.Response", kind)
+        if kind in self._of_process:
+            reply(ctx, self._of_process[kind](request))
             return
-        reads = self._reads_in(media_type)
-        if kind not in reads.calls:
-            raise CallError(501, "501 Not Implemented.")
+        reads = self._reads_in(accepted_kind(request))
+        if kind not in self._of_cluster and kind not in reads.calls:
+            raise CallError(501)
         self._facts.check_known()
         with only_reading():
-            answer_data(ctx, request, reads.response(kind, request.principal), media_type)
+            if kind in self._of_cluster:
+                reply(ctx, self._of_cluster[kind](request))
+            else:
+                answer_data(ctx, request, reads.response(kind, request.principal), reads.writer.media_type)
 
     def _reads_in(self, media_type: str) -> OperatorReads:
         if media_type not in self._reads:
@@ -119,14 +106,7 @@ class OperatorApi:
         self._streams.begin(ctx, request.exchange, request.principal, reads.writer, state)
 
     def _get_metrics(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
-        media_type = accepted_kind(request)
-
-        def tell(ctx: Context, metrics: dict[str, float]) -> None:
-            found = {"metrics": [{"name": name, "value": value} for name, value in mesos_named(metrics).items()]}
-            response = WRITERS[media_type]("master.Response", {"type": "GET_METRICS", "get_metrics": found})
-            answer_data(ctx, request, response, media_type)
-
-        self._facts.measure(ctx, request.exchange, tell)
+        self._facts.process.get_metrics(ctx, request, reply_to(request, "master.Response", "GET_METRICS"))
 
     # -- what masters can do ----------------------------------------------------------------------------------------
 
@@ -136,7 +116,7 @@ class OperatorApi:
         if known is None or known.row.unregistered_us:
             raise CallError(400, "No framework found with specified ID")
         if not self._facts.mirror.access.may(request.principal, "kill", known.row.info):
-            raise CallError(403, "403 Forbidden.")
+            raise CallError(403)
         ctx.log("torn_down_by_http", framework=framework_id, principal=request.principal)
         self._orders.submit(ctx, request, (Teardown(FrameworkId(framework_id)),))
 

@@ -34,6 +34,7 @@ from ..conversion.translation import (
     discovery_json,
     domain_field,
     labels_json,
+    present,
     url_json,
 )
 from ..encoding.schema import Enum, definition
@@ -60,23 +61,21 @@ def plain(resources: Iterable[Resource], role: str = "") -> list[Json]:
 
 def agent_info(row: AgentRow) -> Json:
     """A mesos.v1.AgentInfo."""
-    found: Json = {
+    return {
         "hostname": row.info.hostname,
         "port": agent_port(row.info),
         "resources": plain(row.info.resources),
         "id": {"value": row.agent_id},
         "checkpoint": True,
+        **present(attributes=attributes_json(row.info.attributes)),
+        **domain_field(row.info.attributes),
     }
-    if row.info.attributes.entries:
-        found["attributes"] = attributes_json(row.info.attributes)
-        found |= domain_field(row.info.attributes)
-    return found
 
 
 def agent_message(agent: MirroredAgent) -> Json:
     """A GetAgents.Agent."""
     row = agent.row
-    found: Json = {
+    return {
         "agent_info": agent_info(row),
         "active": is_active(row),
         **cordon_fields(row),
@@ -85,14 +84,9 @@ def agent_message(agent: MirroredAgent) -> Json:
         "registered_time": time_info(row.registered_us),
         "total_resources": full(row.total),
         "capabilities": [{"type": name} for name in AGENT_CAPABILITIES],
+        **present(reregistered_time=row.reregistered_us and time_info(row.reregistered_us)),
+        **present(allocated_resources=full_by_role(agent.allocated()), offered_resources=full_by_role(agent.offered())),
     }
-    if row.reregistered_us:
-        found["reregistered_time"] = time_info(row.reregistered_us)
-    if allocated := agent.allocated():
-        found["allocated_resources"] = full_by_role(allocated)
-    if offered := agent.offered():
-        found["offered_resources"] = full_by_role(offered)
-    return found
 
 
 # -- frameworks -------------------------------------------------------------------------------------------------------
@@ -111,17 +105,12 @@ def framework_info(framework_id: str, info: FrameworkInfo) -> Json:
         found["roles"] = list(info.roles)
     elif info.roles != ("*",):
         found["role"] = next(iter(info.roles), "*")
-    for name in ("hostname", "principal", "webui_url"):
-        if value := getattr(info, name):
-            found[name] = value
+    found |= present(hostname=info.hostname, principal=info.principal, webui_url=info.webui_url)
+    # A ZeroMQ framework can name any capability, and an unknown one could not be encoded.
     known = definition("FrameworkInfo.Capability.Type")
     assert isinstance(known, Enum)
-    # A ZeroMQ framework can name any capability, and an unknown one could not be encoded.
-    if capabilities := [name for name in capabilities_of(info) if name in known.numbers]:
-        found["capabilities"] = [{"type": name} for name in capabilities]
-    if info.labels:
-        found["labels"] = labels_json(info.labels)
-    return found
+    capabilities = [{"type": name} for name in capabilities_of(info) if name in known.numbers]
+    return found | present(capabilities=capabilities, labels=labels_json(info.labels))
 
 
 def framework_facts(row: FrameworkRow) -> Json:
@@ -143,20 +132,18 @@ def framework_message(framework: MirroredFramework, agents: Mapping[Any, Mirrore
     found = framework_facts(framework.row)
     if framework.row.unregistered_us:
         found["unregistered_time"] = time_info(framework.row.unregistered_us)
-    offers = [offer_message(one, agents[one.agent_id].row, framework) for one in framework.offers.values()]
-    held = {
-        "offers": offers,
-        "allocated_resources": full_by_role(framework.allocated()),
-        "offered_resources": full_by_role(framework.offered()),
-    }
-    found.update((name, value) for name, value in held.items() if value)
-    found["offer_constraints"] = {}
-    return found
+    held = present(
+        offers=[offer_message(one, agents[one.agent_id].row, framework) for one in framework.offers.values()],
+        allocated_resources=full_by_role(framework.allocated()),
+        offered_resources=full_by_role(framework.offered()),
+    )
+    return found | held | {"offer_constraints": {}}
 
 
 def offer_message(offer: OfferRow, agent: AgentRow, framework: MirroredFramework) -> Json:
     """A mesos.v1.Offer to `framework`."""
-    found: Json = {
+    executors = [{"value": row.executor_id} for row in framework.executors.values() if row.agent_id == offer.agent_id]
+    return {
         "id": {"value": offer.offer_id},
         "framework_id": {"value": offer.framework_id},
         "agent_id": {"value": offer.agent_id},
@@ -164,13 +151,8 @@ def offer_message(offer: OfferRow, agent: AgentRow, framework: MirroredFramework
         "url": url_json(agent.info.hostname, agent.info.address, agent_port(agent.info)),
         "resources": plain(offer.resources, offer.role),
         "allocation_info": {"role": offer.role},
+        **present(attributes=attributes_json(agent.info.attributes), executor_ids=executors),
     }
-    if agent.info.attributes.entries:
-        found["attributes"] = attributes_json(agent.info.attributes)
-    executors = [row.executor_id for row in framework.executors.values() if row.agent_id == offer.agent_id]
-    if executors:
-        found["executor_ids"] = [{"value": executor_id} for executor_id in executors]
-    return found
 
 
 def executor_message(row: ExecutorRow) -> Json:
@@ -207,11 +189,7 @@ def task_message(row: TaskRow, agent_address: str, history: Sequence[Transition]
         found["status_update_state"] = f"TASK_{known[-1][1]}"
         if history is None and row.healthy is not None:
             found["statuses"][-1]["healthy"] = row.healthy
-    if row.labels:
-        found["labels"] = labels_json(row.labels)
-    if row.discovery is not None:
-        found["discovery"] = discovery_json(row.discovery)
-    return found
+    return found | present(labels=labels_json(row.labels), discovery=row.discovery and discovery_json(row.discovery))
 
 
 def status_message(row: TaskRow, agent_address: str, transition: Transition) -> Json:
@@ -223,11 +201,8 @@ def status_message(row: TaskRow, agent_address: str, transition: Transition) -> 
         "source": source_of(reason),
         "agent_id": {"value": row.agent_id},
         "timestamp": time_us / SECOND_US,
+        **present(message=message, reason=reason_of(reason)),
     }
-    if message:
-        found["message"] = message
-    if told := reason_of(reason):
-        found["reason"] = told
     if found["source"] != "SOURCE_MASTER":
         found["executor_id"] = {"value": row.executor_id or row.task_id}
         if row.container_id:
@@ -294,16 +269,13 @@ class OperatorReads:
         """A GetTasks."""
         state = self._mirror.state
         self._tasks.keep(state.tasks)
-        frameworks = state.frameworks.values()
-        parts = {
-            "tasks": self._written(row for framework in frameworks for row in framework.tasks.values()),
-            "unreachable_tasks": self._written(row for one in frameworks for row in one.unreachable.values()),
-            "completed_tasks": self._written(row for framework in frameworks for row in framework.ended.values()),
-        }
-        return self.writer.joined(f"{GETS}Tasks", parts)
 
-    def _written(self, rows: Iterable[TaskRow]) -> Iterable[bytes]:
-        return (self._tasks.text(row.number, row) for row in rows)
+        def written(place: str) -> Iterable[bytes]:
+            rows = (row for framework in state.frameworks.values() for row in framework.group(place).values())
+            return (self._tasks.text(row.number, row) for row in rows)
+
+        parts = {"tasks": written(""), "unreachable_tasks": written("unreachable"), "completed_tasks": written("ended")}
+        return self.writer.joined(f"{GETS}Tasks", parts)
 
     def frameworks(self) -> bytes:
         """A GetFrameworks."""
@@ -352,13 +324,9 @@ def roles_message(state: MirroredState) -> Json:
     """A GetRoles."""
     held, found = held_by_role(state), []
     for role, frameworks in roles_of(state).items():
-        message: Json = {"name": role, "weight": weight_of(state, role)}
-        if frameworks:
-            message["frameworks"] = [{"value": framework_id} for framework_id in frameworks]
-        if role in held:
-            message["resources"] = plain(total(held[role]))
-        found.append(message)
-    return {"roles": found} if found else {}
+        ids, resources = [{"value": one} for one in frameworks], plain(total(held.get(role, ())))
+        found.append({"name": role, "weight": weight_of(state, role), **present(frameworks=ids, resources=resources)})
+    return present(roles=found)
 
 
 def weight_of(state: MirroredState, role: Role) -> float:
@@ -367,5 +335,4 @@ def weight_of(state: MirroredState, role: Role) -> float:
 
 def weights_message(state: MirroredState) -> Json:
     """A GetWeights."""
-    found = [{"role": role, "weight": milli / MILLI} for role, milli in state.weights.items()]
-    return {"weight_infos": found} if found else {}
+    return present(weight_infos=[{"role": role, "weight": milli / MILLI} for role, milli in state.weights.items()])

@@ -1,9 +1,9 @@
-"""The endpoints that masters and agents have in common: health, version, flags, metrics and the logging level."""
+"""What masters and agents both serve: health, version, flags, metrics and the logging level."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from msgspec.json import encode
@@ -16,6 +16,7 @@ from ...gateway.answers import STATUS_TEXTS, CallError, answer, answer_data
 from ...gateway.routes import Route, query_of
 from ..conversion.terms import MESOS_VERSION
 from ..conversion.translation import Json
+from ..encoding.codec import WRITERS, accepted_kind
 from .metrics import Family, exposition
 
 VERSION: Json = {
@@ -35,15 +36,30 @@ Measure = Callable[[Context, int, Callable[[Context, Metrics], None]], None]
 """`(ctx, exchange, then)`: calls `then` with the current metrics."""
 
 
-def answer_json(ctx: Context, request: HttpRequest, data: bytes) -> None:
-    """Respond with JSON, or JSONP if the query asks for it. An invalid callback gets 400."""
+Reply = Callable[[Context, Json | None], None]
+"""Sends the payload of an operator call's Response; None: a response without one."""
+
+
+def answer_json(ctx: Context, request: HttpRequest, value: object) -> None:
+    """Respond with `value` as JSON, or JSONP if the query asks for it. An invalid callback gets 400."""
     name = query_of(request).get("jsonp")
     if name is None:
-        answer_data(ctx, request, data)
+        answer_data(ctx, request, encode(value))
     elif CALLBACK.fullmatch(name):
-        answer_data(ctx, request, b"%b(%b)" % (name.encode(), data), JSONP)
+        answer_data(ctx, request, b"%b(%b)" % (name.encode(), encode(value)), JSONP)
     else:
         answer(ctx, request, 400, NO_CALLBACK)  # not raised: some callers answer later
+
+
+def reply_to(request: HttpRequest, response: str, kind: str) -> Reply:
+    """Return what answers the call `kind` with a message of type `response`. Raises CallError for a bad `Accept`."""
+    media_type = accepted_kind(request)
+
+    def reply(ctx: Context, result: Json | None) -> None:
+        message = {"type": kind} if result is None else {"type": kind, kind.lower(): result}
+        answer_data(ctx, request, WRITERS[media_type](response, message), media_type)
+
+    return reply
 
 
 class ProcessEndpoints:
@@ -52,45 +68,49 @@ class ProcessEndpoints:
     def __init__(
         self, flags: Callable[[HttpRequest], dict[str, str]], measure: Measure, prefix: str, families: Sequence[Family]
     ) -> None:
-        self._flags_of = flags
+        self.verbosity = Verbosity()
+        self._flags = flags
         self._measure = measure
         self._prefix = prefix
         self._families = families
+        #: The operator API's calls that describe the process, by type.
+        self.reads: dict[str, Callable[[HttpRequest], Json]] = {
+            "GET_HEALTH": lambda _: {"healthy": True},
+            "GET_VERSION": lambda _: {"version_info": VERSION},
+            "GET_FLAGS": lambda request: {"flags": _pairs(flags(request))},
+            "GET_LOGGING_LEVEL": lambda _: {"level": self.verbosity.level},
+        }
 
-    def routes(self, readonly: str) -> dict[str, Route]:
-        """Return the routes by path, with `readonly` as their authentication realm."""
+    def routes(self, readonly: str, readwrite: str) -> dict[str, Route]:
+        """Return the routes by path, given the authentication realms."""
+        version = dict(sorted(VERSION.items()))
         return {
             "/health": Route(lambda ctx, request: answer(ctx, request, 200, ""), realm=""),
-            "/version": Route(self._version, realm="", of_master=False),
-            "/flags": Route(self._flags, readonly),
+            "/version": Route(lambda ctx, request: answer_json(ctx, request, version), realm="", of_master=False),
+            "/flags": Route(lambda ctx, request: answer_json(ctx, request, {"flags": self._flags(request)}), readonly),
             "/metrics/snapshot": Route(self._snapshot, readonly, of_master=False),
             "/metrics": Route(self._metrics, readonly, of_master=False),
             "/system/stats.json": Route(self._system, readonly, of_master=False),
+            "/logging/toggle": Route(self.verbosity.toggle, readwrite, of_master=False),
         }
 
-    def _version(self, ctx: Context, request: HttpRequest) -> None:
-        answer_json(ctx, request, encode(dict(sorted(VERSION.items()))))
-
-    def _flags(self, ctx: Context, request: HttpRequest) -> None:
-        answer_json(ctx, request, encode({"flags": self._flags_of(request)}))
+    def get_metrics(self, ctx: Context, request: HttpRequest, reply: Reply) -> None:
+        """Answer GET_METRICS. Raises CallError."""
+        self._measure(ctx, request.exchange, lambda ctx, found: reply(ctx, {"metrics": _pairs(mesos_named(found))}))
 
     def _snapshot(self, ctx: Context, request: HttpRequest) -> None:
         timeout = query_of(request).get("timeout")
         if timeout is not None and not DURATION.fullmatch(timeout):
             raise CallError(400, f"Invalid timeout '{timeout}': Failed to convert '' to number.\n")
-        self._measure(ctx, request.exchange, lambda ctx, found: answer_json(ctx, request, encode(mesos_named(found))))
+        self._measure(ctx, request.exchange, lambda ctx, found: answer_json(ctx, request, mesos_named(found)))
 
     def _metrics(self, ctx: Context, request: HttpRequest) -> None:
         open_metrics = OPEN_METRICS in request.headers.get("accept", "")
         kind = f"{OPEN_METRICS}; version=1.0.0" if open_metrics else "text/plain; version=0.0.4"
 
         def tell(ctx: Context, metrics: Metrics) -> None:
-            answer_data(
-                ctx,
-                request,
-                exposition(metrics, open_metrics, self._prefix, self._families).encode(),
-                f"{kind}; charset=utf-8",
-            )
+            text = exposition(metrics, open_metrics, self._prefix, self._families)
+            answer_data(ctx, request, text.encode(), f"{kind}; charset=utf-8")
 
         self._measure(ctx, request.exchange, tell)
 
@@ -101,9 +121,13 @@ class ProcessEndpoints:
             }
             for name in ("cpus_total", "mem_free_bytes", "mem_total_bytes"):
                 found[name] = int(metrics[f"system/{name}"])
-            answer_json(ctx, request, encode(found))
+            answer_json(ctx, request, found)
 
         self._measure(ctx, request.exchange, tell)
+
+
+def _pairs(values: Mapping[str, object]) -> list[Json]:
+    return [{"name": name, "value": value} for name, value in values.items()]
 
 
 # -- the logging level: above 0, every request is logged ---------------------------------------------------------------

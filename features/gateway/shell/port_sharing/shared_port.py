@@ -91,10 +91,7 @@ class SharedPort:
             self._gateways.close()
         if self._socket_file is not None:
             self._socket_file.unlink(missing_ok=True)
-        if self._control is not None:
-            asyncio.get_running_loop().remove_reader(self._control)
-            self._control.close()
-            self._control = None
+        self._close_control()
         if self._process is not None:
             with contextlib.suppress(subprocess.TimeoutExpired):
                 self._process.wait(END_S)
@@ -117,12 +114,17 @@ class SharedPort:
             with theirs:
                 self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=descriptors)
         except OSError as error:  # no memory or no process left on this host
-            self._control.close()
-            self._control = None
+            self._close_control()
             self._log.event("error", "port_sharing_failed", {"port": self.port, "text": str(error)})
             self._start_later()
             return
         asyncio.get_running_loop().add_reader(self._control, self._on_control)
+
+    def _close_control(self) -> None:
+        if self._control is not None:
+            asyncio.get_running_loop().remove_reader(self._control)
+            self._control.close()
+            self._control = None
 
     def _start_later(self) -> None:
         delay_s = max(0.0, self._started_s + START_AGAIN_S - time.monotonic())
@@ -139,9 +141,7 @@ class SharedPort:
         if data:
             self._log_closed(data.decode())
             return
-        asyncio.get_running_loop().remove_reader(self._control)
-        self._control.close()
-        self._control = None
+        self._close_control()
         self._process.kill()  # its socket is closed: it is ending anyway
         status = self._process.wait()
         self._process = None

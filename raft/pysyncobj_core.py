@@ -11,12 +11,10 @@ program are not affected.
 
 from __future__ import annotations
 
-import _socket
 import hashlib
 import importlib.metadata
 import importlib.util
 import random
-import socket
 import sys
 import zlib
 from pathlib import Path
@@ -29,11 +27,10 @@ from pysyncobj.node import Node
 from pysyncobj.transport import Transport
 
 from ..protocol.errors import ConfigError
+from ..runtime.socket_repair import restore_inet_ntop
 from .log import Journal
 
-# Importing pysyncobj replaces it, for the whole program, with a function that works only on Windows
-# (findings/pysyncobj-import-breaks-inet-ntop.sh).
-socket.inet_ntop = _socket.inet_ntop
+restore_inet_ntop()
 
 PINNED_VERSION = "0.3.17"
 PINNED_SHA256 = "e8bdf06797085d734df86e24ab4802fe87893dff77268565ec036f7ad4a1cfe4"

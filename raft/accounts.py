@@ -88,7 +88,7 @@ class Accounts:
             del self.of[record.info.principal]
         return size
 
-    def next_forgotten(self, *, by_bytes: bool) -> FrameworkId | None:
+    def next_evicted(self, *, by_bytes: bool) -> FrameworkId | None:
         """The removed framework to evict next, to reduce their size (`by_bytes`) or number; None if there is none."""
         having = [(principal, account) for principal, account in self.of.items() if account.removed]
         if not having:

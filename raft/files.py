@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import NoReturn, Protocol
 
 from ..protocol.errors import DiskFull, StorageError
-from ..runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, explained, is_name
+from ..runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, error_text, is_name
 from ..runtime.reserve import FULL, REFUSED
 from ..runtime.store import lock_directory, sync_directory
 from ..transport.descriptors import reserved
@@ -103,7 +103,7 @@ class DirectoryFiles:
         except OSError as error:
             self.close()
             kind = DiskFull if error.errno in REFUSED else StorageError
-            raise kind(explained(str(path), "cannot be opened", error)) from error
+            raise kind(error_text(str(path), "cannot be opened", error)) from error
         except BaseException:
             self.close()
             raise
@@ -133,7 +133,7 @@ class DirectoryFiles:
             with os.fdopen(descriptor, "rb", buffering=0) as file:
                 return file.readall()
         except OSError as error:
-            raise StorageError(explained(str(self.path / name), "cannot be read", error)) from error
+            raise StorageError(error_text(str(self.path / name), "cannot be read", error)) from error
 
     # -- writing ------------------------------------------------------------------------------------------------------
 
@@ -151,7 +151,7 @@ class DirectoryFiles:
         except OSError as error:
             if error.errno in FULL and self._discard_unsynced():
                 self._make_room()  # for the retry, which starts by appending again
-                raise DiskFull(explained(str(self.path), "cannot be written", error)) from error
+                raise DiskFull(error_text(str(self.path), "cannot be written", error)) from error
             self._fail("", error)
 
     def replace(self, name: str, data: bytes) -> None:
@@ -204,12 +204,12 @@ class DirectoryFiles:
                 if self._make_room():
                     self._attempt(name, change, undone)
                     return
-                raise DiskFull(explained(str(self.path / name), "cannot be written", error)) from error
+                raise DiskFull(error_text(str(self.path / name), "cannot be written", error)) from error
             self._fail(name, error)
 
     def _fail(self, name: str, error: OSError) -> NoReturn:
         """Raise StorageError, and reject all further writes."""
-        self._failed = explained(str(self.path / name), "cannot be written", error)
+        self._failed = error_text(str(self.path / name), "cannot be written", error)
         self._discard_unsynced()
         raise StorageError(self._failed) from error
 

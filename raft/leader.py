@@ -13,7 +13,7 @@ from ..protocol.messages.raft import Appended, AppendEntries, ChunkTaken, Origin
 from ..protocol.messages.registry import ReplaceMember
 from .log import Journal
 from .membership import Membership
-from .progress import Blob, Progress
+from .progress import EncodedSnapshot, Progress
 from .pysyncobj_core import Engine
 from .state_machine import Proposal, RegistryStateMachine, encode_proposal
 
@@ -68,7 +68,7 @@ class LedReplica(Protocol):
     def origin(self) -> Origin: ...
     def send(self, peer: str, message: Message) -> None: ...
     def submit(self, data: bytes) -> int: ...
-    def encoded_snapshot(self) -> Blob | None: ...
+    def encoded_snapshot(self) -> EncodedSnapshot | None: ...
 
 
 class Leadership:
@@ -86,7 +86,7 @@ class Leadership:
         self._replacement: _Replacement | None = None
         #: master -> the new disk that asked to replace its disk in this term
         self._asking: dict[str, str] = {}
-        self._blob: Blob | None = None
+        self._blob: EncodedSnapshot | None = None
 
     @property
     def ready(self) -> bool:
@@ -150,7 +150,7 @@ class Leadership:
         elif (blob := progress.blob or self._newest_blob()) is not None:
             replica.send(peer, progress.chunk(blob, replica.origin, self._round))
 
-    def _newest_blob(self) -> Blob | None:
+    def _newest_blob(self) -> EncodedSnapshot | None:
         replica = self._replica
         if self._blob is None or self._blob.index != replica.snapshot_index:
             self._blob = replica.encoded_snapshot()

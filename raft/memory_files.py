@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Mapping
 from msgspec import Struct, field
 
 from ..protocol.errors import DiskFull, StorageError
-from ..runtime.file_names import checked_name, explained
+from ..runtime.file_names import checked_name, error_text
 from .files import SECTOR_BYTES
 
 REPLACE_STEPS = ("begin", "written", "synced", "renamed", "done")
@@ -63,7 +63,7 @@ class MemoryFiles:
         checked_name(name)
         file = self._files.get(name)
         if file is None:
-            raise StorageError(explained(name, "cannot be read", FileNotFoundError(errno.ENOENT, "No such file")))
+            raise StorageError(error_text(name, "cannot be read", FileNotFoundError(errno.ENOENT, "No such file")))
         return bytes(file.data)
 
     def append(self, name: str, data: bytes) -> None:
@@ -216,7 +216,7 @@ class MemoryFiles:
     def _check_space(self, name: str) -> None:
         """Raise DiskFull if there is no space for a write."""
         if self.full and not self.reserve:
-            text = explained(name, "cannot be written", OSError(errno.ENOSPC, "No space left on device"))
+            text = error_text(name, "cannot be written", OSError(errno.ENOSPC, "No space left on device"))
             raise DiskFull(text)
         self.reserve -= self.full
 

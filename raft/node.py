@@ -52,10 +52,10 @@ from .log import write_identity
 from .node_settings import NodeSettings
 from .open_directory import Start, names_of, open_directory
 from .operator_requests import NOBODY
-from .progress import Absences, Clocks
+from .progress import MasterConditions
 from .registry_state import Applied
 from .replica import Replica
-from .room import RETRY_US, Disks, Room
+from .room import RETRY_US, Room
 from .snapshot import SnapshotStore
 from .state_machine import Proposal, RegistryStateMachine, Result, encode_proposal, proposal_of
 
@@ -164,13 +164,13 @@ class RegistryPort:
         self._names = {Node(f"tcp://{name}"): name for name in self._members if name != self.me}
         #: index -> (term, operation, requester) of proposals in the log
         self._pending: dict[int, tuple[int, OperationId, Address]] = {}
-        self._told: Message | None = None
+        self._notified: Message | None = None
         """The last notification sent to the master: Leading or Following."""
         self._led_in = 0
         """The term of the last Leading sent to the master."""
         self._founding_in = 0
         """The term in which we proposed to found the cluster."""
-        self._clocks, self._absences, self._disks = Clocks(), Absences(), Disks()
+        self._conditions = MasterConditions()
         self._settling = False
         self._timer: TimerHandle | None = None
         self._timer_s = 0.0
@@ -250,7 +250,8 @@ class RegistryPort:
             if name is None:
                 self._refuse_stranger(sender, principal, message)
             elif not self.room.blocked_since_us:  # otherwise we could not persist it; the peer will resend
-                self._disks.record(name, message)
+                if isinstance(message, Appended):
+                    self._conditions.disk_problems[name] = message.disk_problem
                 self.replica.receive(name, message, self._now_s())
         elif isinstance(message, DescribeMember):
             self._outlet.send(sender, self.describe(message))
@@ -261,10 +262,10 @@ class RegistryPort:
         elif isinstance(message, DiskSpace | ReportCondition):
             self.room.on_disk(message, self.replica, self._log)
         elif isinstance(message, WhoLeads):
-            if isinstance(self._told, Following):
-                self._outlet.send(sender, self._told)
+            if isinstance(self._notified, Following):
+                self._outlet.send(sender, self._notified)
             else:
-                self._told = None  # resend the full state to a restarted master, including pending changes
+                self._notified = None  # resend the full state to a restarted master, including pending changes
         else:
             self._log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
@@ -272,7 +273,7 @@ class RegistryPort:
         """(See ports.LinkListener.)"""
         name = self._names.get(node)
         if name is not None:
-            self.replica.lost_link(name, self._now_s())
+            self.replica.on_link_lost(name, self._now_s())
             self._arm()
 
     def on_flush(self) -> None:
@@ -334,12 +335,12 @@ class RegistryPort:
 
     def _wait_for_room(self, error: DiskFull) -> None:
         """Hold messages that depend on the disk and retry the turn soon. A leader with peers eventually steps down."""
-        if self.room.blocked(str(error)):
+        if self.room.record_failure(str(error)):
             self._log("registry_waits_for_disk", "warning", text=str(error))
-        if isinstance(self._told, Leading) and self.replica.engine.others and self.room.must_step_down():
-            self._told = Following(self._told.term, NOBODY)
+        if isinstance(self._notified, Leading) and self.replica.engine.others and self.room.must_step_down():
+            self._notified = Following(self._notified.term, NOBODY)
             self._pending.clear()
-            self._outlet.send(self._master, self._told)
+            self._outlet.send(self._master, self._notified)
         self._report_conditions()
         if not self._settling:
             self._settle_later(RETRY_US)
@@ -399,7 +400,7 @@ class RegistryPort:
 
     def _emit(self, messages: list[tuple[str, Message]]) -> None:
         for name, message in messages:
-            self._outlet.send(Address(f"tcp://{name}/{self._outlet.name}"), self.room.stamped(message))
+            self._outlet.send(Address(f"tcp://{name}/{self._outlet.name}"), self.room.with_disk_problem(message))
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
@@ -490,37 +491,32 @@ class RegistryPort:
         """Notify the master of a leadership change."""
         replica = self.replica
         engine, cluster = replica.engine, replica.machine.state.cluster
-        told = self._told
+        told = self._notified
         if replica.leadership.ready and cluster is not None and not replica.members.identity.founding:
             again = told is None and any(term == engine.term for term, _, _ in self._pending.values())
             if not again and (not isinstance(told, Leading) or told.term != engine.term):
                 leading = Leading(
                     Term(engine.term), cluster.cluster_id, replica.machine.state.records(), replica.ahead_us
                 )
-                self._told = Leading(leading.term, leading.cluster_id)  # without holding on to all records
+                self._notified = Leading(leading.term, leading.cluster_id)  # without holding on to all records
                 self._pending = {index: item for index, item in self._pending.items() if item[0] == engine.term}
                 self._outlet.send(self._master, leading)
-                self._clocks, self._absences, self._disks = Clocks(), Absences(), Disks()
+                self._conditions = MasterConditions()
                 if self._led_in != engine.term:
                     self._led_in = engine.term
                     self._log("registry_leads", cluster=cluster.cluster_id, term=engine.term)
         elif not engine.leads:
             following = Following(Term(engine.term), self._leader())
             if following != told and (isinstance(told, Leading) or told is None or following.leader):
-                self._told = following
+                self._notified = following
                 self._pending.clear()
                 self._outlet.send(self._master, following)
                 self._log("registry_follows", term=engine.term, leader=following.leader)
 
     def _report_conditions(self) -> None:
-        if isinstance(self._told, Leading):
-            others = self.replica.leadership.progress
-            disks = self._disks.changed_conditions(self._outlet.node.removeprefix("tcp://"), self.room)
-            for condition in (
-                *self._clocks.changed_conditions(others),
-                *self._absences.changed_conditions(others, self.replica.now_s),
-                *disks,
-            ):
+        if isinstance(self._notified, Leading):
+            self._conditions.disk_problems[self._outlet.node.removeprefix("tcp://")] = self.room.condition
+            for condition in self._conditions.changes(self.replica.leadership.progress, self.replica.now_s):
                 self._outlet.send(self._master, condition)
 
     def _leader(self) -> Address:

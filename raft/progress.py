@@ -8,7 +8,7 @@ from msgspec import Struct, field
 
 from ..protocol.ids import Term
 from ..protocol.messages.containers import ReportCondition
-from ..protocol.messages.raft import SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
+from ..protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
 from .log import Journal
 
 WINDOW = 50
@@ -55,7 +55,7 @@ CHUNK_BYTES = 1 << 18
 """Snapshot bytes per message. The next chunk is sent when this one is acknowledged."""
 
 
-class Blob(Struct, eq=False):
+class EncodedSnapshot(Struct, eq=False):
     """The leader's newest snapshot, encoded for sending."""
 
     index: int
@@ -77,7 +77,7 @@ class Progress(Struct, eq=False):
     clock: ClockOffset = field(default_factory=ClockOffset)
     counts: bool = True
     """False for a new disk that is not admitted yet: it receives the log but does not count towards a quorum."""
-    blob: Blob | None = None
+    blob: EncodedSnapshot | None = None
     """The snapshot that it is being sent."""
     offset_bytes: int = 0
 
@@ -120,7 +120,7 @@ class Progress(Struct, eq=False):
             origin, previous, Term(previous_term), commit_index, round_, found, now_us, self.clock.apart_us
         )
 
-    def chunk(self, blob: Blob, origin: Origin, round_: int) -> InstallChunk:
+    def chunk(self, blob: EncodedSnapshot, origin: Origin, round_: int) -> InstallChunk:
         """Build the snapshot chunk that the follower needs next."""
         if self.blob is None or self.blob.index != blob.index:
             self.blob, self.offset_bytes = blob, 0
@@ -130,40 +130,45 @@ class Progress(Struct, eq=False):
         )
 
 
-class Clocks:
-    """The followers' clock offsets that were reported to the leading master in this term."""
+class MasterConditions:
+    """The problems of the masters, and which of them were reported to the leading master in this term."""
 
     def __init__(self) -> None:
-        #: other master -> how many seconds its clock is ahead
-        self._told: dict[str, int] = {}
+        #: other master -> how many seconds its clock was reported to be ahead
+        self._ahead_s: dict[str, int] = {}
+        self._silent: set[str] = set()
+        self.disk_problems: dict[str, str] = {}
+        """The latest disk problem of each master; empty if it has none."""
+        self._reported_disks: dict[str, str] = {}
 
-    def changed_conditions(self, others: Mapping[str, Progress]) -> Iterator[ReportCondition]:
-        """Yield a condition for each master whose clock offset has appeared, disappeared or changed."""
+    def changes(self, others: Mapping[str, Progress], now_s: float) -> list[ReportCondition]:
+        """Return the conditions that have begun, changed or ended since the last call."""
+        return [*self._clocks(others), *self._absences(others, now_s), *self._disks()]
+
+    def _clocks(self, others: Mapping[str, Progress]) -> Iterator[ReportCondition]:
         for name, progress in others.items():
-            told, apart_us = self._told.get(name, 0), progress.clock.apart_us
+            reported, apart_us = self._ahead_s.get(name, 0), progress.clock.apart_us
             seconds = apart_us and round(apart_us / APART_US)
-            if seconds == told or (told and seconds and abs(seconds - told) == 1):
+            if seconds == reported or (reported and seconds and abs(seconds - reported) == 1):
                 continue
-            self._told[name] = seconds
+            self._ahead_s[name] = seconds
             how = f"{abs(seconds)} s {'ahead of' if seconds > 0 else 'behind'} that of the leading one"
             text = f"the clock of master {name} is {how}: set it (NTP), then start that master anew"
             yield ReportCondition(f"clock of {name}", text if seconds else "")
 
-
-class Absences:
-    """The silent followers that were reported to the leading master in this term."""
-
-    def __init__(self) -> None:
-        self._told: set[str] = set()
-
-    def changed_conditions(self, others: Mapping[str, Progress], now_s: float) -> Iterator[ReportCondition]:
-        """Yield conditions when the set of followers that have not answered for SILENT_S changes."""
+    def _absences(self, others: Mapping[str, Progress], now_s: float) -> Iterator[ReportCondition]:
         silent = {name for name, progress in others.items() if now_s - progress.answered_s > SILENT_S}
-        if silent == self._told:
+        if silent == self._silent:
             return
         masters = len(others) + 1
-        text = f"{masters - len(silent)} of {masters} masters answer, and {masters // 2 + 1} are needed for any change"
-        changed, self._told = sorted(silent | self._told), silent
+        tally = f"{masters - len(silent)} of {masters} masters answer, and {masters // 2 + 1} are needed for any change"
+        changed, self._silent = sorted(silent | self._silent), silent
         for name in changed:
-            told = f"master {name} is silent: {text}" if name in silent else ""
-            yield ReportCondition(f"{SILENT_CONDITION} of {name}", told)
+            text = f"master {name} is silent: {tally}" if name in silent else ""
+            yield ReportCondition(f"{SILENT_CONDITION} of {name}", text)
+
+    def _disks(self) -> Iterator[ReportCondition]:
+        for name, text in self.disk_problems.items():
+            if text != self._reported_disks.get(name, ""):
+                self._reported_disks[name] = text
+                yield ReportCondition(f"{DISK_CONDITION} of {name}", text and f"master {name}: {text}")

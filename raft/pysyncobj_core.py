@@ -291,7 +291,7 @@ class Engine:
         self._core._SyncObj__setState(0)
         self._core._SyncObj__raftLeader = self._peers[leader]
 
-    def consider(self, candidate: str, term: int, last_index: int, last_term: int, now_s: float) -> None:
+    def on_vote_request(self, candidate: str, term: int, last_index: int, last_term: int, now_s: float) -> None:
         """Pass a vote request to pysyncobj. If it grants the vote, it records it and calls `give_vote`."""
         _CLOCK[0] = now_s
         message = {"type": "request_vote", "term": term, "last_log_index": last_index, "last_log_term": last_term}

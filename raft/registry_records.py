@@ -206,12 +206,12 @@ class RegistryState:
         while accounts.removed_bytes and (
             accounts.size_bytes > self.max_bytes // 2 or self.size_bytes > self.max_bytes
         ):
-            forgotten.append(self.forget_removed(by_bytes=True))
+            forgotten.append(self.evict_removed(by_bytes=True))
         return tuple(forgotten)
 
-    def forget_removed(self, *, by_bytes: bool) -> str:
-        """Evict the next removed framework, which must exist, and return its key. (See Accounts.next_forgotten.)"""
-        next_one = self.accounts.next_forgotten(by_bytes=by_bytes)
+    def evict_removed(self, *, by_bytes: bool) -> str:
+        """Evict the next removed framework, which must exist, and return its key. (See Accounts.next_evicted.)"""
+        next_one = self.accounts.next_evicted(by_bytes=by_bytes)
         assert next_one is not None
         return self.drop(self.frameworks[next_one])
 

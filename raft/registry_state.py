@@ -61,8 +61,16 @@ from ..protocol.resources.bundle import shared
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import NOT_CORDONED, changed_maintenance, cordon_error
 from ..protocol.validation.quotas import update_error
-from . import job_rules
-from .command_rules import info_error, ownership_error, size_error
+from .command_rules import (
+    existing_job,
+    info_error,
+    job_admission_error,
+    job_after_removal,
+    job_name_conflict,
+    job_with_chunk,
+    ownership_error,
+    size_error,
+)
 from .registry_records import RegistryState
 
 MAX_REMOVED_FRAMEWORKS = 10_000
@@ -272,7 +280,7 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
     if record.removed:
         return Applied((record,))
     outcome = command.outcome.encode("utf-8", "replace")[:MAX_OUTCOME_BYTES].decode("utf-8", "ignore")
-    job = job_rules.after_removal(record.job, outcome)
+    job = job_after_removal(record.job, outcome)
     changed = replace(record, removed=True, deadline_us=0, since_us=command.now_us, outcome=outcome, job=job)
     state.put(changed)
     surplus = len(state.frameworks) - state.live_frameworks - MAX_REMOVED_FRAMEWORKS
@@ -281,7 +289,7 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
     if state.version == 1:
         dropped = _oldest((r for r in state.frameworks.values() if r.removed), surplus)
         return Applied((changed,), tuple(state.drop(r) for r in dropped))
-    return Applied((changed,), tuple(state.forget_removed(by_bytes=False) for _ in range(surplus)))
+    return Applied((changed,), tuple(state.evict_removed(by_bytes=False) for _ in range(surplus)))
 
 
 # -- hosts and events -----------------------------------------------------------------------------------------------
@@ -330,15 +338,15 @@ def _append_events(state: RegistryState, _cluster: ClusterRecord, command: Appen
 
 
 def _create_job(state: RegistryState, cluster: ClusterRecord, command: CreateJob) -> Applied | NotApplied:
-    record, info = job_rules.existing_record(state, command), command.admit.info
+    record, info = existing_job(state, command), command.admit.info
     if record is not None:
         if record.info.principal != info.principal:
             return NotApplied("unauthorized", f"name: {info.name!r} belongs to another principal; choose another")
         if record.removed or (record.job and (record.job.is_complete or record.job.digest == command.job.digest)):
             return Applied((record,))
-    if problem := job_rules.name_conflict(state, command):
+    if problem := job_name_conflict(state, command):
         return NotApplied("invalid", problem)
-    if problem := job_rules.admission_error(state, command):
+    if problem := job_admission_error(state, command):
         return NotApplied("full", problem)
     if record is None:
         return _admit_framework(state, cluster, command.admit, command.job)
@@ -349,7 +357,7 @@ def _append_to_job(state: RegistryState, _cluster: ClusterRecord, command: Appen
     record = state.frameworks.get(command.framework_id)
     if record is None or record.removed or record.job is None:
         return NotApplied("removed", f"Job {command.framework_id} has been removed")
-    job = job_rules.appended(record.job, command)
+    job = job_with_chunk(record.job, command)
     return NotApplied("invalid", job) if isinstance(job, str) else _put_job(state, record, job, command.max_bytes)
 
 

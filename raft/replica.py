@@ -38,7 +38,7 @@ from ..protocol.messages.raft import (
 from .leader import Leadership
 from .log import Identity, Journal
 from .membership import Membership
-from .progress import Blob
+from .progress import EncodedSnapshot
 from .pysyncobj_core import Engine, Timing
 from .segment import REPAIR
 from .snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
@@ -198,7 +198,7 @@ class Replica:
         for peer in self.members.others:
             self.send(peer, question)
 
-    def lost_link(self, peer: str, now_s: float) -> None:
+    def on_link_lost(self, peer: str, now_s: float) -> None:
         """Handle a broken link. If `peer` was the leader, it is probably dead, so request votes soon."""
         self.now_s = now_s
         if peer == self.engine.leader and not self.engine.leads:
@@ -268,7 +268,7 @@ class Replica:
         elif term == engine.term and engine.voted_for == peer and not engine.leads:
             self.give_vote(peer, term)  # our first answer was lost
         else:
-            engine.consider(peer, term, message.last_index, message.last_term, self.now_s)
+            engine.on_vote_request(peer, term, message.last_index, message.last_term, self.now_s)
 
     def _on_vote(self, peer: str, message: Vote) -> None:
         """Handle a vote or pre-vote, counting each voter only once."""
@@ -404,7 +404,7 @@ class Replica:
         replaced = journal.term_at(snapshot.index) != snapshot.term
         if replaced:
             journal.reset(snapshot.index, snapshot.term)
-        self.machine.become(image)
+        self.machine.load_image(image)
         if replaced:
             self.members.truncated(0)
         self.engine.rebase(snapshot.index)
@@ -466,12 +466,12 @@ class Replica:
         self.journal.trim(index, keep_entries)
         return len(image)
 
-    def encoded_snapshot(self) -> Blob | None:
+    def encoded_snapshot(self) -> EncodedSnapshot | None:
         """The newest snapshot encoded for sending; None if there is none."""
         if (newest := self._snapshots.newest_encoded()) is None:
             return None
         index, blob = newest
-        return Blob(index, zlib.crc32(blob), blob)
+        return EncodedSnapshot(index, zlib.crc32(blob), blob)
 
     _HANDLERS: dict[type, Callable[[Replica, str, Any], None]] = {
         RequestVote: _on_request_vote,

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
 from ..protocol.messages.base import Message
 from ..protocol.messages.containers import DiskSpace, ReportCondition
-from ..protocol.messages.raft import DISK_CONDITION, Appended
+from ..protocol.messages.raft import Appended
 from ..protocol.messages.registry import NEW_WORK
 from .replica import Replica
 
@@ -30,7 +30,7 @@ class Room:
         #: The error text while the file system is read-only, even if no write was attempted.
         self.read_only = ""
 
-    def note(self, space: DiskSpace) -> bool:
+    def record_space(self, space: DiskSpace) -> bool:
         """Record a disk space report. Returns whether the disk has just become full."""
         became_full = bool(space.lacking) and not self.text
         if became_full:
@@ -49,14 +49,14 @@ class Room:
             self.read_only, self.since_us = report.text, self._now_us()
             event, lacks = "registry_disk_read_only", bool(report.text)
         else:
-            event, lacks = "registry_disk_full", self.note(report)
+            event, lacks = "registry_disk_full", self.record_space(report)
         if lacks:
             log(event, "warning", text=report.text)
             if replica.engine.leads and replica.engine.others:
                 refusal = replica.leadership.transfer("")
                 log("registry_hands_over", text=refusal or "another master is asked to lead")
 
-    def blocked(self, text: str) -> bool:
+    def record_failure(self, text: str) -> bool:
         """Record a write that failed with reason `text`. Returns whether it is the first failure in a row."""
         self._blocked_by = text
         first = not self.blocked_since_us
@@ -83,29 +83,8 @@ class Room:
             return f"nothing can be kept: {self.read_only or self._blocked_by}"
         return self.text
 
-    def stamped(self, message: Message) -> Message:
+    def with_disk_problem(self, message: Message) -> Message:
         """Return `message`, with the disk problem if it is an answer to the leader."""
         if self.condition and isinstance(message, Appended):
             return replace(message, disk_problem=self.condition)
         return message
-
-
-class Disks:
-    """The masters' disk problems, and which of them were reported to the leading master in this term."""
-
-    def __init__(self) -> None:
-        self._known: dict[str, str] = {}
-        self._told: dict[str, str] = {}
-
-    def record(self, name: str, message: Message) -> None:
-        """Record the disk problem in a follower's answer."""
-        if isinstance(message, Appended):
-            self._known[name] = message.disk_problem
-
-    def changed_conditions(self, me: str, room: Room) -> Iterator[ReportCondition]:
-        """Yield a condition for each master whose problem has begun, changed or ended. `room` is that of `me`."""
-        self._known[me] = room.condition
-        for name, text in self._known.items():
-            if text != self._told.get(name, ""):
-                self._told[name] = text
-                yield ReportCondition(f"{DISK_CONDITION} of {name}", text and f"master {name}: {text}")

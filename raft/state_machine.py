@@ -246,9 +246,9 @@ class RegistryStateMachine:
 
     def restore(self, image: bytes) -> None:
         """Load an encoded image. If this release cannot read it, raises StorageError and changes nothing."""
-        self.become(decode_image(image))
+        self.load_image(decode_image(image))
 
-    def become(self, found: Image) -> None:
+    def load_image(self, found: Image) -> None:
         """Replace the state with a decoded image."""
         bounds = self.max_agents, self.max_frameworks
         self.state = RegistryState.load(found.records, *bounds, found.size_bytes, found.version)

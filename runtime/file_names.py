@@ -44,7 +44,7 @@ _FIXES = {
 }
 
 
-def explained(where: str, what: str, error: OSError) -> str:
+def error_text(where: str, what: str, error: OSError) -> str:
     """Format an error text: the path `where`, what failed, why, and the fix."""
     fix = _FIXES.get(error.errno or 0, "check the disk, then start this process again")
     return f"{where}: {what}: {error.strerror or error}; {fix}"

@@ -166,7 +166,7 @@ class Runtime(CommittingLoop):
                 if not self._running:
                     return
                 if regulated is not None and regulated.crowded:
-                    regulated.let_in(time.monotonic_ns() - turned_ns)
+                    regulated.deliver_waiting(time.monotonic_ns() - turned_ns)
                     deadline_ns = min(deadline_ns, started_ns + CROWDED_WAKE_NS)
                 due_us = self._timers.next_due_us()
                 now_ns = time.monotonic_ns()

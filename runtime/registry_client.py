@@ -34,7 +34,7 @@ MAX_RESTARTS = 10
 """How often a read restarts because the replica no longer has the state being read."""
 
 
-class Standing(msgspec.Struct, frozen=True):
+class MasterStatus(msgspec.Struct, frozen=True):
     """The status of one master, or the reason why it is unknown."""
 
     name: str
@@ -65,10 +65,10 @@ def _registry(name: str) -> Address:
 # -- status ---------------------------------------------------------------------------------------------------------
 
 
-async def describe(client: Client) -> list[Standing]:
+async def describe(client: Client) -> list[MasterStatus]:
     """The status of the client's masters and of all masters they know. Raises Unavailable if none answers,
     MesosActorError if all answers are refusals."""
-    found: dict[str, Standing] = {}
+    found: dict[str, MasterStatus] = {}
     asked: set[str] = set()
     names = [name_of(master) for master in client.masters]
     while names and len(asked) < MAX_MASTERS:
@@ -96,12 +96,12 @@ def _named_by(one: MemberDescription) -> Iterable[str]:
     return filter(None, (name_of(one.leader), *one.missing, *(peer.name for peer in one.peers)))
 
 
-async def _describe(client: Client, name: str) -> Standing:
+async def _describe(client: Client, name: str) -> MasterStatus:
     message = DescribeMember(new_id())
     answer = await client.ask(_registry(name), message, message.operation_id, _patience_s(client))
     if isinstance(answer, MemberDescription):
-        return Standing(answer.name, answer)
-    return Standing(name, None, "no answer" if answer is None else _words(answer))
+        return MasterStatus(answer.name, answer)
+    return MasterStatus(name, None, "no answer" if answer is None else _words(answer))
 
 
 def _words(answer: Message) -> str:
@@ -111,7 +111,7 @@ def _words(answer: Message) -> str:
     return f"it answered with {type(answer).__name__}"
 
 
-def leader_of(standings: Iterable[Standing]) -> MemberDescription | None:
+def leader_of(standings: Iterable[MasterStatus]) -> MemberDescription | None:
     """The leader with the newest term. A deposed leader may still report itself as leader of an older term."""
     leaders = (one.description for one in standings if one.description and one.description.state == "leader")
     return max(leaders, key=lambda one: one.origin.term, default=None)

@@ -30,7 +30,7 @@ class Handshakes:
             self._surplus += 2
         return self._surplus > 0
 
-    def over(self, descriptor: int) -> None:
+    def remove(self, descriptor: int) -> None:
         """Stop tracking a connection that has sent a frame or has closed."""
         self._silent.pop(descriptor, None)
 

@@ -55,5 +55,5 @@ class Regulated(Protocol):
         """Whether received messages are waiting for delivery."""
         ...
 
-    def let_in(self, turn_ns: int = 0) -> None:
+    def deliver_waiting(self, turn_ns: int = 0) -> None:
         """Deliver some waiting messages if the process has room. `turn_ns` is the duration of its last turn."""

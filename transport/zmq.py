@@ -133,7 +133,7 @@ class ZmqTransport:
         self._sender = Sender(state, self._on_ended)
         self._receiver = Receiver(state, self, self._sender, self._admit, on_deliver, on_link_lost)
         self._guard = BufferGuard(state, limit, self._refuse, relayed_bytes)
-        self.regulate, self.let_in = self._receiver.regulate, self._receiver.let_in
+        self.regulate, self.deliver_waiting = self._receiver.regulate, self._receiver.deliver_waiting
         self._context: Context = zmq.Context()
         self._context.set(_ZERO_COPY_RECV, 0)  # else a frame of a few bytes can keep a whole receive buffer
         # A DEALER, its monitor, and the monitor's other end.
@@ -448,7 +448,7 @@ class ZmqTransport:
         if event == zmq.EVENT_ACCEPTED:
             self._guard.on_accepted(descriptor)
         elif event == zmq.EVENT_DISCONNECTED:
-            self._guard.handshakes.over(descriptor)
+            self._guard.handshakes.remove(descriptor)
             connection = self._connections.disconnected(descriptor)
             if connection is not None:
                 self._on_ended(connection)
@@ -505,7 +505,7 @@ class ZmqTransport:
         elif connection.is_client and self._connections.count(principal) >= self._max_client_connections:
             objection = TOO_MANY
         else:
-            self._guard.handshakes.over(descriptor)
+            self._guard.handshakes.remove(descriptor)
             self._connections.add(connection)
             objection = self._claim(connection) if frame.sequence == 1 else "not-first"
         if objection:

@@ -284,7 +284,7 @@ class Receiver:
 
     # -- the intake ----------------------------------------------------------------------------------------------------
 
-    def let_in(self, turn_ns: int = 0) -> None:
+    def deliver_waiting(self, turn_ns: int = 0) -> None:
         """Deliver from the intake while there is room, a portion of each account at most. See transport.Regulated."""
         self._portion = max(1, self._portion // 2) if turn_ns > LONG_TURN_NS else min(PORTION, self._portion + 1)
         intake = self.intake
@@ -298,17 +298,17 @@ class Receiver:
             else:
                 self._deliver_all(parcel.node, parcel.principal, envelopes)
 
-    def _let_in_soon(self) -> None:
+    def _deliver_soon(self) -> None:
         if self._intake_handle is None:
-            self._intake_handle = self._state.loop.call_soon(self._let_in_again)
+            self._intake_handle = self._state.loop.call_soon(self._deliver_scheduled)
 
-    def _let_in_again(self) -> None:
+    def _deliver_scheduled(self) -> None:
         self._intake_handle = None
         try:
-            self.let_in()
+            self.deliver_waiting()
         finally:
             if self.intake.turns and not self._closed:
-                self._let_in_soon()
+                self._deliver_soon()
 
     def _enqueue(self, link: Link, source: Dialled | Connection, frame: Frame | Bulk, size_bytes: int) -> None:
         """Queue the messages of `frame`. Those from trusted peers to urgent ports are delivered at once."""
@@ -325,7 +325,7 @@ class Receiver:
             account = self.intake.add(link.account, Parcel(link.node, principal, envelopes, size_bytes))
             if isinstance(source, Connection):
                 self._enforce_limits(account)
-            self._let_in_soon()
+            self._deliver_soon()
 
     def _enforce_limits(self, account: Account) -> None:
         settings = self._state.settings

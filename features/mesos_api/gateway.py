@@ -8,17 +8,15 @@ from __future__ import annotations
 
 import msgspec
 
-from ...actors.actor import Actor, Context, anybody, handles
-from ...actors.composition import Composition
-from ...protocol.ids import Address, Node, local
-from ...protocol.messages.base import Message
-from ...protocol.messages.http import ActorFailed, FrameworkOpened, FrameworkOver, HttpGone, HttpRequest, PeerGone
+from ...actors.actor import Context, handles
+from ...protocol.ids import Address, local
+from ...protocol.messages.http import ActorFailed, FrameworkOver, HttpGone, HttpRequest
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
 from ...protocol.messages.watching import Watch
 from ...protocol.resources.bundle import Attributes
 from ...protocol.senders import Sender
 from ..gateway import routes
-from ..gateway.mirroring.feed import Feed
+from ..gateway.mirroring.feed import Feed, FeedActor
 from ..gateway.mirroring.mirror import Event, Mirror
 from ..gateway.orders import Orders
 from ..page.polls import Polls
@@ -31,7 +29,7 @@ from .scheduler.admission import Admission
 from .scheduler.native_drivers import NativeDrivers
 from .scheduler.scheduler_api import SchedulerApi
 
-PARTS = (Feed, Orders, EventStreams, Facts, Admission, Page, Polls)
+PARTS = (Feed, Orders, EventStreams, Facts, Admission, SchedulerApi, NativeDrivers, Page, Polls)
 """The gateway's parts that have message handlers."""
 
 
@@ -48,11 +46,11 @@ class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
     """The files of the web page by path. Without them no page is served."""
 
 
-class MasterGateway(Actor):
+class MasterGateway(FeedActor):
     """Routes HTTP requests. Spawn it as `gateway`, in a process with the ports `http`, `host` and `libprocess`."""
 
     def __init__(self, settings: GatewaySettings) -> None:
-        self.feed = Feed(settings.masters, Mirror(), self._tell, self._is_streamed)
+        self.feed = Feed(settings.masters, Mirror(), self._tell, lambda: bool(self.streams.open))
         self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
         self.streams = EventStreams(self.feed.mirror)
         self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
@@ -69,26 +67,12 @@ class MasterGateway(Actor):
             **Endpoints(self.facts).routes,
             **EndpointOrders(self.facts, operator_api).routes,
         }
-        self._parts = Composition(
-            (self, self.feed, self.orders, self.streams, self.facts, self.admission, self.page, self.page.polls),
-            {**self.guards, Sender.ASKED: anybody},
-        )
+        of_schedulers = (self.admission, self.scheduler_api, self.drivers)
+        self.compose(self.orders, self.streams, self.facts, self.page, self.page.polls, *of_schedulers)
 
     def on_start(self, ctx: Context) -> None:
         self.feed.start(ctx)
         self.page.start(ctx)
-
-    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        self._parts.on_message(ctx, sender, message)
-
-    def on_timer(self, ctx: Context, name: str) -> None:
-        self._parts.on_timer(ctx, name)
-
-    def on_link_lost(self, ctx: Context, node: Node) -> None:
-        self.feed.link_lost(ctx, node)
-
-    def _is_streamed(self) -> bool:
-        return bool(self.streams.open)
 
     def _tell(self, ctx: Context, events: list[Event]) -> None:
         self.facts.count(events)
@@ -109,19 +93,11 @@ class MasterGateway(Actor):
         self.page.gone(message.exchange)
         self.scheduler_api.on_gone(ctx, message)
 
-    @handles(PeerGone, sender=Sender.PORT)
-    def on_peer_gone(self, ctx: Context, _sender: Address, message: PeerGone) -> None:
-        self.drivers.on_peer_gone(ctx, message)
-
     @handles(ActorFailed, sender=Sender.PORT)
     def on_actor_failed(self, ctx: Context, _sender: Address, message: ActorFailed) -> None:
         self.scheduler_api.on_failed(ctx, message.name)
         self.drivers.forget(ctx, local(message.name))
         self.admission.release(local(message.name))
-
-    @handles(FrameworkOpened, sender=Sender.PORT)
-    def on_framework_opened(self, ctx: Context, sender: Address, message: FrameworkOpened) -> None:
-        self.scheduler_api.on_opened(ctx, sender, message)
 
     @handles(FrameworkOver, sender=Sender.PORT)
     def on_framework_over(self, ctx: Context, sender: Address, message: FrameworkOver) -> None:

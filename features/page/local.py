@@ -4,22 +4,20 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from ...actors.actor import Actor, Context, anybody, handles
-from ...actors.composition import Composition
-from ...protocol.ids import Address, Node
-from ...protocol.messages.base import Message
+from ...actors.actor import Context, handles
+from ...protocol.ids import Address
 from ...protocol.messages.http import HttpGone, HttpRequest
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
 from ...protocol.senders import Sender
 from ..gateway import routes
 from ..gateway.answers import answer
-from ..gateway.mirroring.feed import Feed
+from ..gateway.mirroring.feed import Feed, FeedActor
 from ..gateway.mirroring.mirror import Mirror
 from ..gateway.orders import Orders
 from .server import Page
 
 
-class PageServer(Actor):
+class PageServer(FeedActor):
     """Spawn it as `gateway`, in a process with the port `http`. That port must give the user's requests a principal
     that sees everything: the leader and the agents filter and authorize by the process's key."""
 
@@ -29,21 +27,11 @@ class PageServer(Actor):
         self.page = Page(self.feed, None if read_only else self.orders, files, files_are_open=True)
         self.refusal = ""
         """Why the leader last refused to be watched."""
-        parts = (self, self.feed, self.orders, self.page, self.page.polls)
-        self._parts = Composition(parts, {**self.guards, Sender.ASKED: anybody})
+        self.compose(self.orders, self.page, self.page.polls)
 
     def on_start(self, ctx: Context) -> None:
         self.feed.start(ctx)
         self.page.start(ctx)
-
-    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        self._parts.on_message(ctx, sender, message)
-
-    def on_timer(self, ctx: Context, name: str) -> None:
-        self._parts.on_timer(ctx, name)
-
-    def on_link_lost(self, ctx: Context, node: Node) -> None:
-        self.feed.link_lost(ctx, node)
 
     @handles(HttpRequest, sender=Sender.PORT)
     def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:

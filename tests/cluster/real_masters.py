@@ -16,7 +16,7 @@ from mesos_actor.raft.backup import decode_backup
 from mesos_actor.runtime import client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import free_ports
-from mesos_actor.runtime.registry_client import Standing, describe, leader_of, read_registry
+from mesos_actor.runtime.registry_client import MasterStatus, describe, leader_of, read_registry
 from tests.cluster.real_cluster import LIMIT_S, Cluster, Process, until
 
 ASK_S = 5.0
@@ -92,7 +92,7 @@ class Masters(Cluster):
     def leading(self, other_than: int = 0) -> MemberDescription | None:
         """What the one says that leads by the newest term, of those whose processes are there."""
         numbers = [n for n in self.numbers if n != other_than and self.is_running(n)]
-        return leader_of([Standing("", self.description(n)) for n in numbers])
+        return leader_of([MasterStatus("", self.description(n)) for n in numbers])
 
     def leader(self, other_than: int = 0) -> int:
         """Its number; 0 while there is none."""

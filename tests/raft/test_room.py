@@ -26,11 +26,11 @@ def test_with_little_room_only_new_work_is_refused() -> None:
     room = Room(lambda: Clock.now_us)
     assert (room.refusal(NEW), room.condition) == ("", "")
 
-    assert [room.note(FULL), room.note(FULL)] == [True, False]
+    assert [room.record_space(FULL), room.record_space(FULL)] == [True, False]
     assert "takes nothing new: the disk of /w is full" in room.refusal(NEW)
     assert room.refusal(OLD) == ""
     assert (room.condition, room.since_us) == (FULL.text, 1_000)
-    assert not room.note(DiskSpace(20, 0))
+    assert not room.record_space(DiskSpace(20, 0))
     assert (room.refusal(NEW), room.condition) == ("", "")
 
 
@@ -38,7 +38,7 @@ def test_without_any_all_is_refused_and_after_a_while_others_lead() -> None:
     clock = Clock()
     room = Room(lambda: clock.now_us)
 
-    assert [room.blocked("/w: the disk is full"), room.blocked("/w: it is read-only")] == [True, False]
+    assert [room.record_failure("/w: the disk is full"), room.record_failure("/w: it is read-only")] == [True, False]
     assert room.refusal(OLD) == "This master can keep nothing now: /w: it is read-only"
     assert room.condition == "nothing can be kept: /w: it is read-only"
     assert not room.must_step_down()

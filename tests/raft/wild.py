@@ -183,7 +183,7 @@ class Wild:
         if other in group.up and rng.random() < 0.5:
             for peer in group.names:
                 if rng.random() < 0.3:
-                    group.up[other].lost_link(peer, group.now_s)
+                    group.up[other].on_link_lost(peer, group.now_s)
 
     # -- what must hold -----------------------------------------------------------------------------------------------
 

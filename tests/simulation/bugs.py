@@ -314,7 +314,7 @@ def the_second_framework_is_passed_over(patch: pytest.MonkeyPatch) -> None:
 
 def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:
     """A replica forgets at once whom it has voted for."""
-    consider = Engine.consider
+    consider = Engine.on_vote_request
 
     def consider_anew(self: Engine, *args: Any) -> None:
         self._core._SyncObj__votedForNodeId = None
@@ -323,7 +323,7 @@ def votes_are_given_twice(patch: pytest.MonkeyPatch) -> None:
     def set_current_term(self: Journal, term: int, voted_for: str | None) -> None:
         self._current_term, self._vote = max(self._current_term, term), voted_for
 
-    patch.setattr(Engine, "consider", consider_anew)
+    patch.setattr(Engine, "on_vote_request", consider_anew)
     patch.setattr(Journal, "setCurrentTerm", set_current_term)
 
 

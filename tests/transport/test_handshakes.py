@@ -16,7 +16,7 @@ def test_the_oldest_silent_ones_go_when_few_are_left() -> None:
     handshakes = Handshakes(128)
     for descriptor in range(10, 112):
         assert not handshakes.accepted(descriptor)
-    handshakes.over(10)  # it has said who it is
+    handshakes.remove(10)  # it has said who it is
 
     assert handshakes.accepted(112)
     surplus = handshakes.surplus()
@@ -29,7 +29,7 @@ def test_a_descriptor_that_is_another_connections_by_now_is_not_taken_for_the_ol
     handshakes.accepted(5)
     ((descriptor, number),) = handshakes.surplus()
     assert handshakes.is_still(descriptor, number)
-    handshakes.over(5)
+    handshakes.remove(5)
     handshakes.accepted(5)
 
     assert not handshakes.is_still(descriptor, number)

@@ -11,7 +11,7 @@ from ....runtime import registry_client
 from ....runtime.config_values import host_and_port, join_host_port, name_of
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
-from ....runtime.registry_client import Standing, describe, leader_of
+from ....runtime.registry_client import MasterStatus, describe, leader_of
 from ...terminal.listing import listing
 from ..exit_status import Exit
 from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
@@ -76,7 +76,7 @@ def _refuse_options_before(context: typer.Context) -> None:
             raise typer.BadParameter(f"write {parameter.opts[0]} after {word}, not before it")
 
 
-def master_rows(standings: list[Standing]) -> list[dict[str, Any]]:
+def master_rows(standings: list[MasterStatus]) -> list[dict[str, Any]]:
     """Return a row per master. For a master that did not reply, use the leader's information."""
     leader = leader_of(standings)
     peers = {peer.name: peer for peer in leader.peers} if leader is not None else {}

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ....actors.actor import SECOND_US, Context, handles
-from ....actors.composition import timer
+from ....actors.actor import SECOND_US, Actor, Context, anybody, handles
+from ....actors.composition import Composition, timer
 from ....actors.leader_search import LeaderSearch
 from ....protocol.ids import Address, Node, node_of
+from ....protocol.messages.base import Message
 from ....protocol.messages.scheduler import Refused
 from ....protocol.messages.watching import Changes
 from ....protocol.senders import Sender
@@ -105,3 +106,22 @@ class Feed:
         self.leader, self._is_repeated = Address(""), False
         self._search.advance()
         self.start(ctx)
+
+
+class FeedActor(Actor):
+    """An actor that consists of a feed and other parts. Its constructor sets `feed`, and then calls `compose`."""
+
+    feed: Feed
+
+    def compose(self, *parts: object) -> None:
+        """Pass messages and timers to this actor, its feed and `parts`."""
+        self._parts = Composition((self, self.feed, *parts), {**self.guards, Sender.ASKED: anybody})
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        self._parts.on_message(ctx, sender, message)
+
+    def on_timer(self, ctx: Context, name: str) -> None:
+        self._parts.on_timer(ctx, name)
+
+    def on_link_lost(self, ctx: Context, node: Node) -> None:
+        self.feed.link_lost(ctx, node)

@@ -100,6 +100,9 @@ RECONCILE_US = 5 * SECOND_US
 """Interval at which unconfirmed tasks are reconciled (live_tasks.py)."""
 REFUSALS = {"unauthorized": "Changing framework's principal is not allowed.", "removed": "Framework has been removed"}
 """Mesos' texts for the leader's refusals. Clients compare them to decide whether to drop their stored id."""
+OFFERS_TIMER = "offers"
+PAUSE_US = 5_000
+"""Pause after MAX_CONSTRAINTS evaluations, in which the gateway serves its other clients."""
 GATEWAY = local("gateway")
 
 
@@ -132,7 +135,9 @@ class HttpFramework(Actor):
         """Whether the client has sent TEARDOWN, which is retried until a leader confirms it."""
         self.updates = UpdateQueue(self, request.is_known)
         self.calls = Calls(self)
-        self.queue = OfferQueue(self, request.master, OfferConstraints(subscribe, self.info.roles))
+        self.constraints = OfferConstraints(subscribe, self.info.roles)
+        self.unchecked: dict[str, Offer] = {}
+        """The offers that wait to be checked against the region and the constraints, by id."""
         self.agent_addresses: dict[AgentId, Address] = {}
 
     # -- the leader -------------------------------------------------------------------------------------------------
@@ -252,7 +257,7 @@ class HttpFramework(Actor):
         self.leader = Address("")
         self.attempt += 1
         self.tasks.doubt()
-        self._void(ctx, [*self.offers, *self.queue.waiting])
+        self._void(ctx, [*self.offers, *self.unchecked])
 
     def on_timer(self, ctx: Context, name: str) -> None:
         if name == "heartbeat":
@@ -262,7 +267,7 @@ class HttpFramework(Actor):
             self.tasks.sweep()
             self._reconcile(ctx)
         elif name == OFFERS_TIMER:
-            self.queue.deliver(ctx, self.has)
+            self._deliver_offers(ctx)
         elif name == "flush":
             self._flush(ctx)
         elif name == REPEAT_TIMER:
@@ -339,11 +344,11 @@ class HttpFramework(Actor):
         self._lose_leader(ctx)
         self._subscribe(ctx)
         self._drop_exclusions(ctx)
-        self.queue.constraints = OfferConstraints(update, self.info.roles)
+        self.constraints = OfferConstraints(update, self.info.roles)
 
     def _drop_exclusions(self, ctx: Context) -> None:
         """Clear the filters with which agents were declined under earlier offer constraints."""
-        if self.queue.constraints.count and (wanted := sorted(set(self.info.roles) - set(self.suppressed))):
+        if self.constraints.count and (wanted := sorted(set(self.info.roles) - set(self.suppressed))):
             self.suppress(ctx, tuple(wanted), suppressed=False)
 
     def suppress(self, ctx: Context, roles: tuple[Role, ...], suppressed: bool) -> None:
@@ -371,8 +376,27 @@ class HttpFramework(Actor):
     @handles(Offers, sender=Sender.ANYBODY)
     def on_offers(self, ctx: Context, sender: Address, message: Offers) -> None:
         if sender == self.leader:
-            self.queue.waiting.update((offer.offer_id, offer) for offer in message.offers)
-            self.queue.deliver(ctx, self.has)
+            self.unchecked.update((offer.offer_id, offer) for offer in message.offers)
+            self._deliver_offers(ctx)
+
+    def _deliver_offers(self, ctx: Context) -> None:
+        """Deliver or decline the oldest unchecked offers, and set OFFERS_TIMER if some remain."""
+        master, count, offers = self.request.master, self.constraints.count, []
+        for offer in list(islice(self.unchecked.values(), MAX_CONSTRAINTS // count if count else None)):
+            del self.unchecked[offer.offer_id]
+            # Without the master's domain, a scheduler could not tell which region is local.
+            domain = domain_field(offer.attributes) if "domain" in master else {}
+            remote = domain and not self.has.region_aware and is_remote(offer.attributes, master)
+            if remote or self.constraints.excludes(offer):
+                reason = REMOTE if remote else EXCLUDED
+                self.tell(ctx, Decline(self.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), reason))
+            else:
+                self.offers[offer.offer_id] = offer
+                offers.append(offer_json(offer, self.framework_id, self.has) | domain)
+        if offers:
+            self.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
+        if self.unchecked:
+            ctx.set_timer(OFFERS_TIMER, PAUSE_US)
 
     @handles(InverseOffers, sender=Sender.ANYBODY)
     def on_inverse_offers(self, ctx: Context, sender: Address, message: InverseOffers) -> None:
@@ -386,7 +410,7 @@ class HttpFramework(Actor):
 
     def _void(self, ctx: Context, offer_ids: Sequence[str]) -> None:
         for offer_id in offer_ids:
-            self.queue.waiting.pop(offer_id, None)
+            self.unchecked.pop(offer_id, None)
         known = [offer_id for offer_id in offer_ids if self.offers.pop(offer_id, None) is not None]
         if known and self.open:
             self.events(ctx, *({"type": "RESCIND", "rescind": {"offer_id": {"value": one}}} for one in known))
@@ -527,43 +551,6 @@ class UpdateQueue:
             del self._updates[status.task_id]
 
 
-# -- offers that wait to be checked against the region and the constraints ---------------------------------------------
-
-OFFERS_TIMER = "offers"
-PAUSE_US = 5_000
-"""Pause after MAX_CONSTRAINTS evaluations, in which the gateway serves its other clients."""
-
-
-class OfferQueue:
-    """Delivers or declines offers. `master` is the gateway's mesos.v1.MasterInfo."""
-
-    def __init__(self, proxy: HttpFramework, master: Json, constraints: OfferConstraints) -> None:
-        self._proxy = proxy
-        self._master = master
-        self.constraints = constraints
-        self.waiting: dict[str, Offer] = {}
-        """By id; at most the framework's outstanding offers."""
-
-    def deliver(self, ctx: Context, has: Capabilities) -> None:
-        """Handle the oldest waiting offers, and set OFFERS_TIMER if some remain."""
-        proxy, count, offers = self._proxy, self.constraints.count, []
-        for offer in list(islice(self.waiting.values(), MAX_CONSTRAINTS // count if count else None)):
-            del self.waiting[offer.offer_id]
-            # Without the master's domain, a scheduler could not tell which region is local.
-            domain = domain_field(offer.attributes) if "domain" in self._master else {}
-            remote = domain and not has.region_aware and is_remote(offer.attributes, self._master)
-            if remote or self.constraints.excludes(offer):
-                reason = REMOTE if remote else EXCLUDED
-                proxy.tell(ctx, Decline(proxy.framework_id, (offer.offer_id,), Filters(REMOTE_REFUSE_MS), reason))
-            else:
-                proxy.offers[offer.offer_id] = offer
-                offers.append(offer_json(offer, proxy.framework_id, has) | domain)
-        if offers:
-            proxy.events(ctx, {"type": "OFFERS", "offers": {"offers": offers}})
-        if self.waiting:
-            ctx.set_timer(OFFERS_TIMER, PAUSE_US)
-
-
 # -- the client's calls ------------------------------------------------------------------------------------------------
 
 MAX_REFUSE_MS = 365 * 24 * 3_600 * 1_000
@@ -579,7 +566,7 @@ class Calls:
     def __init__(self, proxy: HttpFramework) -> None:
         self.proxy = proxy
         self._do: dict[str, Callable[[Context, Json], None]] = {
-            "SUBSCRIBE": self._subscribe,
+            "SUBSCRIBE": lambda ctx, _call: proxy.greet(ctx),  # a native driver retries until it gets SUBSCRIBED
             "ACCEPT": self._accept,
             "DECLINE": self._decline,
             "ACCEPT_INVERSE_OFFERS": lambda ctx, call: self._answer_inverse_offers(ctx, call, accept=True),
@@ -604,10 +591,6 @@ class Calls:
             do(ctx, call.get(call["type"].lower(), {}))
         else:
             ctx.warn("call_not_implemented", framework=self.proxy.framework_id, type=call["type"])
-
-    def _subscribe(self, ctx: Context, _call: Json) -> None:
-        """Repeat SUBSCRIBED: a native driver retries until it receives that event."""
-        self.proxy.greet(ctx)
 
     # -- offers -------------------------------------------------------------------------------------------------------
 

@@ -11,10 +11,11 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
-from ....actors.actor import Context
+from ....actors.actor import Context, handles
 from ....protocol.ids import Address
 from ....protocol.messages.http import ClosePeer, FrameworkCall, HttpGone, HttpRequest, PeerGone
 from ....protocol.ownership import may_act_for
+from ....protocol.senders import Sender
 from ...gateway.answers import CallError, answer
 from ...gateway.routes import SCHEDULER, Route
 from ..conversion.translation import Json
@@ -87,7 +88,8 @@ class NativeDrivers:
         self._mailboxes[peer] = Address(f"/{name}")
         ctx.spawn(name, lambda: HttpFramework(wanted, self._masters))
 
-    def on_peer_gone(self, ctx: Context, gone: PeerGone) -> None:
+    @handles(PeerGone, sender=Sender.PORT)
+    def on_peer_gone(self, ctx: Context, _sender: Address, gone: PeerGone) -> None:
         """Disconnect the framework of a driver whose connection has closed."""
         mailbox = self._mailboxes.get(gone.peer) if gone.principal else self._mailboxes.pop(gone.peer, None)
         if mailbox is not None and gone.principal in ("", self._admission.subscribers.get(mailbox)):

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from ....actors.actor import Context
+from ....actors.actor import Context, handles
 from ....protocol.ids import Address, FrameworkId, Principal
 from ....protocol.messages.http import (
     FrameworkCall,
@@ -19,6 +19,7 @@ from ....protocol.messages.http import (
     HttpRequest,
     HttpResponse,
 )
+from ....protocol.senders import Sender
 from ...gateway.answers import HTTP, CallError, answer
 from ..conversion.translation import Json, shown_uuid
 from ..encoding.codec import READERS, accepted_kind, check_post
@@ -120,6 +121,7 @@ class SchedulerApi:
 
     # -- subscriptions' actors --------------------------------------------------------------------------------------
 
+    @handles(FrameworkOpened, sender=Sender.PORT)
     def on_opened(self, _ctx: Context, sender: Address, message: FrameworkOpened) -> None:
         self._away.pop(message.framework_id, None)
         self._open[message.framework_id] = Open(

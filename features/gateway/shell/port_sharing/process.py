@@ -156,7 +156,7 @@ class SharingProcess:
 
     def _forget(self, newcomer: Newcomer) -> socket.socket:
         descriptor = newcomer.socket.fileno()
-        self._silent.over(descriptor)
+        self._silent.remove(descriptor)
         self._held.pop(descriptor, None)
         del self._newcomers[descriptor]
         return newcomer.socket

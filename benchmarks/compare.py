@@ -40,7 +40,7 @@ class Figure(NamedTuple):
 
 
 STATUS_TIME = Figure("status, start to end, s")
-"""Elapsed time instead of CPU time. Its target is 0.8 of the time at 7e2bf38 and 28258bc: a ratio of 1.25 here."""
+"""Elapsed time instead of CPU time."""
 
 BENCHMARKS: dict[str, tuple[str, tuple[Figure, ...]]] = {
     "tasks": (
@@ -111,9 +111,8 @@ def row(figure: Figure, theirs: list[float], ours: list[float]) -> str:
     verdict = "within the noise"
     if len(ratios) >= MIN_ROUNDS and abs(ratio - 1) > TOLERANCE and not least <= 1 <= most:
         verdict = "better" if ratio > 1 else "worse"
-    target = f"; takes {1 / ratio:.2f} of that time, target 0.80" if figure is STATUS_TIME else ""
     medians = f"{statistics.median(theirs):>10.6g} {statistics.median(ours):>10.6g}"
-    return f"{figure.name:26} {medians}  {ratio:.2f} ({least:.2f} to {most:.2f})  {verdict}{target}"
+    return f"{figure.name:26} {medians}  {ratio:.2f} ({least:.2f} to {most:.2f})  {verdict}"
 
 
 def main() -> None:

@@ -12,7 +12,7 @@ SECTIONS = {
     "Use": "docs/run docs/commands docs/callables docs/actors docs/placement docs/discovery "
     "docs/volumes docs/terminal examples/*/README",
     "Integrations": "docs/integrations docs/integrations/*",
-    "Operate": "docs/operations docs/operations/* docs/page docs/teams docs/team-risks docs/quotas docs/metrics",
+    "Operate": "docs/operations docs/operations/* docs/page docs/teams docs/threat-model docs/quotas docs/metrics",
     "Write frameworks": "docs/frameworks docs/testing docs/resources docs/http docs/agent-api",
     "Internals": "docs/design docs/allocator docs/registry docs/contributing benchmarks/README",
     "Reference": "docs/cli docs/settings docs/messages docs/parity docs/* CHANGELOG",

@@ -11,18 +11,10 @@ from ..actors.settings import MasterSettings
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
 from . import recording
-from .checks.access import ACCESS, INTRUSION, SandboxesArePrivate
-from .checks.agent_api import AGENT_API
-from .checks.base import STANDARD, ClusterInvariant, Watch
-from .checks.history import HISTORY, UsageIsCountedOnce
-from .checks.hosts import MACHINES, CordonsAreRespected, QuarantineNeedsEvidence
-from .checks.jobs import BATCHES, COMMANDS, JOBS, SERVICES, CopiesKeepTheirDistance, SignalledAfterTheDelay
-from .checks.orders import ORDERS
-from .checks.registry import REGISTRY
-from .checks.sharing import LENDING, SHARING
-from .checks.tasks import TASKS, GroupsShareTheirFate, HealthFollowsProbes, QueuedTasksTakeTurns
+from .checks import access, agent_api, base, history, hosts, jobs, orders, sharing, tasks, volumes
+from .checks import registry as replicas
+from .checks.base import ClusterInvariant, Watch
 from .checks.user_actors import ActorInvariants
-from .checks.volumes import VOLUMES
 from .cluster.agents import Runs
 from .cluster.cluster import SimCluster
 from .world.containers import run_of
@@ -32,23 +24,13 @@ from .world.world import World
 
 ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
-INVARIANTS: tuple[type[ClusterInvariant], ...] = (
-    *(*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY, *JOBS),
-    *(*MACHINES, *INTRUSION, *BATCHES, *SERVICES, *AGENT_API, HealthFollowsProbes, GroupsShareTheirFate),
-    QueuedTasksTakeTurns,
-    SignalledAfterTheDelay,
-    CopiesKeepTheirDistance,
-    SandboxesArePrivate,
-    *ACCESS,
-    CordonsAreRespected,
-    *SHARING,
-    *LENDING,
-    QuarantineNeedsEvidence,
-    *VOLUMES,
-    *COMMANDS,
-    UsageIsCountedOnce,
+INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
+    kind
+    for module in (base, tasks, orders, replicas, history, hosts, access, jobs, agent_api, sharing, volumes)
+    for kind in vars(module).values()
+    if isinstance(kind, type) and issubclass(kind, ClusterInvariant) and kind.name
 )
-"""The invariants of every simulated cluster, in the order in which they are checked."""
+"""The invariants of every simulated cluster, in the order in which they are checked: all that have a name."""
 
 
 def cluster(

@@ -241,14 +241,6 @@ class SecretsStaySecret(ClusterInvariant):
             self.fail(f"a secret is in {where}")
 
 
-ACCESS: tuple[type[ClusterInvariant], ...] = (
-    TasksRunAsGranted,
-    TeamsSeeOnlyTheirOwn,
-    OrdersAreAuthorizedAndAudited,
-    SecretsStaySecret,
-)
-
-
 class NobodyActsForAnother(ClusterInvariant):
     """A framework never changes owner. A hostile client's requests do not affect other users, whether they reach the
     registry, an agent, an executor or another framework. The client receives no messages meant for others."""
@@ -363,7 +355,3 @@ class SandboxesArePrivate(KnowsTheRules):
             return False
         is_granted = self.has_roles(owner, roles, latest) or self.has(owner, "exec", latest)
         return self.is_restricted(owner, latest) and not is_granted
-
-
-INTRUSION: tuple[type[ClusterInvariant], ...] = (NobodyActsForAnother,)
-"""The invariants that the simulated intruder's requests exercise."""

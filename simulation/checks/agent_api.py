@@ -86,6 +86,3 @@ class VolumesAreGranted(ClusterInvariant):
         for volume in launch.command.container.volumes:
             if volume.name and f"{principal}={volume.name}" not in agent.actor.settings.docker_volumes:
                 self.fail(f"{event.host} mounts the volume {volume.name!r} for {principal!r}")
-
-
-AGENT_API: tuple[type[ClusterInvariant], ...] = (ExecutorsSpeakForThemselves, ExecStaysWithinTask, VolumesAreGranted)

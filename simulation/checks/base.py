@@ -22,7 +22,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainersRecovered, LaunchContainer
 from ...protocol.messages.records import StreamRecord
 from ...protocol.messages.scheduler import Accept, AcceptGang, Update
-from ...protocol.messages.values import Status
+from ...protocol.messages.values import Status, Task
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.operations import as_declared
 from ...protocol.task_state import TERMINAL, TaskState
@@ -69,11 +69,22 @@ class ClusterInvariant:
     def framework_on(self, host: str) -> SimFramework | None:
         return next((one for one in self.sim.frameworks if one.name == host), None)
 
+    def leader_on(self, host: str) -> Master | None:
+        """The leading master, if it runs on `host`."""
+        leader = self.sim.leading_host() if self.sim.is_master(host) else None
+        return leader.actor if leader is not None and leader.name == host else None
+
     def agent_on(self, host: str) -> SimAgent | None:
         for agent in self.sim.agents:
             if agent.name == host:
                 return agent
         return None
+
+
+def tasks_of(accept: Accept | AcceptGang) -> list[Task]:
+    """All tasks that the message launches."""
+    accepts = accept.accepts if isinstance(accept, AcceptGang) else (accept,)
+    return [task for one in accepts for launch in one.operations for task in launch.tasks]
 
 
 class Watch:
@@ -139,7 +150,7 @@ class NothingPromisedTwice(ClusterInvariant):
         message = event.message
         if isinstance(message, Accept):
             framework = cluster.frameworks.get(message.framework_id)
-            for task in [task for launch in message.operations for task in launch.tasks]:
+            for task in tasks_of(message):
                 entry = framework.tasks.get(task.task_id) if framework is not None else None
                 if entry is not None:
                     yield cluster.agents[entry.agent_id]
@@ -356,13 +367,3 @@ class AFullDiskEndsNobody(ClusterInvariant):
         failure = self.sim.world.hosts[event.host].failure
         if isinstance(failure, DiskFull):
             self.fail(f"{event.host}: {failure}")
-
-
-STANDARD: tuple[type[ClusterInvariant], ...] = (
-    NothingPromisedTwice,
-    NoStepBack,
-    NothingKeptIsForgotten,
-    TablesAgree,
-    AFullDiskEndsNobody,
-)
-"""The basic invariants that `cluster` checks."""

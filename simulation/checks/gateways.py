@@ -50,7 +50,7 @@ def _faults(page: SimPage, leader: Master) -> Iterator[str]:
     yield from _action_faults(page, leader)
     if b'{"failure":' in page.received:
         yield f"page-equals-leader: a view of {page.principal} has failed"
-    if not page.exchange.open or page.parts.get("summary", {}).get("problems") is None:
+    if not page.exchange.is_open or page.parts.get("summary", {}).get("problems") is None:
         yield f"page-equals-leader: {page.principal} has no current list of problems"
 
 

@@ -170,7 +170,3 @@ class EndsAreRemembered(ClusterInvariant):
 
 def _launch(task: TaskReport) -> Launch:
     return task.framework_id, task.task_id, task.container_id
-
-
-HISTORY: tuple[type[ClusterInvariant], ...] = (EndsAreRemembered,)
-"""The task history invariants that `cluster` checks."""

@@ -98,9 +98,6 @@ class OnlyOnesOwnTasks(ClusterInvariant):
                 self.fail(f"{host} says that {status.task_id} is {status.state}, which another machine was told to run")
 
 
-MACHINES: tuple[type[ClusterInvariant], ...] = (OnlyOnesOwnTasks,)
-
-
 class CordonsAreRespected(ClusterInvariant):
     """A master launches no task on a cordoned agent, and evicts a service's copy only in a forced drain."""
 

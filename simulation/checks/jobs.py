@@ -27,7 +27,7 @@ from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
 from ..cluster.sample_frameworks import JOB, CommandUser, JobRecord
 from ..world.trace import Event
-from .base import AGENT, ClusterInvariant, TaskKey
+from .base import AGENT, ClusterInvariant, TaskKey, tasks_of
 
 CLOCK_TOLERANCE = 0.9
 """The share of a delay that must pass in true time: an agent's clock may run fast."""
@@ -72,13 +72,11 @@ class JobsOfAGangGoTogether(ClusterInvariant):
 
     def _sent(self, _host: str, message: object) -> None:
         assert isinstance(message, Accept | AcceptGang)
-        accepts, is_atomic = (message.accepts, True) if isinstance(message, AcceptGang) else ((message,), False)
-        tasks = [task for accept in accepts for launch in accept.operations for task in launch.tasks]
-        launched = {task.command.env.get(JOB) for task in tasks if task.command is not None} - {None}
+        launched = {task.command.env.get(JOB) for task in tasks_of(message) if task.command is not None} - {None}
         for mine in self.sim.frameworks if launched else ():
             for run in mine.framework.records if isinstance(mine.framework, CommandUser) else ():
                 gang = {member.job_id for member in run.gang}
-                if gang & launched and not (is_atomic and gang == launched):
+                if gang & launched and not (isinstance(message, AcceptGang) and gang == launched):
                     self.fail_later(f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}")
 
 
@@ -104,9 +102,6 @@ class EveryJobEnds(ClusterInvariant):
             written = " ".join(run.spec.command[1:]).encode() + b"\n"
             if not record.output["stdout"].endswith(written):
                 self.fail(f"{run.job_id} wrote {written!r}, and was done after {record.output['stdout']!r}")
-
-
-COMMANDS: tuple[type[ClusterInvariant], ...] = (NoCommandTwice, JobsOfAGangGoTogether, EveryJobEnds)
 
 
 class SignalledAfterTheDelay(ClusterInvariant):
@@ -237,10 +232,6 @@ class NoCopyEndedTooSoon(ClusterInvariant):
             self.fail_later(f"{host} ends {message.task_id}, and no other task of copy {index} has run")
 
 
-SERVICES: tuple[type[ClusterInvariant], ...] = (NoCopyEndedTooSoon,)
-"""The service invariants that `cluster` checks."""
-
-
 def _result(mine: SimFramework) -> str:
     return FINISHED if mine.framework.state.outcome == "finished" else FAILED
 
@@ -293,7 +284,7 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
             # Match by sender, because a hostile client may name any framework.
             mine = self._senders.get(event.sender)
             if mine is not None and isinstance(mine.framework, Batch):
-                for task in [task for launch in message.operations for task in launch.tasks if not task.sidecar]:
+                for task in [task for task in tasks_of(message) if not task.sidecar]:
                     self._launched(mine, task)
 
     def _told(self, key: TaskKey, state: TaskState) -> None:
@@ -337,10 +328,6 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
         return {FINISHED: all_finished, FAILED: not all_finished and not live, ENDED: not live}[condition]
 
 
-BATCHES: tuple[type[ClusterInvariant], ...] = (MaxRunningIsKept, NothingRunsBeforeItsTurn)
-"""The batch invariants that `cluster` checks."""
-
-
 class OneSchedulerPerJob(ClusterInvariant):
     """The leader takes a job's subscription only from the scheduler that it assigned last."""
 
@@ -372,7 +359,7 @@ class JobsRepeatNothing(ClusterInvariant):
         if not host.startswith("schedulers"):
             return
         if isinstance(message, Accept):
-            keys = {(message.framework_id, task.task_id) for launch in message.operations for task in launch.tasks}
+            keys = {(message.framework_id, task.task_id) for task in tasks_of(message)}
             if twice := keys & self._launched:
                 self.fail_later(f"{host} launched {min(twice)} again")
             self._launched |= keys
@@ -383,7 +370,3 @@ class JobsRepeatNothing(ClusterInvariant):
             key = (FrameworkId(run.labels[CRON_LABEL]), run.spec["task"][0]["env"][SCHEDULED_TIME])
             if self._runs.setdefault(key, message.operation_id) != message.operation_id:
                 self.fail_later(f"{host} submitted a second batch for {key}")
-
-
-JOBS: tuple[type[ClusterInvariant], ...] = (OneSchedulerPerJob, JobsRepeatNothing)
-"""The job invariants that `cluster` checks."""

@@ -247,14 +247,3 @@ class NoInstanceTwice(ClusterInvariant):
             name, index = next(one for one, count in Counter(running.values()).items() if count > 1)
             tasks = sorted(task_id for task_id, one in running.items() if one == (name, index))
             self.fail(f"{mine.name} has {' and '.join(tasks)} running, both {name}[{index}]")
-
-
-ORDERS: tuple[type[ClusterInvariant], ...] = (
-    OnlyTheLeaderIsObeyed,
-    NothingOutlivesItsContainer,
-    NobodyIsLeftWaiting,
-    SilenceStarvesNobody,
-    NobodyWaitsInVain,
-    NoInstanceTwice,
-)
-"""The invariants of this module that `cluster` checks."""

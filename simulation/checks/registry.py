@@ -160,7 +160,3 @@ class RegistryIsLinearizable(ClusterInvariant):
     def finish(self) -> None:
         if problem := self.sim.asked.contradiction():
             self.fail(problem)
-
-
-REGISTRY = (OneLeaderATerm, LeadersGetTheirTime, OneHistory, RegistryIsLinearizable)
-"""The registry invariants that `cluster` checks."""

@@ -29,7 +29,7 @@ from ...protocol.resources.bundle import MIB, MILLI, total
 from ...protocol.validation.quotas import lineage
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
-from .base import AGENT, MANY, ClusterInvariant
+from .base import AGENT, MANY, ClusterInvariant, tasks_of
 
 
 def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, Counter[str]]:
@@ -50,10 +50,8 @@ class OffersInvariant(ClusterInvariant):
         self._seen: tuple[Master | None, int, int] = (None, 0, -1)
 
     def look(self, event: Event) -> None:
-        leader = self.sim.leading_host() if self.sim.is_master(event.host) else None
-        if leader is None or leader.name != event.host:
+        if (master := self.leader_on(event.host)) is None:
             return
-        master = leader.actor
         is_new = self._seen[:2] != (master, master.term)
         new = master.offers.after(-1 if is_new else self._seen[2], len(master.offers))
         number = int(new[-1].offer.offer_id.rpartition("-O")[2]) if new else -1 if is_new else self._seen[2]
@@ -114,10 +112,8 @@ class PreemptionIsJustified(ClusterInvariant):
         self._judged: set[TaskEntry] = set()
 
     def look(self, event: Event) -> None:
-        leader = self.sim.leading_host()
-        if leader is None or leader.name != event.host:
+        if (master := self.leader_on(event.host)) is None:
             return
-        master = leader.actor
         for framework in master.cluster.frameworks.values():
             for task in framework.tasks.values():
                 if task.killed_by == PREEMPTION and task.held and task not in self._judged:
@@ -157,9 +153,9 @@ class GangsAreWhole(OffersInvariant):
         message = event.message
         if not isinstance(message, AcceptGang):
             super().look(event)
-        elif (leader := self.sim.leading_host()) is not None and leader.name == event.host:
-            framework = leader.actor.cluster.frameworks.get(message.framework_id)
-            asked = [task.task_id for one in message.accepts for launch in one.operations for task in launch.tasks]
+        elif (master := self.leader_on(event.host)) is not None:
+            framework = master.cluster.frameworks.get(message.framework_id)
+            asked = [task.task_id for task in tasks_of(message)]
             known = {framework.tasks[name] for name in asked if name in framework.tasks} if framework else set()
             if 0 < len(known - self._launched) < len(asked):
                 self.fail(f"of the gang {asked}, only {sorted(task.task_id for task in known)} were launched")
@@ -185,8 +181,7 @@ class GangsPreemptForAll(ClusterInvariant):
         self._judged: set[Claim] = set()
 
     def look(self, event: Event) -> None:
-        leader = self.sim.leading_host()
-        if leader is None or leader.name != event.host or (state := state_of(leader.actor.allocator)) is None:
+        if (master := self.leader_on(event.host)) is None or (state := state_of(master.allocator)) is None:
             return
         claims = [one for one in state.claims.values() if not one.is_weak]
         for client in dict.fromkeys(one.client for one in claims if one not in self._judged):
@@ -212,7 +207,7 @@ class GangsKnowTheirPeers(ClusterInvariant):
     def look(self, event: Event) -> None:
         message = event.message
         if isinstance(message, AcceptGang):
-            tasks = [task for one in message.accepts for launch in one.operations for task in launch.tasks]
+            tasks = tasks_of(message)
             size = len({task.group or task.task_id for task in tasks})
             self._sizes |= {(message.framework_id, task.task_id): size for task in tasks}
         elif isinstance(message, LaunchContainer) and self._sizes and event.sender == AGENT:
@@ -258,16 +253,6 @@ class DemandIsServed(OffersInvariant):
         if wanted is None or wanted.is_gang or state.offer_limit.is_set:
             return False
         return is_open and wanted.fits(vector)
-
-
-SHARING: tuple[type[ClusterInvariant], ...] = (
-    QuotasHold,
-    PreemptionIsJustified,
-    GangsAreWhole,
-    GangsPreemptForAll,
-    GangsKnowTheirPeers,
-    DemandIsServed,
-)
 
 
 class OnlySpareResourcesAreLent(OffersInvariant):
@@ -327,9 +312,3 @@ class LentResourcesReturn(ClusterInvariant):
         self._above[machine.name] = (machine.host.incarnation, count, {one.container_id: one for one in message.usages})
         if count >= 3:
             self.fail(f"{machine.name} uses {dict(used)}, and still lends {dict(borrowed)}")
-
-
-LENDING: tuple[type[ClusterInvariant], ...] = (
-    OnlySpareResourcesAreLent,
-    LentResourcesReturn,
-)

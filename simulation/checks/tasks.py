@@ -18,7 +18,7 @@ from ...protocol.messages.values import GENERAL, HEALTH, Check, Status
 from ...protocol.task_state import TERMINAL, TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
-from .base import AGENT, ClusterInvariant, TaskKey
+from .base import AGENT, ClusterInvariant, TaskKey, tasks_of
 
 
 class HealthFollowsProbes(ClusterInvariant):
@@ -177,7 +177,7 @@ class NoTaskLost(ClusterInvariant):
         if isinstance(message, Accept) and self.sim.is_master(event.host):
             master = self.sim.leading()
             framework = master.cluster.frameworks.get(message.framework_id) if master is not None else None
-            for task in [task for launch in message.operations for task in launch.tasks]:
+            for task in tasks_of(message):
                 entry = framework.tasks.get(task.task_id) if framework is not None else None
                 if master is not None and entry is not None:
                     self._accepted[message.framework_id, task.task_id] = None
@@ -269,7 +269,7 @@ class NoTaskRunTwice(ClusterInvariant):
     def look(self, event: Event) -> None:
         message = event.message
         if isinstance(message, Accept) and self.sim.is_master(event.host):
-            for task in [task for launch in message.operations for task in launch.tasks]:
+            for task in tasks_of(message):
                 key = (message.framework_id, task.task_id)
                 self._accepts[key] = self._accepts.get(key, 0) + 1
         elif isinstance(message, LaunchContainer):
@@ -317,7 +317,3 @@ class HalfIsNotFinished(ClusterInvariant):
         assert isinstance(message, ContainerExited | ContainersRecovered)
         ended = (message,) if isinstance(message, ContainerExited) else message.containers
         self._interrupted.update(one.container_id for one in ended if one.killed or one.limitation)
-
-
-TASKS: tuple[type[ClusterInvariant], ...] = (NoTaskLost, NoTaskRunTwice, HalfIsNotFinished)
-"""The task invariants that `cluster` checks."""

@@ -151,7 +151,3 @@ class OverfullVolumesGetNoWriter(ClusterInvariant):
             is_known = now_us > ended_us + self.GRACE_US and used_bytes == machine.volumes.get(directory)
             if is_known and volume is not None and used_bytes > Resources((volume,)).disk_bytes():
                 self.fail(f"{message.container_id} may write to {directory}, which holds {used_bytes} bytes")
-
-
-VOLUMES: tuple[type[ClusterInvariant], ...] = (NoVolumeIsLost, VolumesHaveOneOwner, OverfullVolumesGetNoWriter)
-"""The volume invariants that `cluster` checks."""

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 from msgspec.structs import replace
 
@@ -22,7 +21,7 @@ from ...protocol.messages.operations import VolumeDirectory
 from ...protocol.messages.records import Location
 from ...protocol.messages.values import Task
 from ..world.agent_ports import FakeDisk, FakeExec, FakeProber, FakeVolumes, Probes, passes_by_default
-from ..world.containers import FakeSandbox, Fate, Run, StoppableContainerizer, Survivors
+from ..world.containers import FakeContainerizer, FakeSandbox, Fate, Run, Survivors
 from ..world.faults import ISOLATION
 from ..world.host import Host
 from ..world.http import FakeFiles, FakeHostLoad, FakeHttp, FakeLibprocess
@@ -102,7 +101,7 @@ class SimAgent:
         self.survivors = Survivors(lambda: world.schedule.now_us)
         """The state that survives an agent crash: running containers and sandboxes."""
         self.runs = runs
-        self._containerizer: StoppableContainerizer | None = None
+        self._containerizer: FakeContainerizer | None = None
         self._executors = executors
         self._executors_begun = 0
         self.host = world.add_host(name, node=node)
@@ -111,7 +110,7 @@ class SimAgent:
         self.host.add_port("containerizer", self._power_on, survives=True)
         self.host.add_port("sandbox", lambda: FakeSandbox(self.survivors))
         self.host.add_port("disk", self._disk)
-        self.host.when_disk_changed = self.survivors.when_written = self._disk_changed
+        self.host.when_disk_changed = self.survivors.when_written = lambda: look_at_disk(self.host)
         self.host.add_port("exec", lambda: FakeExec(self._signal))
         self.volumes: dict[VolumeDirectory, int] = {}
         """The directories of persistent volumes, with the bytes in each."""
@@ -128,10 +127,10 @@ class SimAgent:
             self.host.add_port("libprocess", lambda: FakeLibprocess(self.http))
             self.host.add_port("files", lambda: FakeFiles(self.survivors))
         extensions = (Accountant, partial(AgentApis, "/work")) if settings.http_endpoint else (Accountant,)
-        self.host.spawn("agent", lambda: Agent(self._in_this_boot(self.settings), extensions), durable=True)
+        self.host.spawn("agent", lambda: Agent(self._in_this_boot(), extensions), durable=True)
 
-    def _in_this_boot(self, settings: AgentSettings) -> AgentSettings:
-        return replace(settings, boot_id=self.survivors.boot_id)
+    def _in_this_boot(self) -> AgentSettings:
+        return replace(self.settings, boot_id=self.survivors.boot_id)
 
     def http(self) -> FakeHttp | None:
         """Return the agent's HTTP server; None if it is down, or its settings have no `http_endpoint`."""
@@ -192,9 +191,6 @@ class SimAgent:
             DISK_BYTES, free_bytes, DISK_INODES, max(0, DISK_INODES - sum(self.survivors.written_files.values()))
         )
 
-    def _disk_changed(self) -> None:
-        look_at_disk(self.host)
-
     def _power_lost(self) -> None:
         for container in list(self.survivors.containers.values()):
             self.end(container.launch.container_id)
@@ -210,10 +206,19 @@ class SimAgent:
         if self._containerizer is not None:
             self._containerizer.stop() if stuck else self._containerizer.resume()
 
-    def _power_on(self) -> StoppableContainerizer:
-        fates = _PlannedFates(self.host)
-        self._containerizer = StoppableContainerizer(self.survivors, self.runs, fates, self)
+    def _power_on(self) -> FakeContainerizer:
+        self._containerizer = FakeContainerizer(self.survivors, self.runs, self._next_fate, self)
         return self._containerizer
+
+    def _next_fate(self, _number: int) -> Fate | None:
+        """The fate that the plan has for the machine's next launch."""
+        plan = self.host.kernel.plan
+        if not (word := plan.word(ISOLATION, self.name)):
+            return None
+        self.host.kernel.trace.happened(
+            "fault", self.name, detail=plan.fault_at(plan.last(ISOLATION, self.name)).text()
+        )
+        return Fate(word)
 
     # -- processes of executors, for the containerizer ---------------------------------------------------------------
 
@@ -251,33 +256,7 @@ class SimAgent:
             self._containerizer.go_on()
 
     def _executor_down(self, container_id: ContainerId, kind: str) -> None:
-        if self._containerizer is not None:
-            if kind == "exit":
-                self._containerizer.process_ended(container_id, exit_status=0, signal=None)
-            else:
-                self._containerizer.process_ended(container_id, exit_status=None, signal=9)
-
-
-class _PlannedFates(Mapping[int, Fate]):
-    """Looks up the fate of each launch on a machine in the plan's `words`, under `("isolation", host, n)`."""
-
-    def __init__(self, host: Host) -> None:
-        self._host = host
-
-    def get(self, number: int, default: Any = None) -> Any:
-        """The fate of the next launch, whatever its number."""
-        plan, name = self._host.kernel.plan, self._host.name
-        word = plan.word(ISOLATION, name)
-        if not word:
-            return default
-        self._host.kernel.trace.happened("fault", name, detail=plan.fault_at(plan.last(ISOLATION, name)).text())
-        return Fate(word)
-
-    def __getitem__(self, number: int) -> Fate:
-        raise KeyError(number)
-
-    def __iter__(self) -> Iterator[int]:
-        return iter(())
-
-    def __len__(self) -> int:
-        return 0
+        if kind != "exit":
+            self._signal(container_id, 9)
+        elif self._containerizer is not None:
+            self._containerizer.process_ended(container_id, exit_status=0, signal=None)

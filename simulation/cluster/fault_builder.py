@@ -8,32 +8,8 @@ from collections.abc import Sequence
 from ...actors.actor import SECOND_US
 from ...actors.framework import Framework
 from ...protocol.errors import ConfigError
-from ..world.faults import (
-    LAUNCH_FATES,
-    AnyFault,
-    BitRot,
-    Break,
-    Clock,
-    Copy,
-    Crash,
-    Cut,
-    Delay,
-    DieAtSync,
-    Drop,
-    Duplicate,
-    FailSync,
-    FullDisk,
-    Isolate,
-    Launch,
-    LaunchFate,
-    Pause,
-    Reorder,
-    SlowSync,
-    Sometimes,
-    Stall,
-    Stop,
-    Stuck,
-)
+from ..world import faults
+from ..world.faults import LAUNCH_FATES, AnyFault, LaunchFate
 from ..world.host import Host
 from ..world.world import World
 from .agents import SimAgent
@@ -62,9 +38,9 @@ class Faults:
         """True during a replay: the test's faults are already in the file, or were found not to matter."""
         self._awaited: set[str] = set()
 
-    def add(self, *faults: AnyFault) -> None:
+    def add(self, *added: AnyFault) -> None:
         """Add faults given as values from `mesos_actor.testing.faults`."""
-        for fault in faults if not self.fixed else ():
+        for fault in added if not self.fixed else ():
             self._world.add_fault(fault)
 
     def unmet(self) -> tuple[AnyFault, ...]:
@@ -79,38 +55,40 @@ class Faults:
 
     def drop(self, source: Who, destination: Who, *, nth: int) -> None:
         """Drop the `nth` message of this link."""
-        self.add(Drop(self.host(source), self.host(destination), nth))
+        self.add(faults.Drop(self.host(source), self.host(destination), nth))
 
     def duplicate(self, source: Who, destination: Who, *, nth: int, after_s: float = 0.0) -> None:
         """Deliver the `nth` message a second time, `after_s` later."""
-        self.add(Duplicate(self.host(source), self.host(destination), nth, (0, _us("after_s", after_s))))
+        self.add(faults.Duplicate(self.host(source), self.host(destination), nth, (0, _us("after_s", after_s))))
 
     def delay(self, source: Who, destination: Who, *, nth: int, by_s: float) -> None:
         """Delay the `nth` message, and with it those that follow."""
-        self.add(Delay(self.host(source), self.host(destination), nth, _us("by_s", by_s)))
+        self.add(faults.Delay(self.host(source), self.host(destination), nth, _us("by_s", by_s)))
 
     def reorder(self, source: Who, destination: Who, *, nth: int, by_s: float) -> None:
         """Delay the `nth` message and let later ones overtake it."""
-        self.add(Reorder(self.host(source), self.host(destination), nth, _us("by_s", by_s)))
+        self.add(faults.Reorder(self.host(source), self.host(destination), nth, _us("by_s", by_s)))
 
     def cut(
         self, one: Who, other: Who, *, at_s: float = 0.0, for_s: float | None = None, one_way: bool = False
     ) -> None:
         """Partition two hosts for `for_s` or until `calm`. With `one_way`, drop only messages from `one` to `other`."""
-        self.add(Cut(self.host(one), self.host(other), self._not_past(at_s), _us_or_none("for_s", for_s), one_way))
+        self.add(
+            faults.Cut(self.host(one), self.host(other), self._not_past(at_s), _us_or_none("for_s", for_s), one_way)
+        )
 
     def isolate(self, who: Who, *, at_s: float = 0.0, for_s: float | None = None, one_way: bool = False) -> None:
         """Partition a host from all others. With `one_way`, drop only its incoming messages."""
-        self.add(Isolate(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s), one_way))
+        self.add(faults.Isolate(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s), one_way))
 
     def stall(self, source: Who, destination: Who, *, at_s: float = 0.0, for_s: float | None = None) -> None:
         """Hold messages from `source` to `destination` for `for_s` or until `calm`, then deliver them in order."""
         lasts_us = _us_or_none("for_s", for_s)
-        self.add(Stall(self.host(source), self.host(destination), self._not_past(at_s), lasts_us))
+        self.add(faults.Stall(self.host(source), self.host(destination), self._not_past(at_s), lasts_us))
 
     def break_links(self, one: Who, other: Who, *, at_s: float) -> None:
         """Reset the connections between two hosts."""
-        self.add(Break(self.host(one), self.host(other), _us("at_s", at_s)))
+        self.add(faults.Break(self.host(one), self.host(other), _us("at_s", at_s)))
 
     # -- processes and machines --------------------------------------------------------------------------------------
 
@@ -126,57 +104,57 @@ class Faults:
         """Kill a process with SIGKILL (`machine`: a power cut). Without `restart_after_s` it never restarts."""
         self._can_end(who)
         restart_us = _us_or_none("restart_after_s", restart_after_s)
-        self.add(Crash(self.host(who), self._not_past(at_s), restart_us, machine, keep_unsynced))
+        self.add(faults.Crash(self.host(who), self._not_past(at_s), restart_us, machine, keep_unsynced))
 
     def stop(self, who: Who, *, at_s: float, restart_after_s: float) -> None:
         """Stop a process with SIGTERM and restart it later."""
         self._can_end(who)
-        self.add(Stop(self.host(who), _us("at_s", at_s), _us("restart_after_s", restart_after_s)))
+        self.add(faults.Stop(self.host(who), _us("at_s", at_s), _us("restart_after_s", restart_after_s)))
 
     def pause(self, who: Who, *, at_s: float = 0.0, for_s: float | None = None) -> None:
         """Freeze a process for `for_s` or until `calm`, for example to make a framework unresponsive."""
-        self.add(Pause(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s)))
+        self.add(faults.Pause(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s)))
 
     def clock(self, who: Who, *, offset_s: float = 0.0, drift_ppm: int = 0, at_s: float = 0.0) -> None:
         """Offset a host's clock by `offset_s` and make it gain `drift_ppm` parts per million."""
         if not -500_000 <= drift_ppm <= 500_000:
             raise ConfigError(f"drift_ppm {drift_ppm}: must be within 500000 millionths of the true rate")
-        self.add(Clock(self.host(who), self._not_past(at_s), round(offset_s * SECOND_US), drift_ppm))
+        self.add(faults.Clock(self.host(who), self._not_past(at_s), round(offset_s * SECOND_US), drift_ppm))
 
     def copy(self, agent: Who, *, at_s: float) -> None:
         """Start another machine from a clone of the agent's disk."""
-        self.add(Copy(self.host(agent), _us("at_s", at_s)))
+        self.add(faults.Copy(self.host(agent), _us("at_s", at_s)))
 
     def stop_launcher(self, agent: Who, *, at_s: float, for_s: float | None = None) -> None:
         """Freeze the agent's launcher for `for_s` or until `calm`."""
-        self.add(Stuck(self.host(agent), _us("at_s", at_s), _us_or_none("for_s", for_s)))
+        self.add(faults.Stuck(self.host(agent), _us("at_s", at_s), _us_or_none("for_s", for_s)))
 
     # -- disks and containers ----------------------------------------------------------------------------------------
 
     def crash_at_sync(self, who: Who, *, nth: int) -> None:
         """Crash the host before its `nth` sync completes, and restart it."""
         self._can_end(who)
-        self.add(DieAtSync(self.host(who), nth))
+        self.add(faults.DieAtSync(self.host(who), nth))
 
     def slow_sync(self, who: Who, *, nth: int, by_s: float) -> None:
         """Delay the host's `nth` sync by `by_s`."""
-        self.add(SlowSync(self.host(who), nth, _us("by_s", by_s)))
+        self.add(faults.SlowSync(self.host(who), nth, _us("by_s", by_s)))
 
     def fail_sync(self, who: Who, *, nth: int) -> None:
         """Fail the host's `nth` sync. The process exits and is restarted."""
         self._can_end(who)
-        self.add(FailSync(self.host(who), nth))
+        self.add(faults.FailSync(self.host(who), nth))
 
     def fill_disk(self, who: Who, *, at_s: float, for_s: float | None = None) -> None:
         """Fill the host's disk."""
         self._can_end(who)
-        self.add(FullDisk(self.host(who), _us("at_s", at_s), _us_or_none("for_s", for_s)))
+        self.add(faults.FullDisk(self.host(who), _us("at_s", at_s), _us_or_none("for_s", for_s)))
 
     def rot(self, master: Who, *, at_s: float, restart_after_s: float, place: int = 0) -> None:
         """Kill a master, flip one bit of its registry on disk, and restart it."""
         self._can_end(master)
         restart_us = _us("restart_after_s", restart_after_s)
-        self.add(BitRot(self.host(master), _us("at_s", at_s), restart_us, place))
+        self.add(faults.BitRot(self.host(master), _us("at_s", at_s), restart_us, place))
 
     def launch(self, agent: Who, *, nth: int, fate: LaunchFate) -> None:
         """Set the fate of the agent's `nth` container: fail, oom, lost_exit, unknown_exit, hang, die."""
@@ -185,11 +163,11 @@ class Faults:
         host = self.host(agent)
         if _AGENT.fullmatch(host) is None:
             raise ConfigError(f"agent {host!r} of a launch: containers are launched on agents, as agent-0")
-        self.add(Launch(host, nth, fate))
+        self.add(faults.Launch(host, nth, fate))
 
     def sometimes(self, site: str, *, nth: int) -> None:
         """Take the rare branch `site`, one of `faults.SITES`, the `nth` time it is reached."""
-        self.add(Sometimes(site, nth))
+        self.add(faults.Sometimes(site, nth))
 
     # -- names -------------------------------------------------------------------------------------------------------
 

@@ -18,6 +18,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
+from ..world.http import Exchange
 from ..world.world import World
 from .cluster import SimCluster
 
@@ -28,26 +29,6 @@ POLL_US = 250_000
 RETRY_US = 5_000_000
 FAILOVER_TIMEOUT_S = 300
 ACTIVE = ("TASK_STAGING", "TASK_STARTING", "TASK_RUNNING", "TASK_UNREACHABLE")
-
-
-class Exchange:
-    """The client's view of one request. `status` is 0 until the response arrives."""
-
-    def __init__(self, number: int) -> None:
-        self.number = number
-        self.status = 0
-        self.headers: dict[str, str] = {}
-        self.body = b""
-        self.records: list[bytes] = []
-        """The records of a streamed response that `events` has not returned yet."""
-        self.chunks: list[bytes] = []
-        """The same as they were sent."""
-        self.open = True
-
-    def events(self) -> list[Json]:
-        """Return the new events of a JSON stream."""
-        records, self.records = self.records, []
-        return [json.loads(record) for record in records]
 
 
 class SimGateway:
@@ -86,8 +67,8 @@ class SimGateway:
     ) -> Exchange:
         """Send a request as the authenticated `principal`. If the gateway is down, the exchange is closed."""
         exchange = Exchange(next(self._numbers))
-        exchange.open = self.host.up
-        if exchange.open:
+        exchange.is_open = self.host.up
+        if exchange.is_open:
             self._open[exchange.number] = exchange
             path, _, query = target.partition("?")
             request = HttpRequest(
@@ -104,12 +85,12 @@ class SimGateway:
     def disconnect(self, exchange: Exchange) -> None:
         """Close the client's connection."""
         if self._open.pop(exchange.number, None) is not None:
-            exchange.open = False
+            exchange.is_open = False
             self.host.post("gateway", HttpGone(exchange.number))
 
     def _down(self, _kind: str) -> None:
         while self._open:
-            self._open.popitem()[1].open = False
+            self._open.popitem()[1].is_open = False
 
     # -- the ports
 
@@ -122,14 +103,8 @@ class SimGateway:
         elif not isinstance(message, HttpResponse | HttpChunks):
             self.to_drivers.append(message)
         elif (exchange := self._open.get(message.exchange)) is not None:
-            if isinstance(message, HttpResponse):
-                exchange.status, exchange.headers, exchange.body = message.status, dict(message.headers), message.body
-                exchange.open = message.more
-            else:
-                exchange.records += [chunk.partition(b"\n")[2] for chunk in message.chunks]
-                exchange.chunks += message.chunks
-                exchange.open = not message.last
-            if not exchange.open:
+            exchange.receive(message)
+            if not exchange.is_open:
                 del self._open[exchange.number]
 
     def close(self) -> None:
@@ -198,7 +173,7 @@ class SimPage:
                 self.output.append(data)
             else:
                 self.parts[name] = data
-        if not self.exchange.open:
+        if not self.exchange.is_open:
             self._open(self._query)
         return self.parts
 
@@ -256,17 +231,17 @@ class HttpScheduler:
         if chance < self._loss:
             self._gateway.disconnect(self._stream)
         call = {"type": kind, "framework_id": {"value": self.framework_id}, kind.lower(): payload}
-        for _ in range(2 if chance < 2 * self._loss else 1) if self._stream.open else ():
+        for _ in range(2 if chance < 2 * self._loss else 1) if self._stream.is_open else ():
             self._gateway.call(call, self._name, self._stream)
 
     def _poll(self) -> None:
         for event in self._stream.events():
             self._handle(event["type"], event.get(event["type"].lower(), {}))
-        if not self._stream.open:
+        if not self._stream.is_open:
             self._subscribe()
         elif self._stream.status and not (self._left or self.active):
             self._call("TEARDOWN")
-            self.ended = self._stream.open
+            self.ended = self._stream.is_open
         elif self._stream.status and self._to_reconcile and self._world.now_us >= self._reconcile_us:
             self._reconcile_us = self._world.now_us + RETRY_US
             tasks = [{"task_id": {"value": one}, "agent_id": self.active[one]} for one in sorted(self._to_reconcile)]

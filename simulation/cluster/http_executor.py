@@ -74,7 +74,7 @@ class HttpExecutor:
 
     def _receive(self, server: FakeHttp | None) -> None:
         if self._connection is not None and self._connection[0] is server and self._connection[1].is_open:
-            for event in self._connection[1].take_records():
+            for event in self._connection[1].events():
                 self._on_event(event["type"], event.get(event["type"].lower(), {}))
         else:
             subscribe = {

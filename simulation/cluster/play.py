@@ -29,32 +29,14 @@ from ...protocol.messages.scheduler import Teardown
 from ..world.agent_ports import passes_by_default
 from ..world.schedule import START_US
 from ..world.world import World
+from . import workload
 from .agents import SimAgent
 from .clients import Clients, RegistryUser
 from .frameworks import SimFramework
 from .intruder import Intruder
 from .masters import SimMaster
 from .sample_frameworks import CommandUser, Reserver, SampleFramework, Worker
-from .workload import (
-    AddAgent,
-    AnyStep,
-    DoChores,
-    DrainAgent,
-    FailProbes,
-    Intrude,
-    KillTask,
-    MarkGone,
-    Redefine,
-    Reserve,
-    RunCommands,
-    RunJob,
-    Serve,
-    SetQuota,
-    Submit,
-    Transfer,
-    UseRegistry,
-    Weigh,
-)
+from .workload import AnyStep
 
 
 class Cluster(Protocol):
@@ -128,51 +110,51 @@ class Play:
         self._left -= 1
         name = f"framework{len(sim.frameworks)}"
         match step:
-            case Submit():
+            case workload.Submit():
                 principal = step.team.replace("/", "-")
                 self.frameworks.append(
                     sim.add_framework(lambda: Batch(step.spec(name)), name=name, principal=principal)
                 )
-            case Serve():
+            case workload.Serve():
                 self.services.append(sim.add_framework(lambda: Service(service_spec(step.spec(name))), name=name))
                 self.frameworks.append(self.services[-1])
                 if sim.world.plan.calm:
                     self.wind_up()
-            case Reserve():
+            case workload.Reserve():
                 self.frameworks.append(sim.add_framework(lambda: Reserver(step.roles, step.offers), name=name))
-            case RunCommands():
+            case workload.RunCommands():
                 self.frameworks.append(sim.add_framework(lambda: CommandUser(step.jobs), name=name))
-            case Redefine():
+            case workload.Redefine():
                 self._redefine(step)
-            case RunJob():
+            case workload.RunJob():
                 self._run_job(step)
-            case FailProbes():
+            case workload.FailProbes():
                 self._fail_probes(step)
-            case DrainAgent():
+            case workload.DrainAgent():
                 self._drain(step)
-            case DoChores():
+            case workload.DoChores():
                 sim.add_executor("a", Worker)
                 sim.add_executor("b", Worker)
                 self.frameworks.append(sim.add_framework(lambda: SampleFramework(instructed=True), name=name))
-            case AddAgent():
+            case workload.AddAgent():
                 sim.add_agent(f"cpus:{step.cpus};mem:1024", settings=sim.agent_settings)
-            case KillTask():
+            case workload.KillTask():
                 self._kill(step.nth)
-            case MarkGone():
+            case workload.MarkGone():
                 self._write_off(step.agent)
-            case Weigh():
+            case workload.Weigh():
                 self._clients.ask(lambda operation_id: SetRoleWeight(operation_id, Role("*"), step.weight_milli))
-            case SetQuota():
+            case workload.SetQuota():
                 self._clients.ask(lambda operation_id: UpdateQuotas(operation_id, (step.quota(),), force=True))
-            case Transfer():
+            case workload.Transfer():
                 target = "" if step.to is None else node_of(sim.masters[step.to].address).removeprefix("tcp://")
                 self._clients.ask(lambda operation_id: TransferLeadership(operation_id, target))
-            case UseRegistry():
+            case workload.UseRegistry():
                 self._users += self._clients.use_registry(step.users, step.pace_us, step.patience_us)
-            case Intrude():
+            case workload.Intrude():
                 self._users.append(self._clients.intrude(step.pace_us))
 
-    def _drain(self, step: DrainAgent) -> None:
+    def _drain(self, step: workload.DrainAgent) -> None:
         """Cordon or drain the agent, unless it is down, and uncordon it later."""
         agent_id = self._sim.agents[step.agent % len(self._sim.agents)].agent_id
         if not agent_id:
@@ -187,14 +169,14 @@ class Play:
 
         self._clients.ask(uncordon)
 
-    def _fail_probes(self, step: FailProbes) -> None:
+    def _fail_probes(self, step: workload.FailProbes) -> None:
         """Let the probes of one agent fail or hang for a time."""
         world = self._sim.world
         end_us, result = world.now_us + step.lasts_us, None if step.hangs else False
         agent = self._sim.agents[step.agent % len(self._sim.agents)]
         agent.probes = lambda order: result if world.now_us < end_us else passes_by_default(order)
 
-    def _run_job(self, step: RunJob) -> None:
+    def _run_job(self, step: workload.RunJob) -> None:
         """Submit the job as an operator."""
         job = Submission(step.kind, step.spec(f"job{len(self._submissions)}"))
         scheduler = make_scheduler(CronSchedule, job)
@@ -221,7 +203,7 @@ class Play:
 
         self._clients.ask(removal)
 
-    def _redefine(self, step: Redefine) -> None:
+    def _redefine(self, step: workload.Redefine) -> None:
         running = [service for service in self.services if service.name not in self._removed and service.up]
         if running:
             service = running[step.nth % len(running)]
@@ -250,7 +232,7 @@ class Play:
 
 
 def _check_step(step: AnyStep, masters: int) -> None:
-    if isinstance(step, Transfer) and step.to is not None and step.to not in range(masters):
+    if isinstance(step, workload.Transfer) and step.to is not None and step.to not in range(masters):
         raise ConfigError(f"to {step.to!r} of a transfer: must be the number of a master, below {masters}, or None")
 
 

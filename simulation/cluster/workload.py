@@ -275,11 +275,6 @@ def _ordered(step: AnyStep) -> AnyStep:
     return msgspec.structs.replace(step, condition=condition, max_running=(0, 5)[step.tasks % 2])
 
 
-def framework_names(work: Iterable[AnyStep]) -> list[str]:
-    """Return the host names of the workload's frameworks."""
-    return list(framework_begins(work))
-
-
 def framework_begins(work: Iterable[AnyStep]) -> dict[str, int]:
     """Map each framework's host name to its start time, in microseconds since the start of the simulation."""
     times = sorted(step.at_us for step in work if isinstance(step, Submit | Serve | DoChores | Reserve | RunCommands))

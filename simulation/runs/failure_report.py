@@ -104,12 +104,10 @@ def _is_bad_news(message: Any) -> bool:
 
 def brief(message: Any) -> str:
     """A message in a few words: its class and its short fields."""
-    parts = []
     fields = list(_short_fields(message))
     if any(name in ("task", "container") for name, _ in fields):
         fields = [(name, value) for name, value in fields if name not in ("framework", "agent", "source", "principal")]
-    for name, value in fields:
-        parts.append(f"{name} {value}")
+    parts = [f"{name} {value}" for name, value in fields]
     return f"{type(message).__name__}({', '.join(parts[:5])})" if parts else type(message).__name__
 
 
@@ -200,11 +198,7 @@ def first_difference(one: Sequence[str], other: Sequence[str], around: int = 5) 
 
 
 def _lanes(told: Sequence[Told]) -> list[str]:
-    seen: dict[str, None] = {}
-    for one in told:
-        seen.setdefault(one.source)
-        seen.setdefault(one.target)
-    return sorted(seen)
+    return sorted({host for one in told for host in (one.source, one.target)})
 
 
 def mermaid(told: Sequence[Told]) -> str:

@@ -44,14 +44,9 @@ class Seen(msgspec.Struct):
 
     def add(self, run: TrialRun) -> None:
         """Count one run."""
-        self.runs += 1
-        self.faults = dict(Counter(self.faults) + run.plan.coverage())
-        if run.sim is not None:
-            self.events += run.sim.world.events
-            self.virtual_us += run.sim.world.elapsed_us
-        for site, (asked, taken) in run.plan.sites.items():
-            counts = self.sites.setdefault(site, [0, 0, 0])
-            self.sites[site] = [counts[0] + asked, counts[1] + taken, counts[2] + bool(taken)]
+        world = None if run.sim is None else run.sim.world
+        sites = {site: [asked, taken, int(taken > 0)] for site, (asked, taken) in run.plan.sites.items()}
+        self.join(Seen(1, world.events if world else 0, world.elapsed_us if world else 0, run.plan.coverage(), sites))
 
     def join(self, other: Seen) -> None:
         """Merge the statistics of another process."""
@@ -68,8 +63,7 @@ class Seen(msgspec.Struct):
 
 def play_seed(seed: int) -> TrialRun:
     """Run the trial of a seed to its end."""
-    trial, plan = draw_trial(seed)
-    return play(trial, plan)
+    return play(*draw_trial(seed))
 
 
 def play_seeds(seeds: range) -> Seen:

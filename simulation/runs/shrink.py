@@ -19,22 +19,21 @@ from msgspec.structs import replace
 from ...protocol.ids import Address, node_of
 from ..cluster.workload import AnyStep, Submit
 from ..world.faults import (
-    COUNTED,
     AnyFault,
     Break,
     Crash,
     Cut,
     Delay,
     DieAtSync,
-    Drop,
     Duplicate,
     FailSync,
+    LinkFault,
     Reorder,
     SlowSync,
     Stall,
     Timed,
     hosts_of,
-    key_of,
+    place_of,
 )
 from ..world.schedule import START_US
 from .trial import Broken, Shape, Trial, TrialRun, play
@@ -175,7 +174,7 @@ class Shrinker:
                 alike = [rng.choice(rng.choice(places)) for _ in range(size)]
                 drawn = tuple(likened(rng, fault, bad_us) for fault in alike)
                 seed = rng.choice((self.best.seed, rng.randrange(1_000)))
-                struck = {key_of(fault) if isinstance(fault, COUNTED) else fault for fault in drawn}
+                struck = set(map(place_of, drawn))
                 if len(struck) == size and self.still_breaks(replace(self.best, seed=seed, faults=drawn)):
                     return
 
@@ -238,7 +237,7 @@ def likened(rng: random.Random, fault: AnyFault, bad_us: int) -> AnyFault:
     if isinstance(fault, Timed) or rng.random() < 0.5:
         return moved(rng, fault, bad_us)
     at_us = rng.randrange(bad_us)
-    if isinstance(fault, Drop | Duplicate | Delay | Reorder):
+    if isinstance(fault, LinkFault):
         one, other = fault.source, fault.destination
         lasts_us = round(rng.choice(LASTING_S) * 1_000_000)
         cut = Cut(one, other, at_us, lasts_us, one_way=rng.random() < 0.5)

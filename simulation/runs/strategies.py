@@ -6,7 +6,7 @@ Faults are drawn as a list, and the empty list means no faults, so a failing run
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
@@ -18,35 +18,14 @@ from ..build import cluster
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
 from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, Serve, Submit, Transfer, Weigh
-from ..world.faults import (
-    COUNTED,
-    LAUNCH_FATES,
-    AnyFault,
-    Break,
-    Clock,
-    Copy,
-    Crash,
-    Cut,
-    Delay,
-    DieAtSync,
-    Drop,
-    Duplicate,
-    FailSync,
-    FullDisk,
-    Isolate,
-    Launch,
-    Pause,
-    Reorder,
-    SlowSync,
-    Stall,
-    Stop,
-    Stuck,
-    key_of,
-)
+from ..world import faults
+from ..world.faults import AnyFault, place_of
 from ..world.plan import Plan
-from .trial import CALM_BOUND_S
+from .trial import CALM_BOUND_S, Shape
 
 MS = 1_000
+MAX_NTH = 60
+"""The highest number of a message or sync that a drawn fault strikes."""
 SIM_SETTINGS = settings(
     deadline=None, report_multiple_bugs=False, phases=[phase for phase in Phase if phase is not Phase.explain]
 )
@@ -58,59 +37,42 @@ KINDS = (
 )
 
 
-def host_names(masters: int = 3, agents: int = 3, frameworks: int = 1) -> list[str]:
-    """Return the host names of a cluster of this size."""
-    first = ["master"] if masters == 1 else [f"master{number}" for number in range(masters)]
-    return [*first, *(f"agent{n}" for n in range(agents)), *(f"framework{n}" for n in range(frameworks))]
-
-
-def _lasting(within_s: float) -> st.SearchStrategy[tuple[int, int]]:
-    """Draw a start time and a duration, preferring small, round values."""
-    at_us = st.integers(0, round(within_s * 10)).map(lambda tenths: tenths * 100 * MS)
-    return st.tuples(at_us, st.sampled_from([300 * MS, 1 * SECOND_US, 4 * SECOND_US, 15 * SECOND_US]))
-
-
-def faults(
-    hosts: Sequence[str], kinds: Sequence[str] = KINDS, within_s: float = 30.0, most: int = 60
-) -> st.SearchStrategy[AnyFault]:
-    """Draw one fault for these hosts. `most` is the highest message or sync index."""
-    host, nth = st.sampled_from(list(hosts)), st.integers(0, most)
-    machines = st.sampled_from([name for name in hosts if name.startswith("agent")] or list(hosts))
+def _fault(hosts: Sequence[str], kinds: Sequence[str], within_s: float) -> st.SearchStrategy[AnyFault]:
+    """Draw one fault for these hosts. Timed faults prefer small, round times."""
+    host, nth = st.sampled_from(list(hosts)), st.integers(0, MAX_NTH)
+    machine = st.sampled_from([name for name in hosts if name.startswith("agent")] or list(hosts))
     late = st.sampled_from([10 * MS, 200 * MS, 2 * SECOND_US])
-    when = _lasting(within_s)
+    at = st.integers(0, round(within_s * 10)).map(lambda tenths: tenths * 100 * MS)
+    lasts = st.sampled_from([300 * MS, 1 * SECOND_US, 4 * SECOND_US, 15 * SECOND_US])
     pair = st.tuples(host, host).filter(lambda two: two[0] != two[1])
+
+    def between(kind: Callable[..., AnyFault], *fields: st.SearchStrategy[object]) -> st.SearchStrategy[AnyFault]:
+        return st.builds(lambda two, rest: kind(*two, *rest), pair, st.tuples(*fields))
+
     how: dict[str, st.SearchStrategy[AnyFault]] = {
-        "drop": st.builds(lambda two, n: Drop(two[0], two[1], n), pair, nth),
-        "duplicate": st.builds(lambda two, n: Duplicate(two[0], two[1], n), pair, nth),
-        "delay": st.builds(lambda two, n, by: Delay(two[0], two[1], n, by), pair, nth, late),
-        "reorder": st.builds(lambda two, n, by: Reorder(two[0], two[1], n, by), pair, nth, late),
+        "drop": between(faults.Drop, nth),
+        "duplicate": between(faults.Duplicate, nth),
+        "delay": between(faults.Delay, nth, late),
+        "reorder": between(faults.Reorder, nth, late),
         "sync": st.one_of(
-            st.builds(DieAtSync, host, nth), st.builds(SlowSync, host, nth, late), st.builds(FailSync, host, nth)
+            st.builds(faults.DieAtSync, host, nth),
+            st.builds(faults.SlowSync, host, nth, late),
+            st.builds(faults.FailSync, host, nth),
         ),
-        "launch": st.builds(Launch, machines, st.integers(0, 10), st.sampled_from(LAUNCH_FATES)),
-        "cut": st.builds(
-            lambda two, at, one_way: Cut(two[0], two[1], at[0], at[1], one_way=one_way), pair, when, st.booleans()
-        ),
-        "isolate": st.builds(
-            lambda who, at, one_way: Isolate(who, at[0], at[1], one_way=one_way), host, when, st.booleans()
-        ),
-        "stall": st.builds(lambda two, at: Stall(two[0], two[1], at[0], at[1]), pair, when),
-        "break": st.builds(lambda two, at: Break(two[0], two[1], at[0]), pair, when),
-        "crash": st.builds(
-            lambda who, at, machine: Crash(who, at[0], at[1], machine=machine), host, when, st.booleans()
-        ),
-        "stop": st.builds(lambda who, at: Stop(who, at[0], at[1]), host, when),
-        "pause": st.builds(lambda who, at: Pause(who, at[0], at[1]), host, when),
-        "full": st.builds(lambda who, at: FullDisk(who, at[0], at[1]), host, when),
-        "clock": st.builds(lambda who, at, by: Clock(who, at[0], by), host, when, st.sampled_from([-(10**9), 10**9])),
+        "launch": st.builds(faults.Launch, machine, st.integers(0, 10), st.sampled_from(faults.LAUNCH_FATES)),
+        "cut": between(faults.Cut, at, lasts, st.booleans()),
+        "isolate": st.builds(faults.Isolate, host, at, lasts, st.booleans()),
+        "stall": between(faults.Stall, at, lasts),
+        "break": between(faults.Break, at),
+        "crash": st.builds(faults.Crash, host, at, lasts, st.booleans()),
+        "stop": st.builds(faults.Stop, host, at, lasts),
+        "pause": st.builds(faults.Pause, host, at, lasts),
+        "full": st.builds(faults.FullDisk, host, at, lasts),
+        "clock": st.builds(faults.Clock, host, at, st.sampled_from([-(10**9), 10**9])),
+        "copy": st.builds(faults.Copy, machine, at),
+        "stuck": st.builds(faults.Stuck, machine, at, lasts),
     }
-    how["copy"] = st.builds(lambda who, at: Copy(who, at[0]), machines, when)
-    how["stuck"] = st.builds(lambda who, at: Stuck(who, at[0], at[1]), machines, when)
     return st.one_of([how[kind] for kind in kinds])
-
-
-def _place(fault: AnyFault) -> object:
-    return key_of(fault) if isinstance(fault, COUNTED) else fault
 
 
 @st.composite
@@ -129,8 +91,8 @@ def fault_plans(
     current = recording.current
     if current is not None and (replayed := current.plan()) is not None:
         return replayed
-    hosts = host_names(masters, agents, frameworks)
-    drawn = draw(st.lists(faults(hosts, kinds, within_s), max_size=max_faults, unique_by=_place))
+    hosts = Shape(masters=masters, agents=agents).hosts() + [f"framework{number}" for number in range(frameworks)]
+    drawn = draw(st.lists(_fault(hosts, kinds, within_s), max_size=max_faults, unique_by=place_of))
     return Plan.of(drawn)
 
 

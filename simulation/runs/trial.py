@@ -8,33 +8,17 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
-from ...protocol.errors import InvalidInput
 from ...raft.node_settings import NodeSettings
 from ..build import cluster
+from ..cluster import workload
 from ..cluster.cluster import SimCluster
-from ..cluster.workload import (
-    AnyStep,
-    DoChores,
-    Intrude,
-    Redefine,
-    RunCommands,
-    RunJob,
-    Serve,
-    Submit,
-    Transfer,
-    draw,
-    draw_operations,
-    draw_teams,
-    draw_volumes,
-    framework_begins,
-    framework_names,
-)
+from ..cluster.workload import AnyStep
 from ..world.faults import (
     AnyFault,
     BitRot,
@@ -62,20 +46,9 @@ ROUND_US = 6 * SECOND_US
 """Duration of one cycle in `seesaw`, in which a master loses and regains leadership."""
 Situation = tuple[list[AnyStep], list[Timed]]
 """Steps of the work, and faults, that are added to those of a trial."""
-INTRUDED = 0.15
-"""Probability that a random run has a hostile client."""
-WITH_SHORT_TASKS = 0.1
-OPERATED = 0.35
-"""Probability that a random run has jobs, checks and drains, and replicates its event journal."""
-WITH_VOLUMES = 0.2
-"""Probability that a random run has reservations and volumes."""
-WITH_COMMANDS = 0.2
-"""Probability that a random run has a user of `Commands`."""
 WITH_HISTORY = 0.25
 """Probability that the masters of a random run keep a history."""
 HISTORY_MS = 400 * 24 * 3_600_000
-WITH_TEAMS = 0.2
-"""Probability that a random run has quotas, priorities and gangs; half of those have revocable tasks."""
 CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
@@ -109,7 +82,7 @@ def storm(rng: random.Random, scene: Scene) -> Situation:
     for _ in range(STORM):
         at_us, master = rng.randrange(scene.bad_us), rng.choice(scene.masters)
         if rng.random() < 0.5:
-            steps.append(Transfer(at_us))
+            steps.append(workload.Transfer(at_us))
         else:
             faults.append(Crash(master, at_us, round(rng.choice((0.3, 1.0)) * SECOND_US)))
         at_us, lasts_us = rng.randrange(scene.bad_us), round(rng.choice((2.0, 5.0)) * SECOND_US)
@@ -126,10 +99,12 @@ def seesaw(rng: random.Random, scene: Scene) -> Situation:
     for begin_us in range(SECOND_US, scene.bad_us - ROUND_US + 1, ROUND_US):
         times = sorted(rng.randrange(ROUND_US) for _ in range(3))
         steps += [
-            Transfer(begin_us + at_us, to)
+            workload.Transfer(begin_us + at_us, to)
             for at_us, to in zip(times, rng.choice(((one, other, one), (other, one, other))), strict=True)
         ]
-        steps.append(Submit(begin_us + rng.randrange(ROUND_US), rng.randrange(4, 25), rng.choice((100, 1_000))))
+        steps.append(
+            workload.Submit(begin_us + rng.randrange(ROUND_US), rng.randrange(4, 25), rng.choice((100, 1_000)))
+        )
         line = [scene.masters[one], rng.choice(scene.agents)]
         rng.shuffle(line)
         lasts_us = rng.randrange(SECOND_US, ROUND_US)
@@ -147,7 +122,7 @@ def absence(rng: random.Random, scene: Scene) -> Situation:
         for master in scene.masters
         if rng.random() < 0.5
     ]
-    return [Transfer(at_us + rng.randrange(SECOND_US // 2, away.restart_after_us or 1))], [away, *clocks]
+    return [workload.Transfer(at_us + rng.randrange(SECOND_US // 2, away.restart_after_us or 1))], [away, *clocks]
 
 
 SITUATIONS: dict[Callable[[random.Random, Scene], Situation], float] = {storm: 0.1, seesaw: 0.2, absence: 0.15}
@@ -300,14 +275,6 @@ def play(trial: Trial, plan: Plan | None = None) -> TrialRun:
     return TrialRun(trial, plan).finish()
 
 
-def decode_trial(data: Any) -> Trial:
-    """A trial from plain data. Raises InvalidInput, naming the field."""
-    try:
-        return msgspec.convert(data, Trial)
-    except msgspec.ValidationError as error:
-        raise InvalidInput(f"trial: {error}") from error
-
-
 # -- drawn by chance --------------------------------------------------------------------------------------------------
 
 
@@ -324,35 +291,18 @@ def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
         compact_entries=rng.choice((5, 30, 10_000)),
         history=random.Random(f"history {seed}").random() < WITH_HISTORY,
     )
-    work = draw(rng, shape.agents)
+    work = workload.draw(rng, shape.agents)
     trial = Trial(seed=seed, shape=shape, bad_us=rng.choice((15, 30, 45)) * SECOND_US, work=work)
     timed = _draw_timed(rng, trial) + _draw_machines(random.Random(f"machines {seed}"), trial)
     trial, timed = _with_situations(rng, trial, timed)
     timed = _with_rot(random.Random(f"rot {seed}"), trial, timed)
-    trial = _with_operations(_with_updates(_with_intruder(_with_volumes(_with_teams(_with_commands(trial))))))
-    trial = _with_short_tasks(trial, timed)
+    trial = _with_extras(trial, timed)
     plan = SeededPlan(seed, _draw_chances(rng), timed)
     return replace(trial, faults=tuple(timed)), plan
 
 
 def _with_steps(trial: Trial, *steps: AnyStep) -> Trial:
     return replace(trial, work=tuple(sorted((*trial.work, *steps), key=lambda step: step.at_us)))
-
-
-def _with_volumes(trial: Trial) -> Trial:
-    """In a share of the runs, give the agents disk, and add frameworks that use reservations and volumes."""
-    rng = random.Random(f"volumes {trial.seed}")
-    if rng.random() >= WITH_VOLUMES:
-        return trial
-    return _with_steps(replace(trial, shape=replace(trial.shape, disk_mb=1_024)), *draw_volumes(rng))
-
-
-def _with_commands(trial: Trial) -> Trial:
-    """In a share of the runs, add a user of `Commands`. Also uses a separate random generator."""
-    rng = random.Random(f"commands {trial.seed}")
-    if rng.random() >= WITH_COMMANDS:
-        return trial
-    return _with_steps(trial, RunCommands(3 * SECOND_US, rng.randrange(5, 25)))
 
 
 def _with_rot(rng: random.Random, trial: Trial, timed: list[Timed]) -> list[Timed]:
@@ -381,9 +331,9 @@ def _draw_chances(rng: random.Random) -> Chances:
 
 
 def _draw_timed(rng: random.Random, trial: Trial) -> list[Timed]:
-    frameworks = framework_names(trial.work)
+    frameworks = list(workload.framework_begins(trial.work))
     hosts = trial.shape.hosts() + frameworks
-    if any(isinstance(step, DoChores) for step in trial.work):
+    if any(isinstance(step, workload.DoChores) for step in trial.work):
         hosts += [f"agent{number}-executor0" for number in range(trial.shape.agents)]
     kinds = [kind for kind in KINDS if rng.random() < 0.6] or list(KINDS)
     drawn = [_timed(rng, rng.choice(kinds), hosts, trial) for _ in range(rng.randrange(9))]
@@ -412,7 +362,7 @@ def _with_situations(rng: random.Random, trial: Trial, timed: list[Timed]) -> tu
     hosts, masters = trial.shape.hosts(), trial.shape.masters
     if masters == 1:
         return trial, timed
-    scene = Scene(hosts[:masters], hosts[masters:], framework_begins(trial.work), trial.bad_us)
+    scene = Scene(hosts[:masters], hosts[masters:], workload.framework_begins(trial.work), trial.bad_us)
     work, faults = list(trial.work), list(timed)
     for situation, chance in SITUATIONS.items():
         if rng.random() < chance:
@@ -423,52 +373,41 @@ def _with_situations(rng: random.Random, trial: Trial, timed: list[Timed]) -> tu
     return replace(trial, work=tuple(work)), sorted(faults, key=lambda fault: fault.at_us)
 
 
-def _with_short_tasks(trial: Trial, timed: list[Timed]) -> Trial:
-    """Sometimes add a batch whose tasks are short enough to be queued, just before a fault."""
-    rng = random.Random(f"short tasks {trial.seed}")
-    if rng.random() >= WITH_SHORT_TASKS:
-        return trial
-    fault_us = rng.choice(timed).at_us if timed else rng.randrange(trial.bad_us)
-    return _with_steps(trial, RunJob(max(0, fault_us - rng.randrange(SECOND_US)), instances=150, milliseconds=20))
+def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
+    """Add further kinds of work, each to a share of the runs. Each has its own random generator, so that a new kind
+    leaves the draws of the others unchanged."""
+    shape, bad_us = trial.shape, trial.bad_us
 
+    def sometimes(name: str, chance: float) -> random.Random | None:
+        rng = random.Random(f"{name} {trial.seed}")
+        return rng if rng.random() < chance else None
 
-def _with_intruder(trial: Trial) -> Trial:
-    """Sometimes add a hostile client. Uses a separate random generator, so that other draws are unchanged."""
-    rng = random.Random(f"intruder {trial.seed}")
-    if rng.random() >= INTRUDED:
-        return trial
-    return _with_steps(trial, Intrude(rng.randrange(3 * SECOND_US), rng.choice((50_000, 200_000, 400_000))))
-
-
-def _with_teams(trial: Trial) -> Trial:
-    """Sometimes add teams that compete. Also uses a separate random generator."""
-    rng = random.Random(f"teams {trial.seed}")
-    if rng.random() >= WITH_TEAMS:
-        return trial
-    steps = draw_teams(rng, trial.bad_us)
-    if rng.random() < 0.5:
-        steps.append(Submit(rng.randrange(trial.bad_us), rng.randrange(1, 9), 8_000, 500, team="ops", revocable=True))
-        trial = replace(trial, shape=replace(trial.shape, oversubscription_permille=900))
-    return _with_steps(trial, *steps)
-
-
-def _with_updates(trial: Trial) -> Trial:
-    """Add updates of the trial's services. Also uses a separate random generator."""
-    rng = random.Random(f"updates {trial.seed}")
-    if not any(isinstance(step, Serve) for step in trial.work):
-        return trial
-    steps = [Redefine(rng.randrange(trial.bad_us), fails=rng.random() < 0.5) for _ in range(rng.randrange(4))]
-    return _with_steps(trial, *steps)
-
-
-def _with_operations(trial: Trial) -> Trial:
-    """Sometimes add jobs, checks and drains. Also uses a separate random generator."""
-    rng = random.Random(f"operations {trial.seed}")
-    if rng.random() >= OPERATED:
-        return trial
-    work = draw_operations(rng, trial.work, trial.shape.agents, trial.bad_us)
-    shape = replace(trial.shape, event_write_delay_ms=1_000)
-    return replace(trial, work=work, shape=shape)
+    if rng := sometimes("commands", 0.2):
+        trial = _with_steps(trial, workload.RunCommands(3 * SECOND_US, rng.randrange(5, 25)))
+    if rng := sometimes("teams", 0.2):  # quotas, priorities and gangs
+        trial = _with_steps(trial, *workload.draw_teams(rng, bad_us))
+        if rng.random() < 0.5:
+            lent = workload.Submit(rng.randrange(bad_us), rng.randrange(1, 9), 8_000, 500, team="ops", revocable=True)
+            trial, shape = _with_steps(trial, lent), replace(shape, oversubscription_permille=900)
+    if rng := sometimes("volumes", 0.2):
+        trial, shape = _with_steps(trial, *workload.draw_volumes(rng)), replace(shape, disk_mb=1_024)
+    if rng := sometimes("intruder", 0.15):
+        trial = _with_steps(
+            trial, workload.Intrude(rng.randrange(3 * SECOND_US), rng.choice((50_000, 200_000, 400_000)))
+        )
+    if any(isinstance(step, workload.Serve) for step in trial.work):
+        rng = random.Random(f"updates {trial.seed}")
+        updates = [workload.Redefine(rng.randrange(bad_us), fails=rng.random() < 0.5) for _ in range(rng.randrange(4))]
+        trial = _with_steps(trial, *updates)
+    if rng := sometimes("operations", 0.35):  # jobs, checks, drains, and a replicated event journal
+        trial = replace(trial, work=workload.draw_operations(rng, trial.work, shape.agents, bad_us))
+        shape = replace(shape, event_write_delay_ms=1_000)
+    if rng := sometimes("short tasks", 0.1):  # short enough to be queued, just before a fault
+        fault_us = rng.choice(timed).at_us if timed else rng.randrange(bad_us)
+        trial = _with_steps(
+            trial, workload.RunJob(max(0, fault_us - rng.randrange(SECOND_US)), instances=150, milliseconds=20)
+        )
+    return replace(trial, shape=shape)
 
 
 def _timed(rng: random.Random, kind: str, hosts: list[str], trial: Trial) -> Timed:

@@ -6,7 +6,7 @@ ports of the restarted agent, and they recover the containers, whether still run
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from enum import Enum
 from typing import Any, Protocol
 
@@ -183,25 +183,26 @@ class Processes(Protocol):
 class FakeContainerizer:
     """The `containerizer` port under virtual time.
 
-    `runs` says how a command behaves; `fates` maps the number of a launch on this host (the first is 0) to a Fate, and
-    is read once per launch. Without `processes` an executor sends nothing. `processors` is the number of CPUs available
-    for pinning; None: any number.
+    `runs` says how a command behaves; `fates` is called once per launch, with its number on this host (the first is
+    0). Without `processes` an executor sends nothing. While the launcher is stopped, requests are queued, and a launch
+    that waits too long is rejected.
     """
 
     def __init__(
         self,
         survivors: Survivors,
         runs: Callable[[LaunchContainer], Run] = run_of,
-        fates: Mapping[int, Fate] | None = None,
+        fates: Callable[[int], Fate | None] = lambda _number: None,
         processes: Processes | None = None,
-        processors: int | None = None,
     ) -> None:
         self._survivors = survivors
         self._runs = runs
-        self._fates = {} if fates is None else fates
+        self._fates = fates
         self._processes = processes
-        self._processors = processors
-        self._closed = False
+        self._closed = self._stopped = False
+        self._probes = 0
+        #: queued requests in order, each with the container that it would launch
+        self._waiting: list[tuple[ContainerId | None, Callable[[], None]]] = []
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -211,10 +212,11 @@ class FakeContainerizer:
             self._watch(container_id)
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        handler = self._ends.handler_of(sender, principal, message, self._HANDLERS)
-        if handler is None:
-            return
-        handler(self, message)
+        if self._stopped:
+            launched = message.container_id if isinstance(message, LaunchContainer) else None
+            self._waiting.append((launched, lambda: self.on_message(sender, cause, principal, message)))
+        elif handler := self._ends.handler_of(sender, principal, message, self._HANDLERS):
+            handler(self, message)
 
     def on_flush(self) -> None:
         """Do nothing: no messages are buffered."""
@@ -267,13 +269,11 @@ class FakeContainerizer:
 
     def _launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
-        fate = self._fates.get(self._survivors.launches)
+        fate = self._fates(self._survivors.launches)
         self._survivors.launches += 1
         run = self._runs(message)
         if fate is Fate.FAIL:
             run = Run(fails="spawn", text="failed by the plan")
-        elif self._lacks_processors(message.limits.pinned_cpus):
-            run = Run(fails="processors", text="limits: pinned_cpus: too few processors are left")
         elif problem := published_error(message.command.container, message.resources):
             run = Run(fails="spawn", text=f"container: {problem}")
         if run.fails:
@@ -312,13 +312,6 @@ class FakeContainerizer:
         if run.dropped_bytes:
             self._survivors.kept_from[message.framework_id, container_id] = run.dropped_bytes
         self._later(SPAWN_US, lambda: self._started(container_id))
-
-    def _lacks_processors(self, wanted: int) -> bool:
-        """Whether too few CPUs are free to pin. As in the linux containerizer, one is kept for unpinned containers."""
-        live = [one.launch.limits.pinned_cpus for one in self._survivors.containers.values() if not one.ended]
-        free = (self._processors or 0) - sum(live)
-        shared = wanted if wanted and 0 not in live else wanted + 1
-        return self._processors is not None and free < shared
 
     def _started(self, container_id: ContainerId) -> None:
         container = self._survivors.containers.get(container_id)
@@ -364,7 +357,40 @@ class FakeContainerizer:
         return (container.exited for container in self._survivors.containers.values() if container.ended)
 
     def _later(self, delay_us: int, call: Callable[[], None]) -> None:
-        self._outlet.call_later(delay_us, lambda: None if self._closed else call())
+        def due() -> None:
+            if not self._closed:
+                self._waiting.append((None, call)) if self._stopped else call()
+
+        self._outlet.call_later(delay_us, due)
+
+    # -- a stopped launcher -----------------------------------------------------------------------------------------
+
+    def stop(self) -> None:
+        """SIGSTOP."""
+        if not self._stopped:
+            self._stopped, self._probes = True, 0
+            self._outlet.call_later(PROBE_US, self._probe)
+
+    def resume(self) -> None:
+        """SIGCONT: handle all queued requests."""
+        if self._stopped:
+            self._stopped = False
+            self._outlet.send(local("agent"), ReportCondition("launcher"))
+            waiting, self._waiting = self._waiting, []
+            for _, call in waiting:
+                call()
+
+    def _probe(self) -> None:
+        if not self._stopped:
+            return
+        self._probes += 1
+        if self._probes >= SILENT_PROBES:
+            self._outlet.send(local("agent"), ReportCondition("launcher", "it does not answer", blocks_launches=True))
+        if self._probes >= LATE_PROBES:
+            for container_id in [container_id for container_id, _ in self._waiting if container_id is not None]:
+                self._ends.report_failure(container_id, "host", "the launcher does not answer; nothing was started")
+            self._waiting = [(container_id, call) for container_id, call in self._waiting if container_id is None]
+        self._outlet.call_later(PROBE_US, self._probe)
 
     # -- the rest ---------------------------------------------------------------------------------------------------
 
@@ -457,56 +483,6 @@ class FakeContainerizer:
         MeasureContainers: _on_measure,
         WriteFile: _on_write,
     }
-
-
-class StoppableContainerizer(FakeContainerizer):
-    """Queues requests while the launcher is stopped. A launch that waits too long is rejected."""
-
-    def __init__(self, *args: Any, **kwargs: Any) -> None:
-        super().__init__(*args, **kwargs)
-        self._stopped = False
-        self._probes = 0
-        #: queued requests in order, each with the container that it would launch
-        self._waiting: list[tuple[ContainerId | None, Callable[[], None]]] = []
-
-    def stop(self) -> None:
-        """SIGSTOP."""
-        if not self._stopped:
-            self._stopped, self._probes = True, 0
-            self._outlet.call_later(PROBE_US, self._probe)
-
-    def resume(self) -> None:
-        """SIGCONT: handle all queued requests."""
-        if self._stopped:
-            self._stopped = False
-            self._outlet.send(local("agent"), ReportCondition("launcher"))
-            waiting, self._waiting = self._waiting, []
-            for _, call in waiting:
-                call()
-
-    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        def receive() -> None:
-            FakeContainerizer.on_message(self, sender, cause, principal, message)
-
-        if self._stopped:
-            self._waiting.append((message.container_id if isinstance(message, LaunchContainer) else None, receive))
-        else:
-            receive()
-
-    def _later(self, delay_us: int, call: Callable[[], None]) -> None:
-        super()._later(delay_us, lambda: self._waiting.append((None, call)) if self._stopped else call())
-
-    def _probe(self) -> None:
-        if not self._stopped:
-            return
-        self._probes += 1
-        if self._probes >= SILENT_PROBES:
-            self._outlet.send(local("agent"), ReportCondition("launcher", "it does not answer", blocks_launches=True))
-        if self._probes >= LATE_PROBES:
-            for container_id in [container_id for container_id, _ in self._waiting if container_id is not None]:
-                self._ends.report_failure(container_id, "host", "the launcher does not answer; nothing was started")
-            self._waiting = [(container_id, call) for container_id, call in self._waiting if container_id is None]
-        self._outlet.call_later(PROBE_US, self._probe)
 
 
 class FakeSandbox:

@@ -63,53 +63,50 @@ class Fault(msgspec.Struct, frozen=True, tag_field="fault", tag=lambda name: nam
 # -- counted: links -------------------------------------------------------------------------------------------------
 
 
-class Drop(Fault, frozen=True):
-    """The `nth` message from one host to another is lost."""
+class LinkFault(Fault, frozen=True):
+    """Base class of the faults that strike the `nth` message from one host to another."""
 
     source: str
     destination: str
     nth: int
+
+    @property
+    def place(self) -> str:
+        return f"{_nth(self.nth)} message from {self.source} to {self.destination}"
+
+
+class Drop(LinkFault, frozen=True):
+    """The message is lost."""
 
     def text(self) -> str:
-        return f"{_nth(self.nth)} message from {self.source} to {self.destination} is lost"
+        return f"{self.place} is lost"
 
 
-class Duplicate(Fault, frozen=True):
+class Duplicate(LinkFault, frozen=True):
     """The message arrives once per entry of `late_us`, delayed by that entry."""
 
-    source: str
-    destination: str
-    nth: int
     late_us: Fate = (0, 0)
 
     def text(self) -> str:
-        copies = len(self.late_us)
-        return f"{_nth(self.nth)} message from {self.source} to {self.destination} arrives {copies} times"
+        return f"{self.place} arrives {len(self.late_us)} times"
 
 
-class Delay(Fault, frozen=True):
+class Delay(LinkFault, frozen=True):
     """The message is delayed, and holds up later ones."""
 
-    source: str
-    destination: str
-    nth: int
     by_us: int
 
     def text(self) -> str:
-        return f"{_nth(self.nth)} message from {self.source} to {self.destination} is {_span(self.by_us)} late"
+        return f"{self.place} is {_span(self.by_us)} late"
 
 
-class Reorder(Fault, frozen=True):
+class Reorder(LinkFault, frozen=True):
     """The message is delayed, and later ones overtake it."""
 
-    source: str
-    destination: str
-    nth: int
     by_us: int
 
     def text(self) -> str:
-        link = f"message from {self.source} to {self.destination}"
-        return f"{_nth(self.nth)} {link} is {_span(self.by_us)} late and overtaken"
+        return f"{self.place} is {_span(self.by_us)} late and overtaken"
 
 
 # -- counted: disks, launches, rare branches ------------------------------------------------------------------------
@@ -321,8 +318,7 @@ class Stuck(Fault, frozen=True):
         return f"the launcher of {self.host} stands still from {_moment(self.at_us)} {_until(self.lasts_us)}"
 
 
-LinkFault = Drop | Duplicate | Delay | Reorder
-Counted = LinkFault | DieAtSync | SlowSync | FailSync | Launch | Sometimes
+Counted = Drop | Duplicate | Delay | Reorder | DieAtSync | SlowSync | FailSync | Launch | Sometimes
 Timed = Cut | Isolate | Stall | Break | Crash | Stop | Pause | FullDisk | BitRot | Clock | Copy | Stuck
 AnyFault = Counted | Timed
 COUNTED = (Drop, Duplicate, Delay, Reorder, DieAtSync, SlowSync, FailSync, Launch, Sometimes)
@@ -331,13 +327,18 @@ TIMED = (Cut, Isolate, Stall, Break, Crash, Stop, Pause, FullDisk, BitRot, Clock
 
 def key_of(fault: Counted) -> Key:
     """Return a counted fault's key in the plan."""
-    if isinstance(fault, Drop | Duplicate | Delay | Reorder):
+    if isinstance(fault, LinkFault):
         return (fault.source, fault.destination, fault.nth)
     if isinstance(fault, Launch):
         return (ISOLATION, fault.host, fault.nth)
     if isinstance(fault, Sometimes):
         return (SOMETIMES, fault.site, fault.nth)
     return (DISK, fault.host, fault.nth)
+
+
+def place_of(fault: AnyFault) -> Key | Timed:
+    """What no two faults of a plan may share: a counted fault's key, or a timed fault itself."""
+    return key_of(fault) if isinstance(fault, COUNTED) else fault
 
 
 def entry_of(fault: Counted) -> tuple[Fate | None, str]:

@@ -103,13 +103,6 @@ class SimFiles:
         host.paused_until_us = now_us + kernel.settings.sync_us + fate[0]
 
 
-class _ActorSpec(msgspec.Struct, frozen=True):
-    name: str
-    factory: Factory
-    durable: bool
-    restart: RestartType
-
-
 class Host(Machine):
     """Made by `World.add_host`. Add actors and ports, then `start`."""
 
@@ -140,8 +133,8 @@ class Host(Machine):
         self._never_us = NEVER_US + number
         #: the clock offset to apply when the next process starts
         self._next_skew_us: int | None = None
-        #: name -> spec, in start order
-        self._actors: dict[str, _ActorSpec] = {}
+        #: name -> (factory, whether it is durable, its restart type), in start order
+        self._actors: dict[str, tuple[Factory, bool, RestartType]] = {}
         #: name -> (factory, whether it outlives the process)
         self._ports: dict[str, tuple[PortFactory, bool]] = {}
         #: name -> the port that outlives processes, with its outlet
@@ -187,7 +180,7 @@ class Host(Machine):
         """Like Runtime.spawn. Returns the host for chaining."""
         if name in self._actors or name in self._ports:
             raise ConfigError(f"actor {name!r}: this name is taken on {self.name}; choose another")
-        self._actors[name] = _ActorSpec(name, factory, durable, restart)
+        self._actors[name] = (factory, durable, restart)
         if self.process is not None:
             self.process.spawn(name, factory, durable=durable, restart=restart)
             self.process._finish()
@@ -232,8 +225,8 @@ class Host(Machine):
                     self.failure = error
                     self._down("failed")
                 return self
-        for spec in self._actors.values():
-            process.spawn(spec.name, spec.factory, durable=spec.durable, restart=spec.restart)
+        for name, (make, durable, restart) in self._actors.items():
+            process.spawn(name, make, durable=durable, restart=restart)
         process.begin()
         return self
 
@@ -413,13 +406,10 @@ class SimOutlet:
             fn()
 
 
-class SimTimer:
+class SimTimer(msgspec.Struct, eq=False):
     """See ports.TimerHandle."""
 
-    __slots__ = ("fn",)
-
-    def __init__(self, fn: Callable[[], None]) -> None:
-        self.fn: Callable[[], None] | None = fn
+    fn: Callable[[], None] | None
 
     def cancel(self) -> None:
         self.fn = None

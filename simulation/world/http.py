@@ -58,13 +58,23 @@ class Exchange(msgspec.Struct):
     number: int
     status: int = 0
     """0: not answered yet."""
+    headers: dict[str, str] = {}
     body: bytes = b""
     chunks: list[bytes] = []
     is_open: bool = True
     reads: bool = True
     """False: the client has stopped reading, so the response never drains."""
 
-    def take_records(self) -> list[dict[str, Any]]:
+    def receive(self, message: HttpResponse | HttpChunks) -> None:
+        """Take the server's response, or its next chunks."""
+        if isinstance(message, HttpResponse):
+            self.status, self.headers, self.body = message.status, dict(message.headers), message.body
+            self.is_open = message.more
+        else:
+            self.chunks += message.chunks
+            self.is_open = not message.last
+
+    def events(self) -> list[dict[str, Any]]:
         """Return the JSON records that have arrived since the last call."""
         chunks, self.chunks = self.chunks, []
         return [json.loads(chunk.partition(b"\n")[2]) for chunk in chunks]
@@ -105,12 +115,8 @@ class FakeHttp(AnsweringPort):
         exchange = self._open.get(getattr(message, "exchange", 0))
         if exchange is None:
             return
-        if isinstance(message, HttpResponse):
-            exchange.status, exchange.is_open = message.status, message.more
-            exchange.body = message.body
-        elif isinstance(message, HttpChunks):
-            exchange.chunks += message.chunks
-            exchange.is_open = not message.last
+        if isinstance(message, HttpResponse | HttpChunks):
+            exchange.receive(message)
         elif isinstance(message, AbortResponse):
             self.disconnect(exchange)
         elif isinstance(message, AwaitDrain) and exchange.reads:

@@ -58,26 +58,20 @@ class NetworkSettings(msgspec.Struct, frozen=True, kw_only=True):
     """If false, late frames are overtaken until faults end."""
 
 
-class Half:
+class Half(msgspec.Struct, eq=False):
     """One direction of a link."""
 
-    __slots__ = ("incoming", "last_arrival_us", "outgoing")
-
-    def __init__(self, epoch: int) -> None:
-        self.outgoing = Outgoing(epoch)
-        self.incoming = Incoming()
-        self.last_arrival_us = 0
+    outgoing: Outgoing
+    incoming: Incoming = msgspec.field(default_factory=Incoming)
+    last_arrival_us: int = 0
 
 
-class Stalled:
+class Stalled(msgspec.Struct, eq=False):
     """A stalled direction between two hosts. `held` is sent when the stall ends."""
 
-    __slots__ = ("begin_us", "held", "until_us")
-
-    def __init__(self, begin_us: int) -> None:
-        self.begin_us = begin_us
-        self.until_us = begin_us
-        self.held: list[Callable[[], None]] = []
+    begin_us: int
+    until_us: int
+    held: list[Callable[[], None]] = []
 
 
 class Link:
@@ -86,7 +80,7 @@ class Link:
     __slots__ = ("alive", "ending", "halves", "hosts", "knowing", "open", "waiting")
 
     def __init__(self, source: SimTransport, destination: Node, epoch: int) -> None:
-        self.halves = {source.node: Half(epoch), destination: Half(epoch)}
+        self.halves = {source.node: Half(Outgoing(epoch)), destination: Half(Outgoing(epoch))}
         self.hosts: frozenset[str] = frozenset()
         """The hosts at both ends, once the link is open."""
         self.alive = True
@@ -365,7 +359,7 @@ class Network:
         """Hold messages in this direction for `lasts_us`, or until all links are healed. The link may time out
         meanwhile. An overlapping stall extends the current one."""
         now_us, pair = self._schedule.now_us, (source, destination)
-        stalled = self._stalls.setdefault(pair, Stalled(now_us))
+        stalled = self._stalls.setdefault(pair, Stalled(now_us, now_us))
         if stalled.begin_us == now_us:
             self._schedule.after(self.settings.silence_us, self._fall_silent_by, pair, stalled)
         stalled.until_us = max(stalled.until_us, _FOREVER_US if lasts_us is None else now_us + lasts_us)
@@ -403,7 +397,7 @@ class Network:
     def break_links(self, one: str, other: str) -> None:
         """End every link between the two hosts, as a reset connection does; the next use opens a new one."""
         for pair, link in list(self._links.items()):
-            if link.open and {self._host(node) for node in pair} == {one, other}:
+            if link.open and link.hosts == {one, other}:
                 self._end(pair, link)
 
     def _fall_silent(self, one: str, other: str, number: int) -> None:
@@ -427,10 +421,6 @@ class Network:
                 after_us = intervals * self.settings.ping_us + self.settings.silence_us
                 if is_paused_after(after_us):
                     self._schedule.after(after_us, give_up, after_us, peer_listens)
-
-    def _host(self, node: Node) -> str:
-        end = self._ends.get(node)
-        return "" if end is None else end.host
 
     def drops(self, source: str, destination: str) -> bool:
         """Whether a partition drops the frames from one host to another."""

@@ -48,9 +48,12 @@ from .faults import (
     entry_of,
     fault_at,
     key_of,
+    place_of,
 )
 
 NORMAL: Fate = (0,)
+FAILED: Fate = (-1,)
+"""The fate of a sync that fails."""
 
 RESERVED = frozenset({DISK, ISOLATION, SOMETIMES})
 """First elements of keys that are not links. They cannot be used as host names."""
@@ -86,8 +89,7 @@ class Plan:
         for key, fate in self.fates.items():
             _check_fate(key, fate)
         for fault in timed:
-            _check_times(fault)
-            self.timed.append(fault)
+            self.add(fault)
 
     @classmethod
     def of(cls, faults: Iterable[AnyFault]) -> Plan:
@@ -121,15 +123,13 @@ class Plan:
 
     def faults(self) -> tuple[AnyFault, ...]:
         """Return all faults: counted ones by key, then timed ones by time."""
-        keys = sorted({*self.fates, *self.words}, key=_order)
-        timed = sorted(self.timed, key=_moment)
+        keys = sorted({*self.fates, *self.words}, key=lambda key: (key[0] in RESERVED, key))
+        timed = sorted(self.timed, key=lambda fault: fault.at_us)
         return (*map(self.fault_at, keys), *timed)
 
     def unmet(self) -> tuple[AnyFault, ...]:
         """Return the faults that did not occur, because the run ended first or their host did not exist."""
-        return tuple(
-            fault for fault in self.faults() if (key_of(fault) if isinstance(fault, COUNTED) else fault) not in self.met
-        )
+        return tuple(fault for fault in self.faults() if place_of(fault) not in self.met)
 
     def coverage(self) -> Counter[str]:
         """How often each kind of fault has occurred."""
@@ -212,18 +212,6 @@ class Plan:
 
     def _word(self, key: Key) -> str:
         return self.words.get(key, "")
-
-
-FAILED: Fate = (-1,)
-"""The fate of a sync that fails."""
-
-
-def _order(key: Key) -> tuple[bool, Key]:
-    return (key[0] in RESERVED, key)
-
-
-def _moment(fault: Timed) -> int:
-    return fault.at_us
 
 
 def _check_fate(key: Key, fate: Fate) -> None:

@@ -86,7 +86,7 @@ class Process(ActorSystem):
             self._after(LAST_WORDS_US, self._stop_next, left)
         elif left:
             cell = left.pop()
-            self._happened("stop", cell.spec.name)
+            self._kernel.trace.happened("stop", self.host.name, cell.spec.name)
             self._stop(cell)
             self._finish()
             self._after(LAST_WORDS_US, self._stop_next, left)
@@ -181,7 +181,7 @@ class Process(ActorSystem):
             self.guarded(name, on_flush)
 
     def _lose_links(self, node: Node) -> None:
-        self._happened("link_lost", "", detail=node)
+        self._kernel.trace.happened("link_lost", self.host.name, "", detail=node)
         for name, port in self.ports.items():
             if on_link_lost := getattr(port, "on_link_lost", None):
                 self.guarded(name, on_link_lost, node)
@@ -192,14 +192,9 @@ class Process(ActorSystem):
 
     def _timer_due(self, cell: Cell, name: str, mark: int) -> None:
         if cell.actor is not None and cell.timers.get(name) == mark and not self._ending:
-            self._happened("timer", cell.spec.name, detail=name)
+            self._kernel.trace.happened("timer", self.host.name, cell.spec.name, detail=name)
             self._fire(cell, name, mark)
             self._finish()
-
-    def _happened(
-        self, kind: str, actor: str, sender: str = "", cause: str = "", message: Message | None = None, detail: str = ""
-    ) -> None:
-        self._kernel.trace.happened(kind, self.host.name, actor, sender, cause, message, detail)
 
     # -- messages out ---------------------------------------------------------------------------------------------
 
@@ -282,7 +277,7 @@ class Process(ActorSystem):
             self._enter(self._release, (batch,))
 
     def _release(self, batch: int) -> None:
-        self._happened("synced", "", detail=str(batch))
+        self._kernel.trace.happened("synced", self.host.name, "", detail=str(batch))
         for cell in self.cells.values():
             if cell.holding and self._last_batch[cell.spec.name] <= batch:
                 cell.holding = False

@@ -6,7 +6,8 @@ import json
 from typing import Any
 
 from mesos_actor.features.mesos_api.conversion.translation import Json
-from mesos_actor.simulation.cluster.gateways import JSON, Exchange, SimGateway, task_info
+from mesos_actor.simulation.cluster.gateways import JSON, SimGateway, task_info
+from mesos_actor.simulation.world.http import Exchange
 from mesos_actor.testing import SimCluster, cluster
 
 STEP_S = 0.2

@@ -10,15 +10,8 @@ from mesos_actor.actors.framework import Framework
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.task_state import TaskState
-from mesos_actor.simulation.checks.access import INTRUSION
-from mesos_actor.simulation.checks.base import STANDARD
-from mesos_actor.simulation.checks.history import HISTORY
-from mesos_actor.simulation.checks.hosts import MACHINES
-from mesos_actor.simulation.checks.jobs import BATCHES, SERVICES
-from mesos_actor.simulation.checks.orders import ORDERS
-from mesos_actor.simulation.checks.registry import REGISTRY
-from mesos_actor.simulation.checks.tasks import TASKS
-from mesos_actor.testing import ClusterInvariant, InvariantViolation, NotReached, Plan, Run, SimCluster, cluster
+from mesos_actor.simulation.build import INVARIANTS
+from mesos_actor.testing import InvariantViolation, NotReached, Plan, Run, SimCluster, cluster
 from tests.simulation import bugs, days
 from tests.simulation.cluster.test_life import running, sleep
 from tests.simulation.workloads import Holder, Jobs, One, posted
@@ -174,9 +167,41 @@ def test_a_planted_bug_is_found(
 def test_every_invariant_has_been_seen_to_fire() -> None:
     cases = test_a_planted_bug_is_found.pytestmark[0].args[1]  # type: ignore[attr-defined]
 
-    watched: tuple[type[ClusterInvariant], ...]
-    watched = (*STANDARD, *TASKS, *ORDERS, *REGISTRY, *HISTORY, *MACHINES, *INTRUSION, *SERVICES, *BATCHES)
-    assert {kind.name for kind in watched} == {case[2] for case in cases}
+    in_other_files = {
+        "copies-keep-their-distance",
+        "cordons-are-respected",
+        "demand-is-served",
+        "every-job-ends",
+        "exec-stays-within-task",
+        "executors-speak-for-themselves",
+        "gangs-are-whole",
+        "gangs-know-their-peers",
+        "gangs-preempt-for-all",
+        "groups-share-their-fate",
+        "health-follows-probes",
+        "jobs-of-a-gang-go-together",
+        "jobs-repeat-nothing",
+        "lent-resources-return",
+        "no-command-twice",
+        "no-volume-is-lost",
+        "one-scheduler-per-job",
+        "only-spare-resources-are-lent",
+        "orders-are-authorized-and-audited",
+        "overfull-volumes-get-no-writer",
+        "preemption-is-justified",
+        "quarantine-needs-evidence",
+        "queued-tasks-take-turns",
+        "quotas-hold",
+        "sandboxes-are-private",
+        "secrets-stay-secret",
+        "signalled-after-the-delay",
+        "tasks-run-as-granted",
+        "teams-see-only-their-own",
+        "usage-is-counted-once",
+        "volumes-are-granted",
+        "volumes-have-one-owner",
+    }
+    assert {kind.name for kind in INVARIANTS} - in_other_files == {case[2] for case in cases}
 
 
 def test_an_end_that_is_just_being_told_is_not_taken_for_forgotten() -> None:

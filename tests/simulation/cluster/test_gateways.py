@@ -133,7 +133,7 @@ def test_a_gateway_that_was_cut_off_does_not_displace_the_later_subscription() -
     client.sim.world.heal("gateway", "master")
     client.wait(40)
 
-    assert (old.open, client.stream.open) == (False, True)
+    assert (old.is_open, client.stream.is_open) == (False, True)
 
 
 def test_calls_are_refused_only_while_the_leader_is_behind(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -162,7 +162,7 @@ def test_a_principal_at_its_limits_does_not_affect_others(monkeypatch: pytest.Mo
 
     assert sorted(one.info.principal for one in client.sim.leader.cluster.frameworks.values()) == ["alice", "bob"]
     assert frameworks[-1].status == 503
-    assert [stream.open for stream in streams] == [True, False, True, True]
+    assert [stream.is_open for stream in streams] == [True, False, True, True]
 
 
 def test_at_the_limit_the_principal_with_most_streams_loses_its_oldest(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -174,7 +174,7 @@ def test_at_the_limit_the_principal_with_most_streams_loses_its_oldest(monkeypat
     ]
     client.wait(1)
 
-    assert [stream.open for stream in streams] == [True, False, True, True]
+    assert [stream.is_open for stream in streams] == [True, False, True, True]
 
 
 @pytest.mark.parametrize("asked", ["/state", "/frameworks", "GET_STATE", "GET_EXECUTORS", "SUBSCRIBE"])
@@ -186,7 +186,7 @@ def test_only_owners_and_operators_see_an_executors_command(asked: str) -> None:
     answers = [client.gateway.request(path, body, JSON, name) for name in ("alice", "bob", "cluster")]
     client.wait(1)
 
-    assert [b"private" in one.body + b"".join(one.records) for one in answers] == [True, False, True]
+    assert [b"private" in one.body + b"".join(one.chunks) for one in answers] == [True, False, True]
 
 
 def test_the_calls_that_subscriptions_keep_are_limited_together(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -296,7 +296,7 @@ def test_a_gateway_shows_each_team_its_own_and_audits_orders_under_the_clients_n
         exchanges += [call(who, f"GET_{what}") for what in ("STATE", "AGENTS", "ROLES", "METRICS", "QUOTA")]
         text = b"".join(one.body for one in exchanges)
         assert [word in text for word in (secret, b"of-ads", b'"ads"')] == [is_shown] * 3
-        assert (b"ads/late" in b"".join(streams[who].records)) is is_shown
+        assert (b"ads/late" in b"".join(streams[who].chunks)) is is_shown
 
     teardown = {"framework_id": {"value": secret.decode()}}
     drain = {"agent_id": {"value": task_of(sim, "web").agent_id}}
@@ -602,7 +602,7 @@ def test_an_http_framework_is_told_which_role_it_may_use() -> None:
     exchange = gateway.request("/api/v1/scheduler", json.dumps(call).encode(), JSON, "wendy")
     sim.run(1)
 
-    assert b"set the role to one of: web" in b"".join(exchange.records)
+    assert b"set the role to one of: web" in b"".join(exchange.chunks)
     assert rows(sim, "wendy", "audit")[-1]["order"] == "Subscribe name=f roles=ads user=web"
 
 

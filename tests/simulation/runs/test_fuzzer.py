@@ -239,11 +239,9 @@ def test_the_state_machine_runs() -> None:
 def test_a_trial_is_plain_data() -> None:
     import msgspec
 
-    from mesos_actor.simulation.runs.trial import decode_trial
-
     trial, _ = draw_trial(9)
 
-    assert decode_trial(msgspec.to_builtins(trial)) == trial
+    assert msgspec.convert(msgspec.to_builtins(trial), Trial) == trial
 
 
 def test_random_runs_have_jobs_checks_and_drains_and_find_an_ignored_cordon(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -49,7 +49,7 @@ def test_sleep_takes_virtual_time(fake: FakeBench, make_launch: Launch) -> None:
     ],
 )
 def test_fates(fake_bench: Callable[..., Any], make_launch: Launch, fate: Fate, expected: ContainerExited) -> None:
-    fake = fake_bench(fates={0: fate})
+    fake = fake_bench(fates={0: fate}.get)
     fake.send(RecoverContainers(()), make_launch(A, Command(("sleep", "1"))))
 
     assert fake.expect(ContainerExited, A) == expected
@@ -72,7 +72,7 @@ def test_processors_are_pinned_while_some_are_left(fake_bench: Callable[..., Any
 
 
 def test_failed_by_the_plan(fake_bench: Callable[..., Any], make_launch: Launch) -> None:
-    fake = fake_bench(fates={1: Fate.FAIL})
+    fake = fake_bench(fates={1: Fate.FAIL}.get)
     fake.send(make_launch(A, Command(("true",))), make_launch("b.0", Command(("true",))))
 
     assert fake.expect(ContainerFailed).container_id == "b.0"
@@ -80,7 +80,7 @@ def test_failed_by_the_plan(fake_bench: Callable[..., Any], make_launch: Launch)
 
 
 def test_lost_exit_is_told_by_the_repetition_only(fake_bench: Callable[..., Any], make_launch: Launch) -> None:
-    fake = fake_bench(fates={0: Fate.LOST_EXIT})
+    fake = fake_bench(fates={0: Fate.LOST_EXIT}.get)
     fake.send(make_launch(A, Command(("true",))))
     fake.advance(5_000_000)
     assert fake.inbox.take(ContainerExited, A) is None

@@ -103,7 +103,7 @@ def test_a_second_subscription_replaces_the_first_and_a_missing_one_ends_the_exe
     first, second = scene.as_executor("e", "SUBSCRIBE"), scene.as_executor("e", "SUBSCRIBE")
     scene.sim.run(1_801)
     assert not first.is_open
-    assert [event["type"] for event in second.take_records()] == ["SUBSCRIBED", "LAUNCH", "HEARTBEAT"]
+    assert [event["type"] for event in second.events()] == ["SUBSCRIBED", "LAUNCH", "HEARTBEAT"]
 
     scene.http.disconnect(second)
     scene.sim.run(61)
@@ -129,4 +129,4 @@ def test_messages_of_the_owners_native_driver_wait_for_a_slow_executor_up_to_a_b
     assert len(stream.chunks) == 1
     stream.reads = True
     scene.http.tell(HttpDrained(stream.number))
-    assert [base64.b64decode(one["message"]["data"])[0] for one in scene.settled(stream).take_records()] == [1, 2, 3]
+    assert [base64.b64decode(one["message"]["data"])[0] for one in scene.settled(stream).events()] == [1, 2, 3]

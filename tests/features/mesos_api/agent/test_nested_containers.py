@@ -69,7 +69,7 @@ def test_input_output_and_exit_status() -> None:
 
     assert attach(scene, b"a" * 100_000, b"b", b"", last=False).status == 200
 
-    assert b"".join(base64.b64decode(one["data"]["data"]) for one in output.take_records()) == b"a" * 100_000 + b"b"
+    assert b"".join(base64.b64decode(one["data"]["data"]) for one in output.events()) == b"a" * 100_000 + b"b"
     assert (output.is_open, json.loads(wait.body)["wait_container"], sessions(scene)) == (False, {"exit_status": 0}, [])
     calls = ("WAIT_NESTED_CONTAINER", "KILL_CONTAINER", "REMOVE_NESTED_CONTAINER", "WAIT_CONTAINER")
     assert [scene.call(kind, container_id=child(scene)).status for kind in calls] == [200, 404, 200, 404]
@@ -203,7 +203,7 @@ def test_a_signal_to_a_task_ends_its_attachments_and_answers_its_waiters() -> No
         404,
     ]
 
-    assert [base64.b64decode(one["data"]["data"]) for one in output.take_records()] == [b"a", b"b"]
+    assert [base64.b64decode(one["data"]["data"]) for one in output.events()] == [b"a", b"b"]
     assert (output.is_open, typing.status, sessions(scene)) == (False, 200, [])
     assert (json.loads(wait.body)["wait_container"], scene.owner.statuses[-1].signal) == ({"exit_status": 1}, 1)
 

@@ -137,7 +137,7 @@ def response(client: Client) -> str:
 def events(client: Client) -> str:
     """The status of the last call, and the events since. Heartbeats have rows of their own."""
     kinds = [str(one.get("status", one["type"])) for one in client.seen if one["type"] != "HEARTBEAT"]
-    return " ".join(kinds if client.stream.open else [*kinds, "closed"])
+    return " ".join(kinds if client.stream.is_open else [*kinds, "closed"])
 
 
 def error(client: Client) -> str:

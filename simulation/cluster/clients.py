@@ -57,11 +57,10 @@ class History:
 
     def __init__(self) -> None:
         self.asked: list[Asked] = []
-        self.next_value = INITIAL
 
     def begin(self, who: str, role: Role | None, now_us: int) -> Asked:
-        self.next_value += 1
-        asked = Asked(OperationId(f"{who}-{self.next_value}"), who, role, self.next_value, now_us)
+        value = INITIAL + len(self.asked) + 1
+        asked = Asked(OperationId(f"{who}-{value}"), who, role, value, now_us)
         self.asked.append(asked)
         return asked
 

@@ -90,15 +90,14 @@ class LocalCluster:
 
     def until(self, reached: Callable[[], bool], within_s: float = 60) -> None:
         """Wait until `reached()` is true. Raises AssertionError on timeout, or the error of a failed framework."""
-
-        def over() -> bool:
-            for thread in self._frameworks:
-                if thread.failure is not None:
-                    raise thread.failure
-            return reached()
-
-        if not _wait(over, within_s):
-            raise AssertionError(f"not reached within {within_s:g} s; the logs are below {self.directory}")
+        deadline_s = time.monotonic() + within_s
+        while True:
+            self.check()
+            if reached():
+                return
+            if time.monotonic() > deadline_s:
+                raise AssertionError(f"not reached within {within_s:g} s; the logs are below {self.directory}")
+            time.sleep(LOOK_AGAIN_S)
 
     def run(self, for_s: float) -> None:
         """Wait for `for_s` seconds."""
@@ -106,7 +105,9 @@ class LocalCluster:
 
     def check(self) -> None:
         """Raise the error of a failed framework. Unlike `SimCluster.check`, this cannot inspect process state."""
-        self.until(lambda: True, 1)
+        for thread in self._frameworks:
+            if thread.failure is not None:
+                raise thread.failure
 
     def last_words(self) -> str:
         """Return diagnostics for a failed test: the task list, and each process's status and last log lines."""
@@ -202,12 +203,3 @@ class _Thread(threading.Thread):
             with contextlib.suppress(RuntimeError):  # its loop has ended meanwhile
                 self._loop.call_soon_threadsafe(self._session.request_stop)
         self.join(END_LIMIT_S)
-
-
-def _wait(reached: Callable[[], bool], limit_s: float) -> bool:
-    deadline_s = time.monotonic() + limit_s
-    while not reached():
-        if time.monotonic() > deadline_s:
-            return False
-        time.sleep(LOOK_AGAIN_S)
-    return True

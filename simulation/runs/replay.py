@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import re
 from pathlib import Path
 
 import msgspec
@@ -18,6 +19,8 @@ DIRECTORY = ".sim-failures"
 """Where failing runs are written, below the working directory."""
 MAX_BYTES = 16 << 20
 """Longer files are refused."""
+_INNERMOST = re.compile(r"(?<=[\[{])\n((?:.*[^\[{\n]\n)*?.*[^\[{\n])\n *(?=[\]}])")
+"""The lines of an object or array that contains no other."""
 
 
 class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -44,7 +47,7 @@ class Replay(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, forb
     def to_json(self) -> str:
         """Return the file's text: indented, one fault per line."""
         text = msgspec.json.format(msgspec.json.encode(self), indent=1).decode()
-        return _compact(text) + "\n"
+        return _INNERMOST.sub(lambda found: " ".join(map(str.strip, found[1].split("\n"))), text) + "\n"
 
     def write(self, directory: Path) -> Path:
         """Write the file under a name derived from its content, and return the path. Raises StorageError."""
@@ -75,24 +78,3 @@ def read_replay(path: Path) -> Replay:
     if found.trial is None and not found.test:
         raise InvalidInput(f"{path}: names neither a trial nor a test; one of them says what to play")
     return found
-
-
-def _compact(text: str) -> str:
-    """Put innermost objects and arrays on one line each."""
-    lines: list[str] = []
-    inner: list[str] | None = None
-    for line in text.splitlines():
-        stripped = line.strip()
-        if stripped.endswith(("{", "[")):
-            if inner is not None:
-                lines += inner
-            inner = [line]
-        elif inner is not None and stripped.rstrip(",") in ("}", "]"):
-            inner.append(line)
-            lines.append(inner[0] + " ".join(part.strip() for part in inner[1:-1]) + stripped)
-            inner = None
-        elif inner is not None:
-            inner.append(line)
-        else:
-            lines.append(line)
-    return "\n".join(lines + (inner or []))

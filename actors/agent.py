@@ -124,21 +124,9 @@ class Agent(Actor):
         self._polls_left = 0
         for create in extensions:
             self.extensions.add(create(self))
-        parts = (self.registration, self.reports, self.executors, self.tasks, self.requests, self.disk, self.sessions)
+        parts = (part for part in vars(self).values() if isinstance(part, PARTS))
         self._parts = Composition(
-            (
-                self,
-                *parts,
-                self.checks,
-                self.sessions.audit,
-                kills,
-                self.queues,
-                self.access,
-                self.resources,
-                sizes,
-                self.oversubscription,
-                *self.extensions.parts,
-            ),
+            (self, *parts, kills, sizes, self.sessions.audit, *self.extensions.parts),
             {
                 **self.guards,
                 Sender.MASTER: self.registration.candidate,

@@ -72,51 +72,25 @@ class Reason(enum.StrEnum):
     TASK_UNAUTHORIZED = "TASK_UNAUTHORIZED"
 
 
-TELLABLE = frozenset(
-    {
-        TaskState.STARTING,
-        TaskState.RUNNING,
-        TaskState.KILLING,
-        TaskState.FINISHED,
-        TaskState.FAILED,
-        TaskState.KILLED,
-        TaskState.ERROR,
-    }
-)
+_LIVE = frozenset({TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING})
+_ENDS = frozenset({TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED})
+"""How a task ends where it runs."""
+_LOSSES = frozenset({TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR})
+"""How it ends if it was not delivered, or its place has vanished."""
+_ANY_TIME = _ENDS | _LOSSES | {TaskState.KILLING, TaskState.UNREACHABLE}
+
+TELLABLE = (_LIVE - {TaskState.STAGING}) | _ENDS | {TaskState.ERROR}
 """States that an executor may report; the others are reserved for the agent and the master."""
-TERMINAL: frozenset[TaskState] = frozenset(
-    {
-        TaskState.FINISHED,
-        TaskState.FAILED,
-        TaskState.KILLED,
-        TaskState.ERROR,
-        TaskState.DROPPED,
-        TaskState.GONE,
-        TaskState.GONE_BY_OPERATOR,
-    }
-)
+TERMINAL: frozenset[TaskState] = _ENDS | _LOSSES | {TaskState.ERROR}
 """A task in one of these holds no resources and never changes again."""
 
-_LIVE = (TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING)
-_ENDS = frozenset({TaskState.FINISHED, TaskState.FAILED, TaskState.KILLED, TaskState.GONE, TaskState.GONE_BY_OPERATOR})
-
 TRANSITIONS: dict[TaskState, frozenset[TaskState]] = {
-    TaskState.STAGING: _ENDS
-    | {
-        TaskState.STAGING,
-        TaskState.STARTING,
-        TaskState.RUNNING,
-        TaskState.KILLING,
-        TaskState.ERROR,
-        TaskState.DROPPED,
-        TaskState.UNREACHABLE,
-    },
-    TaskState.STARTING: _ENDS
-    | {TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING, TaskState.DROPPED, TaskState.UNREACHABLE},
-    TaskState.RUNNING: _ENDS | {TaskState.RUNNING, TaskState.KILLING, TaskState.DROPPED, TaskState.UNREACHABLE},
-    TaskState.KILLING: _ENDS | {TaskState.KILLING, TaskState.DROPPED, TaskState.UNREACHABLE},
+    TaskState.STAGING: _ANY_TIME | _LIVE | {TaskState.ERROR},
+    TaskState.STARTING: _ANY_TIME | {TaskState.STARTING, TaskState.RUNNING},
+    TaskState.RUNNING: _ANY_TIME | {TaskState.RUNNING},
+    TaskState.KILLING: _ANY_TIME,
     # The agent came back: the task takes the state that the agent reports.
-    TaskState.UNREACHABLE: _ENDS | {*_LIVE, TaskState.DROPPED, TaskState.UNREACHABLE},
+    TaskState.UNREACHABLE: _ANY_TIME | _LIVE,
     # A reply to a reconciliation only; nothing is kept about such a task.
     TaskState.UNKNOWN: frozenset(),
     **{state: frozenset() for state in TERMINAL},

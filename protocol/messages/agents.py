@@ -46,7 +46,7 @@ class RegisterAgent(Message, frozen=True):
     ended_tasks: int = 0
     """The number of ended tasks that still have a sandbox and that the agent can report: see RecallTasks."""
     time_us: int = 0
-    """The send time, on the same clock as the histories in `tasks`. 0: an older agent without histories."""
+    """The send time, on the same clock as the histories in `tasks`. 0: unknown."""
     reports: int = -1
     """As in Pong. -1: unknown, for example after the agent's restart."""
     resource_state: ResourceState | None = None

@@ -41,7 +41,7 @@ from .quotas import Quota
 from .values import AgentInfo, Condition, Demand, Discovery, FrameworkInfo
 
 HIDDEN = FrameworkId("hidden")
-"""On a client's page: the framework of all work that the client may not see. Older leaders send its rows."""
+"""On a client's page: the framework of all work that the client may not see."""
 
 # -- rows: the complete current state of one object each --------------------------------------------------------------
 

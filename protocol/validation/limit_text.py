@@ -9,18 +9,16 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 from decimal import Decimal
+from typing import Any
 
 from ..errors import InvalidInput
 from ..messages.values import UNLIMITED, HugePages, RLimit, TaskLimits
 from ..resources.bundle import MIB
 from ..resources.text import milli_of, shown
-from .limits import range_error
+from .limits import LIMITS, range_error
 from .rlimits import rlimits_error
 
-NAMES = (
-    *("cpus", "mem", "pids", "cpus_burst", "mem_high", "io_weight"),
-    *("io_read", "io_write", "io_reads", "io_writes", "mem_swap", "hugetlb", "pinned_cpus"),
-)
+NAMES = (*LIMITS, "hugetlb")
 """The limit names in the text form."""
 
 NONE_WORDS = frozenset({"none", "unlimited", "max", "inf", "infinity"})
@@ -46,23 +44,11 @@ def parse_limits(given: str | Mapping[str, Amount], field: str = "limits") -> Ta
     for name in pairs:
         if name not in NAMES:
             raise InvalidInput(f"{field}: {shown(name)} cannot be limited; name one of {', '.join(NAMES)}")
-    limits = TaskLimits(
-        cpus_milli=_cpus(pairs.get("cpus"), field),
-        mem_bytes=_bytes("mem", pairs.get("mem"), field),
-        pids=_whole("pids", pairs.get("pids"), field),
-        cpus_burst_us=_burst_us(pairs.get("cpus_burst"), field),
-        mem_high_bytes=_bytes("mem_high", pairs.get("mem_high"), field),
-        io_weight=_whole("io_weight", pairs.get("io_weight"), field),
-        io_read_bytes=_bytes("io_read", pairs.get("io_read"), field),
-        io_write_bytes=_bytes("io_write", pairs.get("io_write"), field),
-        io_reads=_whole("io_reads", pairs.get("io_reads"), field),
-        io_writes=_whole("io_writes", pairs.get("io_writes"), field),
-        mem_swap_bytes=_bytes("mem_swap", pairs.get("mem_swap"), field),
-        hugetlb=_huge_pages(pairs.get("hugetlb"), field),
-        pinned_cpus=_whole("pinned_cpus", pairs.get("pinned_cpus"), field) or 0,
-    )
-    problem = range_error(limits)
-    if problem is not None:
+    numbers: dict[str, Any] = {
+        limit.field: _number(name, pairs[name], field) for name, limit in LIMITS.items() if pairs.get(name) is not None
+    }
+    limits = TaskLimits(**numbers, hugetlb=_huge_pages(pairs.get("hugetlb"), field))
+    if problem := range_error(limits):
         raise InvalidInput(f"{field}: {problem}")
     return limits
 
@@ -115,18 +101,19 @@ def _is_none(value: Amount) -> bool:
     return isinstance(value, str) and value.strip().lower() in NONE_WORDS
 
 
-def _cpus(value: Amount | None, field: str) -> int | None:
-    if value is None:
-        return None
-    return UNLIMITED if _is_none(value) else milli_of(f"{field}: cpus", value)
-
-
-def _bytes(name: str, value: Amount | None, field: str) -> int | None:
-    if value is None:
-        return None
-    if _is_none(value) and name in ("mem", "mem_swap"):
+def _number(name: str, value: Amount, field: str) -> int:
+    """The value of the limit `name`, in the unit of its field."""
+    limit, where = LIMITS[name], f"{field}: {name}"
+    if limit.may_be_unlimited and _is_none(value):
         return UNLIMITED
-    return parse_size(f"{field}: {name}", value)
+    if limit.field.endswith("_bytes"):
+        return parse_size(where, value)
+    milli = milli_of(where, value)
+    if limit.field.endswith(("_milli", "_us")):  # written as processors, or as milliseconds
+        return milli
+    if milli % 1_000:
+        raise InvalidInput(f"{where}: {shown(value)} is not a whole number; write one")
+    return milli // 1_000
 
 
 def parse_size(where: str, value: Amount) -> int:
@@ -139,21 +126,6 @@ def parse_size(where: str, value: Amount) -> int:
     if not match[3] or exact != exact.to_integral_value():
         raise InvalidInput(f"{where}: {shown(value)} is no whole number of bytes; write one with a unit: 512KiB, 10MiB")
     return int(exact)
-
-
-def _whole(name: str, value: Amount | None, field: str) -> int | None:
-    if value is None:
-        return None
-    if _is_none(value) and name == "pids":
-        return UNLIMITED
-    milli = milli_of(f"{field}: {name}", value)
-    if milli % 1_000:
-        raise InvalidInput(f"{field}: {name}: {shown(value)} is not a whole number; write one")
-    return milli // 1_000
-
-
-def _burst_us(value: Amount | None, field: str) -> int | None:
-    return None if value is None else milli_of(f"{field}: cpus_burst", value)
 
 
 def _huge_pages(value: Amount | None, field: str) -> tuple[HugePages, ...]:

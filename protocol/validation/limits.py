@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -27,19 +28,35 @@ MAX_PAGE_SIZES = 8
 MIN_PAGE_BYTES, MAX_PAGE_BYTES = 1 << 14, 1 << 40
 """The kernel's bounds, explained in isolation/cgroups/limits.py."""
 
-OWN_ONLY = {
-    "cpus_burst_us": "cpus_burst",
-    "mem_high_bytes": "mem_high",
-    "io_weight": "io_weight",
-    "io_read_bytes": "io_read",
-    "io_write_bytes": "io_write",
-    "io_reads": "io_reads",
-    "io_writes": "io_writes",
-    "mem_swap_bytes": "mem_swap",
-    "hugetlb": "hugetlb",
-    "pinned_cpus": "pinned_cpus",
+
+class Limit(NamedTuple):
+    """A number of TaskLimits: its field, its range, and the unit that error texts name."""
+
+    field: str
+    least: int
+    most: int
+    unit: str = ""
+    may_be_unlimited: bool = False
+
+
+LIMITS = {
+    "cpus": Limit("cpus_milli", 1, MAX_CPUS_MILLI, " thousandths", may_be_unlimited=True),
+    "mem": Limit("mem_bytes", MIN_BYTES, MAX_BYTES, " bytes", may_be_unlimited=True),
+    "pids": Limit("pids", 1, MAX_PIDS, may_be_unlimited=True),
+    "cpus_burst": Limit("cpus_burst_us", 0, MAX_CPUS_MILLI * PERIOD_US // 1_000, " us"),
+    "mem_high": Limit("mem_high_bytes", MIN_BYTES, MAX_BYTES, " bytes"),
+    "io_weight": Limit("io_weight", 1, MAX_IO_WEIGHT),
+    "io_read": Limit("io_read_bytes", 1, MAX_BYTES, " bytes a second"),
+    "io_write": Limit("io_write_bytes", 1, MAX_BYTES, " bytes a second"),
+    "io_reads": Limit("io_reads", 1, MAX_IOPS),
+    "io_writes": Limit("io_writes", 1, MAX_IOPS),
+    "mem_swap": Limit("mem_swap_bytes", 0, MAX_BYTES, " bytes", may_be_unlimited=True),
+    "pinned_cpus": Limit("pinned_cpus", 0, MAX_CPUS_MILLI // 1_000),
 }
+"""By their names in the text form. The one other limit, `hugetlb`, is a list."""
+OWN_ONLY = {one.field: name for name, one in LIMITS.items() if name not in ("cpus", "mem", "pids")}
 """Limits that cannot be summed over an executor and its tasks: field -> name in the text form."""
+OWN_ONLY["hugetlb"] = "hugetlb"
 
 
 def limits_error(limits: TaskLimits, resources: Resources) -> str | None:
@@ -123,39 +140,16 @@ class Total:
 
 def range_error(limits: TaskLimits) -> str | None:
     """Why `limits` are invalid regardless of the request, or None."""
-    bounds = (
-        ("cpus", limits.cpus_milli, 1, MAX_CPUS_MILLI, True),
-        ("mem", limits.mem_bytes, MIN_BYTES, MAX_BYTES, True),
-        ("pids", limits.pids, 1, MAX_PIDS, True),
-        ("cpus_burst", limits.cpus_burst_us, 0, MAX_CPUS_MILLI * PERIOD_US // 1_000, False),
-        ("mem_high", limits.mem_high_bytes, MIN_BYTES, MAX_BYTES, False),
-        ("io_weight", limits.io_weight, 1, MAX_IO_WEIGHT, False),
-        ("io_read", limits.io_read_bytes, 1, MAX_BYTES, False),
-        ("io_write", limits.io_write_bytes, 1, MAX_BYTES, False),
-        ("io_reads", limits.io_reads, 1, MAX_IOPS, False),
-        ("io_writes", limits.io_writes, 1, MAX_IOPS, False),
-        ("mem_swap", limits.mem_swap_bytes, 0, MAX_BYTES, True),
-        ("pinned_cpus", limits.pinned_cpus, 0, MAX_CPUS_MILLI // 1_000, False),
-    )
-    for name, value, least, most, may_be_none in bounds:
-        if value is None or (may_be_none and value == UNLIMITED):
-            continue
-        if not least <= value <= most:
-            return f"'{name}' limit of {value}{_UNITS.get(name, '')} is out of range; give one from {least} to {most}"
+    for name, (field, least, most, unit, may_be_unlimited) in LIMITS.items():
+        value = getattr(limits, field)
+        if value is not None and not least <= value <= most and not (may_be_unlimited and value == UNLIMITED):
+            return f"'{name}' limit of {value}{unit} is out of range; give one from {least} to {most}"
     if limits.cpus_burst_us:
         if limits.cpus_milli is None or limits.cpus_milli == UNLIMITED:
             return "'cpus_burst' goes past a limit on 'cpus', and there is none; set that too"
         if limits.cpus_burst_us > limits.cpus_milli * PERIOD_US // 1_000:
             return f"'cpus_burst' of {limits.cpus_burst_us} us is above what 'cpus' gives in {PERIOD_US} us; lower it"
     return _huge_pages_error(limits.hugetlb)
-
-
-_UNITS = {
-    "cpus": " thousandths",
-    "cpus_burst": " us",
-    **dict.fromkeys(("mem", "mem_high", "mem_swap"), " bytes"),
-    **dict.fromkeys(("io_read", "io_write"), " bytes a second"),
-}
 
 
 def _huge_pages_error(sizes: Sequence[HugePages]) -> str | None:

@@ -21,6 +21,7 @@ from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.runtime import client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, LocalProcess, read_process
+from tests.cluster.in_process import Executed, run_command
 
 LIMIT_S = 600.0 if os.environ.get("MESOS_ACTOR_IN_VM") == "1" else 30.0
 """No condition that is waited for takes this long on a busy machine; past it the test fails and says what it saw. The
@@ -116,8 +117,15 @@ class Cluster(ClusterProcesses):
         self, name: str, *arguments: str, env: Mapping[str, str] | None = None, through: Sequence[str] = ()
     ) -> Process:
         """`mesos-actor start`, without waiting; its output adds to `NAME.out` and `NAME.err`. `through`: a program,
-        with arguments, that executes what follows."""
-        return self._begin(name, [*through, *self.start_command(name, *arguments)], QUICK | dict(env or {}))
+        with arguments, that executes what follows. Without one, the options are checked in this process, and if they
+        are accepted only the daemon that `start` executes is a new one."""
+        command, env = self.start_command(name, *arguments), QUICK | dict(env or {})
+        if not through:
+            try:
+                self.cli(*command[command.index("start") :], env=env)
+            except Executed as executed:
+                command = executed.command
+        return self._begin(name, [*through, *command], env)
 
     def _begin(self, name: str, command: Sequence[str], env: Mapping[str, str] | None) -> Process:
         process = Process(name, self.directory, command, self.environment() | dict(env or {}), apart=True)
@@ -174,8 +182,11 @@ class Cluster(ClusterProcesses):
     # -- asking -----------------------------------------------------------------------------------------------------
 
     def cli(self, *arguments: str, env: Mapping[str, str] | None = None, limit_s: float = LIMIT_S) -> Ended:
-        """Run a command to its end."""
-        return self.spawn(*arguments, env=env).ended(limit_s)
+        """Run a command to its end, in this process. Where its process matters, use `spawn(...).ended()`."""
+        self.spawned += 1
+        out, err = (self.directory / f"command-{self.spawned}.{name}" for name in ("out", "err"))
+        status = run_command(arguments, self.environment() | dict(env or {}), self.directory, out, err, limit_s)
+        return Ended(status, out.read_text(errors="replace"), err.read_text(errors="replace"))
 
     def pytest(self, *arguments: str, imports: Path = ROOT) -> str:
         """The output of a pytest run that must pass, without this project's settings. It can import from `imports`."""

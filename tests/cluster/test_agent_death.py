@@ -18,13 +18,17 @@ def pid_of(cluster: Cluster, task_id: str) -> int:
     return int(until(lambda: cluster.ok("logs", task_id), f"{task_id} tells its process id").split()[0])
 
 
-def test_an_agent_that_was_killed_comes_back_with_the_truth(cluster: Cluster, tmp_path: Path) -> None:
+def test_an_agent_that_was_killed_comes_back_with_the_truth_and_the_output(cluster: Cluster, tmp_path: Path) -> None:
     ends = cluster.batch("ends", shell=f"echo $$; {gate(tmp_path / 'end')}; echo last words; exit 3", group="ends")
     goes = cluster.batch("goes", shell=f"echo $$; {gate(tmp_path / 'go')}; echo done", group="goes")
     for task_id in ("ends.0", "goes.0"):
         cluster.until_task(task_id, "RUNNING")
     ending, going = pid_of(cluster, "ends.0"), pid_of(cluster, "goes.0")
     (agent_id,) = [row["agent_id"] for row in cluster.rows("agents")]
+    line = f"echo before; {gate(tmp_path / 'on')}; echo after; {gate(tmp_path / 'go')}; echo last; exit 9"
+    run = cluster.spawn("run", "--shell", "--", line)
+    until(lambda: run.out() == "before\n", "the first line")
+    (followed,) = {row["task_id"] for row in cluster.rows("tasks")} - {"ends.0", "goes.0"}
 
     cluster.agent.kill()
     until(lambda: cluster.rows("agents")[0]["state"] == "disconnected", "the master has noticed")
@@ -39,24 +43,13 @@ def test_an_agent_that_was_killed_comes_back_with_the_truth(cluster: Cluster, tm
     assert is_alive(going)
     assert cluster.task("goes.0")["state"] == "RUNNING"
     assert cluster.ok("logs", "ends.0") == f"{ending}\nlast words\n"
+    (tmp_path / "on").touch()
+    until(lambda: run.out() == "before\nafter\n", "the output goes on while the task runs, from where the agent is now")
     (tmp_path / "go").touch()
+    assert (run.ended().status, run.out()) == (9, "before\nafter\nlast\n"), run.ended()
     assert cluster.cli("wait", goes).status == 0
     assert cluster.ok("logs", "goes.0") == f"{going}\ndone\n"
-    assert sorted(row["task_id"] for row in cluster.rows("tasks")) == ["ends.0", "goes.0"]
-
-
-def test_run_gets_its_output_and_status_although_the_agent_was_killed(cluster: Cluster, tmp_path: Path) -> None:
-    line = f"echo before; {gate(tmp_path / 'go')}; echo after; {gate(tmp_path / 'end')}; echo last; exit 9"
-    run = cluster.spawn("run", "--shell", "--", line)
-    until(lambda: run.out() == "before\n", "the first line")
-    cluster.agent.kill()
-    cluster.start_agent()
-    (tmp_path / "go").touch()
-    until(lambda: run.out() == "before\nafter\n", "the output goes on while the task runs, from where the agent is now")
-    (tmp_path / "end").touch()
-    ended = run.ended()
-
-    assert (ended.status, ended.out) == (9, "before\nafter\nlast\n"), ended
+    assert sorted(row["task_id"] for row in cluster.rows("tasks")) == sorted(["ends.0", "goes.0", followed])
 
 
 def test_a_launcher_that_was_killed_is_replaced_and_its_task_adopted(cluster: Cluster, tmp_path: Path) -> None:
@@ -106,7 +99,9 @@ def test_agent_and_launcher_killed_at_once(cluster: Cluster, tmp_path: Path) -> 
     assert cluster.cli("wait", ends).status == 1
 
 
-def test_tasks_outlive_an_agent_that_is_stopped_in_order(cluster: Cluster, tmp_path: Path) -> None:
+def test_tasks_outlive_an_agent_that_is_stopped_in_order_and_an_idle_launcher_does_not(
+    cluster: Cluster, tmp_path: Path
+) -> None:
     framework_id = cluster.batch("stays", shell=f"echo $$; {gate(tmp_path / 'go')}", group="stays")
     cluster.until_task("stays.0", "RUNNING")
     pid = pid_of(cluster, "stays.0")
@@ -115,10 +110,15 @@ def test_tasks_outlive_an_agent_that_is_stopped_in_order(cluster: Cluster, tmp_p
 
     assert ended.status == 0, ended
     assert is_alive(pid)
-    cluster.start_agent()
+    agent = cluster.start_agent()
     assert cluster.task("stays.0")["state"] == "RUNNING"
     (tmp_path / "go").touch()
     assert cluster.cli("wait", framework_id).status == 0
+
+    launcher = until(lambda: cluster.launcher_pid("h1"), "there is a launcher")
+    agent.signal(signal.SIGTERM)
+    assert agent.ended(10).status == 0
+    until(lambda: not is_alive(launcher), "nothing runs, so the launcher ends", 5)
 
 
 @pytest.mark.thorough
@@ -137,15 +137,6 @@ def test_a_kill_that_was_under_way_can_be_shortened_at_the_next_agent(cluster: C
     cluster.until_task("stubborn.0", "KILLED")
     assert not is_alive(pid)
     cluster.ok("teardown", framework_id)
-
-
-def test_a_finished_agents_launcher_ends_by_itself(cluster: Cluster) -> None:
-    assert cluster.cli("run", "--", "true").status == 0
-    launcher = cluster.launcher_pid("h1")
-    cluster.agent.signal(signal.SIGTERM)
-    assert cluster.agent.ended(10).status == 0
-
-    until(lambda: not is_alive(launcher), "nothing runs, so the launcher ends", 5)
 
 
 def test_nothing_runs_twice_when_the_agent_is_killed_in_the_middle_of_a_large_run(

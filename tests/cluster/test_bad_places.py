@@ -13,18 +13,20 @@ import pytest
 from tests.cluster.real_cluster import Cluster, until
 
 
-def test_two_masters_on_one_work_directory(cluster: Cluster) -> None:
-    second = cluster.cli("start", "--as", "master", "--port", "0", "--work-dir", str(cluster.directory / "master"))
+def test_two_masters_on_one_work_directory(shared: Cluster) -> None:
+    second = shared.spawn(
+        "start", "--as", "master", "--port", "0", "--work-dir", str(shared.directory / "master")
+    ).ended()
 
     assert second.status == 1, second
-    assert f"in use by process {cluster.master.pid}" in second.err, second
+    assert f"in use by process {shared.ready('master')['pid']}" in second.err, second
     assert "ready:" not in second.out
-    assert cluster.rows("status")[0]["agents"]["active"] == 1
+    assert shared.rows("status")[0]["agents"]["active"] == 2
 
 
 @pytest.mark.thorough
 def test_two_agents_on_one_work_directory(cluster: Cluster) -> None:
-    second = cluster.cli("start", "--as", "agent", "--work-dir", str(cluster.directory / "h1"))
+    second = cluster.spawn("start", "--as", "agent", "--work-dir", str(cluster.directory / "h1")).ended()
 
     assert second.status == 1, second
     assert f"in use by process {cluster.agent.pid}" in second.err, second
@@ -37,7 +39,7 @@ def test_a_port_that_is_taken(cluster: Cluster) -> None:
     port = cluster.masters.rpartition(":")[2]
     for role in ("master", "both", "agent"):
         work_dir = str(cluster.directory / f"taken-{role}")
-        second = cluster.cli("start", "--as", role, "--port", port, "--work-dir", work_dir)
+        second = cluster.spawn("start", "--as", role, "--port", port, "--work-dir", work_dir).ended()
 
         assert (second.status, second.out) == (2, ""), second
         assert f":{port} is taken" in second.err, second
@@ -46,7 +48,7 @@ def test_a_port_that_is_taken(cluster: Cluster) -> None:
 
 def test_a_work_directory_that_is_a_file(bare: Cluster) -> None:
     path = bare.file("plain", "no directory\n")
-    ended = bare.cli("start", "--as", "master", "--initialize", "--port", "0", "--work-dir", path)
+    ended = bare.spawn("start", "--as", "master", "--initialize", "--port", "0", "--work-dir", path).ended()
 
     assert ended.status == 2, ended
     assert len(ended.err.splitlines()) == 1
@@ -57,7 +59,7 @@ def test_state_that_is_damaged_is_not_taken_for_an_empty_one(bare: Cluster) -> N
     work_dir = bare.directory / "damaged"
     (work_dir / "master" / "registry").mkdir(parents=True)
     (work_dir / "master" / "registry" / "identity").write_bytes(b"not an identity" * 1000)
-    ended = bare.cli("start", "--as", "master", "--port", "0", "--work-dir", str(work_dir))
+    ended = bare.spawn("start", "--as", "master", "--port", "0", "--work-dir", str(work_dir)).ended()
 
     assert ended.status == 1, ended
     assert "is damaged" in ended.err

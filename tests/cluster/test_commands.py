@@ -4,35 +4,14 @@ from __future__ import annotations
 
 import json
 import signal
-from collections.abc import Callable
 from pathlib import Path
 
-import pytest
-
-from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import RESOURCES, Cluster, gate, is_alive, until
-
-Cli = Callable[..., tuple[object, str, str]]
-
-
-@pytest.fixture
-def cli(shared: Cluster, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]) -> Cli:
-    """Runs a command on the shared cluster in this process, which saves a start. Returns status, output and errors."""
-    monkeypatch.setenv("MESOS_ACTOR_MASTERS", shared.masters)
-    monkeypatch.setenv("MESOS_ACTOR_KEY_DIR", str(shared.key_dir))
-
-    def run(*arguments: str) -> tuple[object, str, str]:
-        with pytest.raises(SystemExit) as ended:
-            app.run(list(arguments))
-        written = capfd.readouterr()
-        return ended.value.code, written.out, written.err
-
-    return run
 
 
 def test_status_of_a_cluster(shared: Cluster) -> None:
     row = shared.json("status")
-    words = shared.ok("status")
+    words = shared.spawn("status").ended().out
 
     assert row["leader"] == f"tcp://{shared.masters}/master"
     assert row["agents"]["active"] == 2
@@ -78,11 +57,14 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     assert "is FINISHED on h" in shared.ok("why", "look.0")
 
 
-def test_filters_that_match_nothing_say_why(cli: Cli) -> None:
-    assert cli("agents", "--state", "GONE") == (0, "", "no agents match --state gone\n")
-    agent = json.loads(cli("agents", "--json", "--state", "Active")[1])[0]["agent_id"]
-    nothing = f"no tasks match --agent {agent} --state KILLING\n"
-    assert cli("tasks", "--agent", agent, "--state", "killing") == (0, "", nothing)
+def test_filters_that_match_nothing_say_why(shared: Cluster) -> None:
+    agent = shared.json("agents", "--state", "Active")[0]["agent_id"]
+    for line, words in {
+        "agents --state GONE": "no agents match --state gone\n",
+        f"tasks --agent {agent} --state killing": f"no tasks match --agent {agent} --state KILLING\n",
+    }.items():
+        ended = shared.cli(*line.split())
+        assert (ended.status, ended.out, ended.err) == (0, "", words)
 
 
 def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cluster, tmp_path: Path) -> None:
@@ -98,7 +80,7 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
     assert "killed by the order of 'cluster'" in shared.ok("why", "victim.0")
 
 
-def test_a_name_that_is_not_there_is_status_1_and_one_line_whatever_is_wanted_of_it(cli: Cli) -> None:
+def test_a_name_that_is_not_there_is_status_1_and_one_line_whatever_is_wanted_of_it(shared: Cluster) -> None:
     for line, words in {
         **dict.fromkeys(("kill no", "why no", "teardown no", "gone no", "wait no", "submit --again no"), ""),
         "logs no": "there is no task 'no'",
@@ -108,8 +90,11 @@ def test_a_name_that_is_not_there_is_status_1_and_one_line_whatever_is_wanted_of
         "service remove no": "there is no service 'no'",
         "service scale no 3": "there is no service 'no'",
     }.items():
-        status, out, err = cli(*line.split())
-        assert (status, out, len(err.splitlines()), words in err) == (1, "", 1, True), (line, err)
+        ended = shared.cli(*line.split())
+        assert (ended.status, ended.out, len(ended.err.splitlines()), words in ended.err) == (1, "", 1, True), (
+            line,
+            ended,
+        )
 
 
 def test_teardown_ends_a_framework_and_its_tasks(shared: Cluster) -> None:
@@ -166,13 +151,13 @@ def test_weights_and_roles(shared: Cluster, tmp_path: Path) -> None:
     assert shared.cli("wait", framework_id).status == 0
 
 
-def test_offers_show_who_holds_what(cli: Cli) -> None:
-    rows = json.loads(cli("offers", "--json")[1])
+def test_offers_show_who_holds_what(shared: Cluster) -> None:
+    rows = shared.json("offers")
 
     assert rows == [] or {"offer_id", "framework_id", "resources"} <= rows[0].keys()
 
 
-def test_endpoints_usage_and_files_of_a_task(shared: Cluster, cli: Cli, tmp_path: Path) -> None:
+def test_endpoints_usage_and_files_of_a_task(shared: Cluster, tmp_path: Path) -> None:
     framework_id = shared.batch("site", shell=f"mkdir out; seq 3 > out/n; {gate(tmp_path / 'go')}", group="page")
     shared.until_task("page.0", "RUNNING")
     listed = shared.json("endpoints", "page.site")
@@ -188,8 +173,10 @@ def test_endpoints_usage_and_files_of_a_task(shared: Cluster, cli: Cli, tmp_path
         ("no-such-file", "No such file", 1),
         ("../../../../state.sqlite3", "state.sqlite3", 2),
     ):
-        status, out, err = cli("logs", "--file", file, "page.0")
-        assert (status, out, len(err.splitlines()), words in err) == (expected, "", 1, True), err
+        ended = shared.cli("logs", "--file", file, "page.0")
+        assert (ended.status, ended.out, len(ended.err.splitlines()), words in ended.err) == (expected, "", 1, True), (
+            ended
+        )
 
 
 def test_an_agent_that_is_gone_may_not_come_back(cluster: Cluster) -> None:
@@ -210,7 +197,7 @@ def test_an_agent_that_is_gone_may_not_come_back(cluster: Cluster) -> None:
 
 def test_a_one_host_cluster_is_one_command(bare: Cluster) -> None:
     env = {"MESOS_ACTOR_PORT": "0", "MESOS_ACTOR_WORK_DIR": str(bare.directory / "work")}
-    both = bare.start("both", "--resources", "cpus:2;mem:512", env=env)
+    both = bare.start("both", "--resources", "cpus:2;mem:512", env=env, through=("env",))  # all of `start`
     ready = bare.ready("both")
     bare.masters = ready["address"]
     until(lambda: bare.rows("agents", state="active"), "its own agent takes part")

@@ -35,9 +35,25 @@ def started(bare: Cluster) -> Cluster:
     return bare
 
 
+@pytest.fixture(scope="module")
+def unharmed(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Cluster]:
+    """Like `started`, for all tests here that kill no daemon. Idle workers outlive a test, so it is not `shared`."""
+    cluster = Cluster(tmp_path_factory.mktemp("frameworks") / "cluster", cluster_keys)
+    try:
+        cluster.start_master()
+        cluster.start_agent(env=PATH)
+        yield cluster
+    finally:
+        cluster.end()
+
+
+def pool_of(cluster: Cluster) -> ClusterExecutor:
+    return ClusterExecutor(cluster.masters, key_dir=cluster.key_dir, cpus=0.5, mem_mb=64)
+
+
 @pytest.fixture
-def pool(started: Cluster) -> Iterator[ClusterExecutor]:
-    with ClusterExecutor(started.masters, key_dir=started.key_dir, cpus=0.5, mem_mb=64) as made:
+def pool(unharmed: Cluster) -> Iterator[ClusterExecutor]:
+    with pool_of(unharmed) as made:
         yield made
 
 
@@ -142,8 +158,8 @@ def test_a_framework_outlives_its_master(started: Cluster) -> None:
     assert framework.times == 2
 
 
-def test_ctrl_c_ends_a_framework_and_its_tasks(started: Cluster) -> None:
-    program = started.file(
+def test_ctrl_c_ends_a_framework_and_its_tasks(unharmed: Cluster) -> None:
+    program = unharmed.file(
         "endless.py",
         "import mesos_actor\n"
         "from mesos_actor import Resources, command_task\n"
@@ -156,7 +172,7 @@ def test_ctrl_c_ends_a_framework_and_its_tasks(started: Cluster) -> None:
         "            self.accept(offers[0], [task])\n"
         "mesos_actor.run(Endless())\n",
     )
-    env = started.environment()
+    env = unharmed.environment()
 
     def as_in_a_terminal() -> None:
         signal.signal(signal.SIGINT, signal.SIG_DFL)  # a shell starts what it runs in the background with it ignored
@@ -164,14 +180,14 @@ def test_ctrl_c_ends_a_framework_and_its_tasks(started: Cluster) -> None:
     process = subprocess.Popen(
         [sys.executable, program], env=env, stderr=subprocess.PIPE, text=True, preexec_fn=as_in_a_terminal
     )
-    started.until_task("e", "RUNNING")
+    unharmed.until_task("e", "RUNNING")
 
     process.send_signal(signal.SIGINT)
     _, stderr = process.communicate(timeout=LIMIT_S)
 
     assert process.returncode == -signal.SIGINT, stderr
     assert "KeyboardInterrupt" in stderr
-    until(lambda: not started.pids_with("sleep 600"), "its task was ended")
+    until(lambda: not unharmed.pids_with("sleep 600"), "its task was ended")
 
 
 # -- callables --------------------------------------------------------------------------------------------------------
@@ -204,7 +220,7 @@ def test_a_worker_that_dies_breaks_its_call_only(pool: ClusterExecutor) -> None:
     assert pool.submit(abs, -5).result(LIMIT_S) == 5
 
 
-def test_calls_outlive_the_agent_and_the_master(started: Cluster, pool: ClusterExecutor) -> None:
+def test_calls_outlive_the_agent_and_the_master(started: Cluster) -> None:
     path = str(started.directory / "go")
 
     def waits_for(path: str) -> str:
@@ -212,27 +228,29 @@ def test_calls_outlive_the_agent_and_the_master(started: Cluster, pool: ClusterE
             time.sleep(0.02)
         return path
 
-    assert pool.submit(abs, -1).result(LIMIT_S) == 1
-    waiting = [pool.submit(waits_for, path) for _ in range(3)]
-    until(lambda: all(future.running() for future in waiting), "the calls run")
-
-    port = started.ready("h1")["address"].rpartition(":")[2]
-    started.agent.kill()
-    started.master.kill()
-    started.start_master(port=started.masters.rpartition(":")[2])
-    started.start_agent("h1", "--port", port, env=PATH)
-    Path(path).touch()
-
-    assert [future.result(LIMIT_S) for future in waiting] == [path] * 3
-
-
-def test_the_workers_end_with_the_pool(started: Cluster) -> None:
-    with ClusterExecutor(started.masters, key_dir=started.key_dir, cpus=0.5, mem_mb=64) as pool:
+    with pool_of(started) as pool:
         assert pool.submit(abs, -1).result(LIMIT_S) == 1
-        assert started.pids_with("call_worker")
+        waiting = [pool.submit(waits_for, path) for _ in range(3)]
+        until(lambda: all(future.running() for future in waiting), "the calls run")
 
-    until(lambda: not started.pids_with("call_worker"), "the workers have gone")
-    assert AgentId(started.rows("agents")[0]["agent_id"])
+        port = started.ready("h1")["address"].rpartition(":")[2]
+        started.agent.kill()
+        started.master.kill()
+        started.start_master(port=started.masters.rpartition(":")[2])
+        started.start_agent("h1", "--port", port, env=PATH)
+        Path(path).touch()
+
+        assert [future.result(LIMIT_S) for future in waiting] == [path] * 3
+
+
+def test_the_workers_end_with_the_pool(unharmed: Cluster) -> None:
+    until(lambda: not unharmed.pids_with("call_worker"), "the workers of other tests have gone")
+    with pool_of(unharmed) as pool:
+        assert pool.submit(abs, -1).result(LIMIT_S) == 1
+        assert unharmed.pids_with("call_worker")
+
+    until(lambda: not unharmed.pids_with("call_worker"), "the workers have gone")
+    assert AgentId(unharmed.rows("agents")[0]["agent_id"])
 
 
 @pytest.mark.parametrize("method", ["terminate_workers", "kill_workers"])
@@ -247,8 +265,8 @@ def test_workers_can_be_ended_with_their_calls(pool: ClusterExecutor, method: st
 
 
 @pytest.mark.parametrize("block", ["with pool: call.result()", *thorough(["call.result()", "pool.shutdown()"])])
-def test_ctrl_c_ends_a_script_with_its_calls(started: Cluster, block: str) -> None:
-    program = started.file(
+def test_ctrl_c_ends_a_script_with_its_calls(unharmed: Cluster, block: str) -> None:
+    program = unharmed.file(
         "sleeper.py",
         "import os\n"
         "from mesos_actor import ClusterExecutor\n"
@@ -262,21 +280,21 @@ def test_ctrl_c_ends_a_script_with_its_calls(started: Cluster, block: str) -> No
 
     process = subprocess.Popen(
         [sys.executable, program],
-        env=started.environment(),
+        env=unharmed.environment(),
         stderr=subprocess.PIPE,
         text=True,
         preexec_fn=as_in_a_terminal,
     )
-    until(lambda: started.pids_with("sleep 601"), "the call runs")
+    until(lambda: unharmed.pids_with("sleep 601"), "the call runs")
 
     process.send_signal(signal.SIGINT)
     _, stderr = process.communicate(timeout=LIMIT_S)
 
     assert process.returncode == -signal.SIGINT, stderr
-    until(lambda: not started.pids_with("sleep 601"), "the call was ended")
+    until(lambda: not unharmed.pids_with("sleep 601"), "the call was ended")
 
 
-def test_a_script_of_several_files_runs_as_it_is(started: Cluster, tmp_path: Path) -> None:
+def test_a_script_of_several_files_runs_as_it_is(unharmed: Cluster, tmp_path: Path) -> None:
     """Its own modules travel along, also those that only a call imports; a call has an executor itself."""
     (tmp_path / "shapes.py").write_text(
         "class Square:\n"
@@ -306,7 +324,7 @@ def test_a_script_of_several_files_runs_as_it_is(started: Cluster, tmp_path: Pat
     done = subprocess.run(
         [sys.executable, str(script)],
         check=False,
-        env=started.environment(),
+        env=unharmed.environment(),
         capture_output=True,
         text=True,
         timeout=LIMIT_S,
@@ -315,7 +333,7 @@ def test_a_script_of_several_files_runs_as_it_is(started: Cluster, tmp_path: Pat
     assert (done.stdout, done.stderr) == ("True\nTrue\nlate [1, 2]\n6000000\n", "")
 
 
-def test_calls_run_although_the_script_ends_without_shutdown(started: Cluster, tmp_path: Path) -> None:
+def test_calls_run_although_the_script_ends_without_shutdown(unharmed: Cluster, tmp_path: Path) -> None:
     script = tmp_path / "script.py"
     script.write_text(
         "import pathlib, time\n"
@@ -331,7 +349,7 @@ def test_calls_run_although_the_script_ends_without_shutdown(started: Cluster, t
     done = subprocess.run(
         [sys.executable, str(script)],
         check=False,
-        env=started.environment(),
+        env=unharmed.environment(),
         capture_output=True,
         text=True,
         timeout=LIMIT_S,

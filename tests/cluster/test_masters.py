@@ -374,7 +374,7 @@ def test_lists_and_directories_that_do_not_fit(bare_masters: Masters) -> None:
     until(lambda: masters.state(1) == "founding", "it waits for the others")
     work_dir = str(masters.work_dirs[1])
     port = masters.names[1].rpartition(":")[2]
-    second = masters.cli("start", "--as", "master", "--port", port, "--work-dir", work_dir)
+    second = masters.spawn("start", "--as", "master", "--port", port, "--work-dir", work_dir).ended()
     assert second.status == 1, second
     assert f"in use by process {first.pid}" in second.err
     masters.kill(1)

@@ -60,7 +60,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
         page.get_by_text("Command exited with status 3").first.wait_for()
         confirm("Scale", "0")
         page.get_by_text("scaled to 0").wait_for()
-        audit = bare.ok("audit")
+        audit = bare.spawn("audit").ended().out  # Playwright runs an event loop in this thread
         assert "(HTTP)" in audit and "new memory" in audit and "Scale job=web instances=0" in audit
         assert (errors, "token" in page.url) == ([], False)
         page.goto(f"{address}x")

@@ -11,9 +11,9 @@ from tests.cluster.real_cluster import LIMIT_S, Cluster, is_alive, until
 
 
 def test_the_output_and_the_status_of_the_command_are_those_of_run(shared: Cluster) -> None:
-    ended = shared.cli(
+    ended = shared.spawn(
         "run", "--cpus", "0.1", "--", "sh", "-c", "echo to out; printf 'to err\\n\\377\\000' >&2; exit 7"
-    )
+    ).ended()
 
     assert (ended.status, ended.out) == (7, "to out\n"), ended
     assert "to err\n" in ended.err

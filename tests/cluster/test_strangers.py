@@ -199,7 +199,7 @@ def test_keys_open_to_others_are_refused(bare: Cluster, tmp_path: Path) -> None:
     create_cluster_key(tmp_path / "open")
     (tmp_path / "open" / "cluster.key").chmod(0o644)
     for arguments in (("status", "--masters", "127.0.0.1:1"), ("start", "--port", "0", "--work-dir", str(tmp_path))):
-        ended = bare.cli(*arguments, "--key-dir", str(tmp_path / "open"))
+        ended = bare.spawn(*arguments, "--key-dir", str(tmp_path / "open")).ended()
         assert ended.status in (1, 2), ended
         assert "chmod 0600" in ended.err, ended
         assert len(ended.err.splitlines()) == 1, ended

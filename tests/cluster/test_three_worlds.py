@@ -7,12 +7,8 @@ from tests.cluster.real_cluster import ROOT, Cluster
 SUITE = str(ROOT / "examples" / "three_worlds")
 
 
-def test_simulated(bare: Cluster) -> None:
-    assert "4 passed" in bare.pytest(SUITE, "-k", "simulated")
-
-
-def test_on_processes_of_its_own(bare: Cluster) -> None:
-    assert "1 passed" in bare.pytest(SUITE, "-k", "real")
+def test_simulated_and_on_processes_of_its_own(bare: Cluster) -> None:
+    assert "5 passed" in bare.pytest(SUITE)
 
 
 def test_on_a_cluster_that_runs_already(bare: Cluster) -> None:

@@ -26,6 +26,7 @@ from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.testing import Chances, InvariantViolation
 from tests.raft.faults import Trial, run_seed, setting
+from tests.repetitions import thorough
 
 
 @pytest.fixture(autouse=True)
@@ -55,7 +56,7 @@ def simulate_background(patch: pytest.MonkeyPatch, sync_us: Callable[[bool], int
     return ports
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *thorough([1, 2])])
 def test_histories_stay_linearizable_under_faults(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng = random.Random(seed)
     ports = simulate_background(monkeypatch, lambda _: rng.choice((100, 3_000, 20_000, 300_000)))

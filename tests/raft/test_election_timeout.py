@@ -1,4 +1,4 @@
-"""How long a leader may be silent: as the operator says, however many teams there are."""
+"""When a follower campaigns: after the silence that the operator allows a leader, or at once if told to take over."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import pytest
 
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.messages.raft import RequestVote, TakeOver
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.testing import SimCluster, cluster
+from tests.raft.group import Lone, entry
 
 ELECTION_S = 0.7
 """The random part of the timeout, a heartbeat's interval and the votes."""
@@ -70,3 +72,19 @@ def test_a_follower_that_has_lost_its_own_link_does_not_depose_a_busy_leader() -
     sim.world.break_links(leader.name, next(master.name for master in sim.masters if master is not leader))
     sim.run(3)
     assert leader.leads and leader.replica.engine.term == term
+
+
+@pytest.mark.parametrize("entries", [0, 1])
+@pytest.mark.parametrize("appends_after", [0, 1, 2])
+def test_messages_behind_a_take_over_do_not_cancel_it(appends_after: int, entries: int) -> None:
+    lone = Lone()
+    append = lone.append("b", 1, (2, 1), [entry(3, 1)][:entries])
+    lone.hear("b", append)
+    lone.settle()
+
+    lone.hear("b", TakeOver(lone.origin("b", 1)))
+    for _ in range(appends_after):
+        lone.hear("b", append)
+
+    asked = [(one.origin.term, one.transfer) for _, one in lone.settle() if isinstance(one, RequestVote)]
+    assert asked == [(2, True), (2, True)]

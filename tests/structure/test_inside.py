@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import ast
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
+
+from tests.structure.sources import nodes
 
 ISOLATION = Path(__file__).resolve().parents[2] / "isolation"
 MODULES = sorted(ISOLATION.rglob("*.py"))
@@ -127,12 +130,13 @@ def _name(path: Path) -> str:
     return str(path.relative_to(ISOLATION)).removesuffix(".py")
 
 
-def _calls(tree: ast.AST) -> set[str]:
-    return {ast.unparse(node.func).rpartition(".")[2] for node in ast.walk(tree) if isinstance(node, ast.Call)}
+@cache
+def _calls(path: Path) -> set[str]:
+    return {ast.unparse(node.func).rpartition(".")[2] for node in nodes(path) if isinstance(node, ast.Call)}
 
 
 def test_these_resolve_paths_from_outside_and_nobody_else() -> None:
-    found = {_name(path) + ".py": _calls(ast.parse(path.read_text())) & RESOLVERS for path in MODULES}
+    found = {_name(path) + ".py": _calls(path) & RESOLVERS for path in MODULES}
 
     assert {name: calls for name, calls in found.items() if calls} == CALLERS
 
@@ -155,7 +159,7 @@ def _is_join(node: ast.AST) -> bool:
 
 
 def _joins(path: Path) -> Iterator[str]:
-    for function in ast.walk(ast.parse(path.read_text())):
+    for function in nodes(path):
         if isinstance(function, ast.FunctionDef) and any(map(_is_join, ast.walk(function))):
             yield f"{_name(path)}.{function.name}"
 
@@ -176,4 +180,4 @@ def test_a_join_is_seen() -> None:
 
 def test_trees_are_removed_only_by_remove_all() -> None:
     """`shutil.rmtree` fails on a tree that a task has made deep."""
-    assert [_name(path) for path in MODULES if "rmtree" in _calls(ast.parse(path.read_text()))] == []
+    assert [_name(path) for path in MODULES if "rmtree" in _calls(path)] == []

@@ -5,61 +5,50 @@ from __future__ import annotations
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
 
 from mesos_actor.simulation.runs.replay import Replay
 from mesos_actor.simulation.runs.trial import Broken, draw_trial
-from tests.cluster.real_cluster import Ended
+from tests.cluster.in_process import run_command
+from tests.cluster.real_cluster import LIMIT_S, Ended
+from tests.simulation import bugs
 
 REGRESSIONS = Path(__file__).resolve().parents[2] / "simulation" / "regressions"
 FILE = REGRESSIONS / "tasks_are_not_recovered.json"
 
 
 def command(*arguments: str, cwd: Path) -> Ended:
-    process = subprocess.run(
-        [sys.executable, "-m", "mesos_actor", *arguments],
-        cwd=cwd,
-        env=dict(os.environ),
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    return Ended(process.returncode, process.stdout, process.stderr)
+    with tempfile.TemporaryDirectory() as directory:
+        out, err = Path(directory, "out"), Path(directory, "err")
+        status = run_command(arguments, dict(os.environ), cwd, out, err, LIMIT_S)
+        return Ended(status, out.read_text(), err.read_text())
 
 
 @pytest.mark.slow
 def test_runs_are_counted_with_what_came_about(tmp_path: Path) -> None:
-    ended = command("sim", "--runs", "3", "--jobs", "2", "--seed", "3", cwd=tmp_path)
+    line = [sys.executable, "-m", "mesos_actor", "sim", "--runs", "3", "--jobs", "2", "--seed", "12"]
+    ended = subprocess.run(line, cwd=tmp_path, capture_output=True, text=True, check=False)
 
-    assert ended.status == 0, ended
-    assert ended.out.startswith("3 runs, ")
-    assert "faults that came about: " in ended.out and "rare branches taken: " in ended.out
+    assert ended.returncode == 0, ended
+    assert ended.stdout.startswith("3 runs, ")
+    assert "faults that came about: " in ended.stdout and "rare branches taken: " in ended.stdout
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.slow
-def test_a_run_that_breaks_something_ends_with_its_story_and_a_file(tmp_path: Path) -> None:
-    program = (
-        "import sys, pytest; from tests.simulation import bugs; bugs.tasks_are_not_recovered(pytest.MonkeyPatch())\n"
-        "from mesos_actor.apps.cli import main; sys.argv = ['mesos-actor', 'sim', '--runs', '20', '--seed', '12']\n"
-        "main()"
-    )
-    root = Path(__file__).resolve().parents[3]
-    process = subprocess.run(
-        [sys.executable, "-c", program],
-        cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(root)},
-        capture_output=True,
-        text=True,
-        check=False,
-    )
+def test_a_run_that_breaks_something_ends_with_its_story_and_a_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bugs.tasks_are_not_recovered(monkeypatch)
 
-    assert process.returncode == 1, process.stderr
-    assert "nothing-kept-is-forgotten" in process.stdout
-    assert "again: mesos-actor replay .sim-failures/" in process.stdout
+    ended = command("sim", "--runs", "20", "--seed", "12", cwd=tmp_path)
+
+    assert ended.status == 1, ended
+    assert "nothing-kept-is-forgotten" in ended.out
+    assert "again: mesos-actor replay .sim-failures/" in ended.out
     assert len(list((tmp_path / ".sim-failures").glob("*.json"))) == 1
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import cache
 
 import pytest
 
@@ -102,6 +103,12 @@ def restart() -> None:
     sim.check()
 
 
+@cache
+def live_without_a_bug(day: Callable[[], None]) -> None:
+    """Nothing fires then. Several bugs share a day."""
+    day()
+
+
 @pytest.mark.parametrize(
     ("bug", "day", "invariant"),
     [
@@ -157,7 +164,7 @@ def restart() -> None:
 def test_a_planted_bug_is_found(
     bug: bugs.Bug, day: Callable[[], None], invariant: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    day()  # nothing fires without the bug
+    live_without_a_bug(day)
     bug(monkeypatch)
 
     with pytest.raises(InvariantViolation, match=f"^{invariant}: "):

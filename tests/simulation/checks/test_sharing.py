@@ -29,6 +29,7 @@ from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
 from tests.actors.allocator.test_quota_book import quota
+from tests.repetitions import thorough
 
 
 def submit(
@@ -262,7 +263,7 @@ def gangs_never_deadlock(seed: int = 0) -> None:
         assert max(started) - min(started) < 100_000
 
 
-@pytest.mark.parametrize("seed", range(1, 4))
+@pytest.mark.parametrize("seed", [1, *thorough([2, 3])])
 def test_gangs_never_deadlock(seed: int) -> None:
     gangs_never_deadlock(seed)
 

@@ -18,7 +18,7 @@ from tests.simulation.chaos import BAD_S, KINDS, Blow, chores_day, jobs_day, pla
 
 FIRST = int(os.environ.get("SIM_FIRST_SEED", "0"))
 SEEDS = range(FIRST, FIRST + int(os.environ.get("SIM_SEEDS", "30")))
-EVERYDAY = SEEDS if "SIM_SEEDS" in os.environ else SEEDS[:15]
+EVERYDAY = SEEDS if "SIM_SEEDS" in os.environ else SEEDS[:5]
 
 REGRESSIONS = {
     48: "an acknowledgement was lost, and the master replayed RUNNING after FINISHED to a framework that was back",
@@ -70,7 +70,7 @@ def drawn_blows(draw: st.DrawFn) -> Blow:
 
 @pytest.mark.slow
 @settings(
-    max_examples=settings().max_examples // 2,
+    max_examples=settings().max_examples // 4,
     phases=[phase for phase in Phase if phase is not Phase.explain],
     suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large],
 )

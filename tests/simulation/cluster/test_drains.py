@@ -28,6 +28,7 @@ from mesos_actor.protocol.messages.registry import AppendEvents, Propose
 from mesos_actor.protocol.messages.values import Unavailability
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import InvariantViolation, Plan, SimCluster, cluster
+from tests.repetitions import thorough
 
 
 def start(agents: int = 2, **more: Any) -> SimCluster:
@@ -89,7 +90,7 @@ def fail_over(sim: SimCluster) -> None:
     sim.run(10)
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 1, *thorough([2, 3])])
 def test_a_service_keeps_all_copies_through_a_drain_and_crashes(seed: int) -> None:
     sim, rng = start(3, masters=3, seed=seed), random.Random(seed)
     service = serve(sim, 6)

@@ -48,6 +48,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
 from tests.features.jobs.job_cluster import submission, submit
 from tests.protocol.test_access import rule
+from tests.repetitions import thorough
 from tests.simulation.workloads import One, Worker, worker
 
 RULES = (
@@ -106,7 +107,7 @@ def task_of(sim: SimCluster, role: str) -> Any:
     )
 
 
-@pytest.mark.parametrize("seed", [1, 2])
+@pytest.mark.parametrize("seed", [1, *thorough([2])])
 def test_a_hostile_team_gains_nothing_through_crashes(seed: int) -> None:
     sim = teams(masters=3, seed=seed)
     rival = Rival(sim, "lab").start()

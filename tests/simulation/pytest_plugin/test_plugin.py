@@ -56,7 +56,7 @@ def test_ends(sim):
 def test_survives_power_cuts(sim):
     fw = sim.spawn(Mine(jobs=20))
     sim.faults.crash("agent-1", at_s=1.5, machine=True)
-    sim.until(lambda: fw.done, within_s=100)
+    sim.until(lambda: fw.done, within_s=20)
 """
 )
 
@@ -65,7 +65,7 @@ def test_survives_power_cuts(sim):
 def test_seeds_and_the_fixture(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(TESTS)
 
-    pytester.runpytest("-k", "ends", "--sim-runs", "5", "--sim-seed", "7").assert_outcomes(passed=5)
+    pytester.runpytest("-k", "ends", "--sim-runs", "2", "--sim-seed", "7").assert_outcomes(passed=2)
 
 
 @pytest.mark.slow

@@ -1,13 +1,7 @@
-"""Equal set-up, seed and plan: equal runs, in this process and in any other."""
+"""Equal set-up, seed and plan: equal runs. runs/test_fuzzer.py compares those of different processes."""
 
 from __future__ import annotations
 
-import os
-import subprocess
-import sys
-from pathlib import Path
-
-import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -97,25 +91,3 @@ def test_logs_are_not_part_of_the_digest_but_of_the_world() -> None:
     world.add_host("host").spawn("talker", Talker).start()
 
     assert world.logged("hello")[0]["task"] == "t1"
-
-
-@pytest.mark.slow
-def test_the_hash_seed_of_the_process_changes_nothing() -> None:
-    program = (
-        "from tests.simulation.world.test_determinism import ROUGH, SeededPlan, rumours\n"
-        "print(rumours(SeededPlan(3, ROUGH)).digest)"
-    )
-    root = Path(__file__).resolve().parents[3]
-    digests = {
-        subprocess.run(
-            [sys.executable, "-c", program],
-            env={**os.environ, "PYTHONHASHSEED": seed, "PYTHONPATH": str(root)},
-            cwd=root,
-            capture_output=True,
-            text=True,
-            check=True,
-        ).stdout.strip()
-        for seed in ("0", "1")
-    }
-
-    assert digests == {rumours(SeededPlan(3, ROUGH)).digest}

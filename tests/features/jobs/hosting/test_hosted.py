@@ -22,6 +22,7 @@ from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.simulation.world.containers import run_of
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, processes, submission, submit
+from tests.repetitions import thorough
 
 SERVICE = {"name": "web", "command": ["sleep", "1000000"], "instances": 2, "cpus": 1, "mem": 64}
 LARGE = {"padding": bytes(2 * MAX_CHUNK_BYTES - 100)}
@@ -37,7 +38,7 @@ def copies(sim: SimCluster, job: FrameworkId) -> list[str]:
     return [copy["task_id"] for copy in instruct(sim, job)["copies"]]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, 1, *thorough([2, 3])])
 def test_each_instance_runs_once_while_leaders_and_scheduler_processes_fail(seed: int) -> None:
     ran: list[int] = []
 

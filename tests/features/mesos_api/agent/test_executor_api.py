@@ -18,6 +18,7 @@ from mesos_actor.protocol.messages.http import HttpDrained
 from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.simulation.world.world import InvariantViolation
 from tests.features.mesos_api.agent.http_scene import Scene, on_executor
+from tests.repetitions import thorough
 
 
 def status(task_id: str, state: str, **more: Any) -> dict[str, Any]:
@@ -45,7 +46,7 @@ def run_with_faults(seed: int, program: str = "http-executor") -> Scene:
 
 
 @pytest.mark.parametrize("program", ["http-executor", "native-executor"])
-@pytest.mark.parametrize("seed", range(10))
+@pytest.mark.parametrize("seed", [*range(4), *thorough(range(4, 10))])
 def test_tasks_run_once_and_finish_despite_crashes_and_disconnections(seed: int, program: str) -> None:
     scene = run_with_faults(seed, program)
 

@@ -1,4 +1,4 @@
-"""Private launches with containers and secrets, by a real launcher. tests/cluster/test_teams.py has plain tasks."""
+"""Private launches with containers and secrets, by a real launcher. test_teams.py in tests/cluster has plain tasks."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, Uri
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.cluster.test_teams import can_hide
+from tests.cluster.command_line.test_teams import can_hide
 from tests.isolation.benches import RealBench
 from tests.isolation.images.image_files import archive, link, member, write_layout
 

@@ -1,4 +1,4 @@
-"""The limit on SASL attempts. tests/cluster/test_native_protocol.py has the exchange itself."""
+"""The limit on SASL attempts. tests/cluster/interfaces/test_native_protocol.py has the exchange itself."""
 
 from __future__ import annotations
 

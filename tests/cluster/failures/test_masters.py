@@ -16,9 +16,9 @@ from mesos_actor.protocol.messages.clients import KillByOperator, SetRoleWeight
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.credentials import credentials
+from tests.cluster.failures.test_bad_places import fill_up, small_disk
 from tests.cluster.real_cluster import LIMIT_S, Process, gate, is_alive, until
 from tests.cluster.real_masters import Masters, flip
-from tests.cluster.test_bad_places import fill_up, small_disk
 
 __all__ = ["small_disk"]
 

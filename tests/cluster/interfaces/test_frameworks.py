@@ -24,7 +24,7 @@ from mesos_actor.runtime.session import run
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 from tests.repetitions import thorough
 
-EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+EXAMPLES = Path(__file__).resolve().parents[3] / "examples"
 PATH = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 
 

@@ -12,7 +12,7 @@ import mesos_actor
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from tests.cluster.real_cluster import Cluster, until
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 def test_data_outlives_tasks_frameworks_and_the_agent_until_it_is_destroyed(cluster: Cluster) -> None:

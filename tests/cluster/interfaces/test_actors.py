@@ -13,7 +13,7 @@ import mesos_actor
 from tests.cluster.real_cluster import LIMIT_S, Cluster
 from tests.features.user_actors.samples import Ledger, Point
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 EXAMPLES = ROOT / "examples" / "actors"
 PIECES = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "actors.md").read_text(), re.DOTALL)
 

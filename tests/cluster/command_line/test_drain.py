@@ -10,7 +10,7 @@ from tests.cluster.real_cluster import Cluster
 def test_a_copy_stays_until_another_host_has_replaced_it(bare: Cluster) -> None:
     bare.start_master()
     bare.start_agent("h1")
-    spec = {"name": "web", "command": ["sleep", "86400"], "cpus": 0.1}
+    spec = {"name": "web", "command": ["sleep", "86400"], "cpus": 0.1, "update": {"healthy_after": "200ms"}}
     patient = ("--timeout", "60")
     bare.ok("service", "apply", bare.file("web.json", json.dumps(spec)), "--wait", *patient)
 

@@ -17,7 +17,7 @@ import pytest
 from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, gate, until
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 @pytest.fixture(scope="session")

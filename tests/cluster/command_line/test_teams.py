@@ -25,7 +25,7 @@ from mesos_actor.transport.security import create_client_key, user_key
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 from tests.features.gateway.shell.test_tls import make_certificate
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "teams.md").read_text()
+PAGE = (Path(__file__).resolve().parents[3] / "docs" / "teams.md").read_text()
 SECRET = f"s{secrets.token_hex(4)}"
 """Replaces the guide's secret, and is as long. A worker's sandbox has a copy of the sources, so none may name it."""
 HAS_TLS = bool(shutil.which("openssl"))

@@ -16,7 +16,7 @@ from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import until
 from tests.cluster.real_masters import Masters
 
-DOCS = Path(__file__).resolve().parents[2] / "docs"
+DOCS = Path(__file__).resolve().parents[3] / "docs"
 PAGES = (DOCS / "page.md", *sorted(DOCS.glob("operations/*.md"), key=lambda page: (page.stem == "maintenance", page)))
 """The commands of maintenance.md stop an agent, so they come last."""
 NAMES = ("run", "exec", "kill", "teardown", "gone", "access remove", "start", "chaos", "why")

@@ -14,7 +14,7 @@ import pytest
 from mesos_actor import Commands, InvalidInput, JobFailed, JobState, LocalError, Unavailable
 from mesos_actor.testing import LocalCluster
 
-EXAMPLES = re.findall(r"```python\n(.*?)```", (Path(__file__).parents[2] / "docs/commands.md").read_text(), re.DOTALL)
+EXAMPLES = re.findall(r"```python\n(.*?)```", (Path(__file__).parents[3] / "docs/commands.md").read_text(), re.DOTALL)
 LIMIT_S = 60
 
 

@@ -78,6 +78,7 @@ def spoiled(data: st.DataObject, value: Any, name: str = "") -> Any:
     return value
 
 
+@pytest.mark.slow
 @fuzzing
 @given(FORMS, BODIES)
 @example("jsonp=%3A", b"")
@@ -108,6 +109,7 @@ def test_every_call_is_answered(kind: str, data: st.DataObject) -> None:
     check(client)
 
 
+@pytest.mark.slow
 @settings(fuzzing, max_examples=5 * EXAMPLES)
 @given(st.data())
 def test_every_task_gets_an_update(data: st.DataObject) -> None:

@@ -92,6 +92,7 @@ def test_a_registry_comes_back_as_it_went(records: Records, index: int, term: in
     assert RegistryState.load(backup.records).records() == records
 
 
+@pytest.mark.slow
 @given(registries(), st.randoms(use_true_random=False))
 def test_the_digest_is_of_what_a_cluster_would_begin_with(records: Records, rng: random.Random) -> None:
     shuffled = list(records)

@@ -96,6 +96,7 @@ def test_a_bad_write_takes_none_of_its_batch(reopen: Open) -> None:
 Step = tuple[str, str, bytes | None]
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=30, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(
     st.lists(

@@ -150,6 +150,7 @@ def test_an_interrupted_rotation_leaves_the_old_key(own: Path, monkeypatch: pyte
         key_files.rotate(own)
 
 
+@pytest.mark.slow
 def test_an_agents_own_key_is_not_the_clusters_in_either_direction(world: ZmqWorld, own: Path) -> None:
     (own / "authorized" / "x.sasl").write_text("secret")
     key_files.create_agent_key(own, HOST, own.parent / "agent")

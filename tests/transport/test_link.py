@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -25,6 +26,7 @@ def test_whatever_arrives_epochs_rise_and_sequences_rise_within_them(wire: list[
     assert sorted({epoch for epoch, _ in delivered}) == told
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(st.lists(st.integers(1, 5), min_size=1, max_size=4), st.data())
 def test_losing_doubling_and_reordering_lose_but_never_mix(lengths: list[int], data: st.DataObject) -> None:

@@ -146,6 +146,7 @@ def test_a_long_queue_waits_encoded_and_in_order(world: ZmqWorld, keys: Keys, mo
     assert read_late.call_count == 1
 
 
+@pytest.mark.slow
 def test_a_question_does_not_wait_behind_anothers_flood(world: ZmqWorld, keys: Keys, bob: Keys) -> None:
     master, flooder, asker = world.listening(keys), world.end(bob), world.end(keys)
     connected(world, flooder, master)
@@ -249,6 +250,7 @@ def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(
     assert master.transport.counters["link_ended"] == 2
 
 
+@pytest.mark.slow
 def test_a_connection_that_we_made_is_held_back_and_nothing_of_it_is_lost(world: ZmqWorld, keys: Keys) -> None:
     settings = TransportSettings(high_water_frames=2, max_waiting_bytes=1)
     agent, master = world.listening(keys), world.end(keys, settings=settings)

@@ -74,6 +74,7 @@ def test_security_off_makes_everybody_anonymous(world: ZmqWorld) -> None:
     assert master.delivered[0].principal == "anonymous"
 
 
+@pytest.mark.slow
 def test_an_authorized_client_has_the_name_of_its_file(world: ZmqWorld, keys: Keys, tmp_path: Path) -> None:
     public = create_client_key(tmp_path / "client")
     (tmp_path / "client" / "cluster.pub").write_bytes(keys.public)
@@ -121,6 +122,7 @@ def test_damaged_keys_are_skipped_and_named_at_the_start(world: ZmqWorld, keys: 
     assert master.delivered[0].principal == "alice"
 
 
+@pytest.mark.slow
 def test_a_damaged_key_keeps_nobody_in_whose_key_is_gone(world: ZmqWorld, keys: Keys, tmp_path: Path) -> None:
     public = create_client_key(tmp_path / "client")
     (tmp_path / "client" / "cluster.pub").write_bytes(keys.public)
@@ -152,6 +154,7 @@ def test_a_key_replaced_in_its_file_counts_at_once(world: ZmqWorld, keys: Keys, 
     refused(world, world.end(load_keys(tmp_path / "old")), master)
 
 
+@pytest.mark.slow
 def test_a_key_taken_away_ends_the_connections_that_stand(world: ZmqWorld, keys: Keys, tmp_path: Path) -> None:
     assert keys.authorized is not None
     for name in ("alice", "bob"):

@@ -160,6 +160,7 @@ def offers_with_reservations(seed: int) -> list[Allocation]:
     return made
 
 
+@pytest.mark.slow
 def test_the_fast_path_for_reservations_makes_the_same_offers(monkeypatch: pytest.MonkeyPatch) -> None:
     fast = [offers_with_reservations(seed) for seed in range(24)]
     monkeypatch.setattr(run._Run, "offer_both_parts", lambda *_: False)

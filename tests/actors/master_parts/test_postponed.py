@@ -34,6 +34,7 @@ def test_more_frameworks_give_a_principal_no_more_room(message: Message) -> None
     assert not postponed.has_room(F, ANN) and postponed.has_room(F, BOB)
 
 
+@pytest.mark.slow
 def test_the_rest_of_a_message_keeps_its_place_and_all_room_returns() -> None:
     postponed, message = Postponed(), LARGE["many tasks"]
     queued = fill(postponed, message)

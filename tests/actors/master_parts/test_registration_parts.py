@@ -53,6 +53,7 @@ class LargeExecutors(Framework):
             self.accept(offers[0], [executor_task(f"t{self.count}", info, SMALL)], refuse_s=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("in_parts", [True, False])
 def test_an_agent_with_more_than_a_message_to_report_registers_again_only_in_parts(
     monkeypatch: pytest.MonkeyPatch, in_parts: bool

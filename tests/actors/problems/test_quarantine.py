@@ -53,6 +53,7 @@ class Hosts:
         return [event.kind for event in self.sim.leader.led.tables.journal.topics["cluster"]][4:]
 
 
+@pytest.mark.slow
 def test_a_broken_host_is_withheld_from_a_batch_and_is_tried_again_less_and_less_often() -> None:
     hosts = Hosts("work", quarantine_ms=10_000)
     batch = hosts.batch("work", "ann", instances=80)
@@ -98,6 +99,7 @@ def test_independent_frameworks_quarantine_a_host_for_all_until_an_operator_rele
     assert (titles(hosts.sim), hosts.events()[-1], hosts.launches.total()) == ([], "agent-released", before + 2)
 
 
+@pytest.mark.slow
 def test_a_repaired_host_returns_by_itself() -> None:
     hosts = Hosts("work", quarantine_ms=10_000)
     assert quarantined(hosts, "ann", "bob")
@@ -107,6 +109,7 @@ def test_a_repaired_host_returns_by_itself() -> None:
     assert (titles(hosts.sim), hosts.sim.leader.cluster.suspects) == ([], {})
 
 
+@pytest.mark.slow
 def test_two_keys_of_one_team_do_not_quarantine_a_host() -> None:
     hosts = Hosts("work")
     hosts.batch("work", "eve", instances=100, role="lab")
@@ -136,6 +139,7 @@ def test_a_principal_that_frames_a_host_with_many_frameworks_loses_it_only_for_t
     assert hosts.launches["honest"] >= 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rate", [1, 0.9, 0.6])
 def test_work_that_fails_everywhere_sets_no_host_aside(rate: float) -> None:
     hosts = Hosts()

@@ -189,6 +189,7 @@ def test_max_running_holds_and_one_failure_too_many_ends_the_rest() -> None:
     assert bench.run.outcome == "failed: t[0] FAILED: Command exited with status 4; 3 instances failed"
 
 
+@pytest.mark.slow
 def test_short_instances_are_queued_on_the_agent_and_each_runs_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(instances, "MAX_SUBMITTED", 100)
     bench, accepts = Bench(lambda _: Run(duration_us=1_000), instances=300), list[Any]()

@@ -42,12 +42,12 @@ def test_runs_are_counted_with_what_came_about(tmp_path: Path) -> None:
 def test_a_run_that_breaks_something_ends_with_its_story_and_a_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    bugs.tasks_are_not_recovered(monkeypatch)
+    bugs.accepted_resources_are_offered_again(monkeypatch)
 
-    ended = command("sim", "--runs", "20", "--seed", "12", cwd=tmp_path)
+    ended = command("sim", "--runs", "20", "--seed", "2", cwd=tmp_path)
 
     assert ended.status == 1, ended
-    assert "nothing-kept-is-forgotten" in ended.out
+    assert "nothing-promised-twice" in ended.out
     assert "again: mesos-actor replay .sim-failures/" in ended.out
     assert len(list((tmp_path / ".sim-failures").glob("*.json"))) == 1
 

@@ -32,7 +32,7 @@ def test_the_table_of_exit_statuses_holds(shared: Cluster, tmp_path: Path) -> No
         (Exit.SIGNAL + signal.SIGKILL, (*small, "--shell", "--", "kill -KILL $$")),
     ]
 
-    ended = [(shared.spawn(*arguments).ended(), status, arguments) for status, arguments in cases]
+    ended = [(shared.cli(*arguments), status, arguments) for status, arguments in cases]
     (tmp_path / "go").touch()
 
     assert [(arguments, one.status) for one, _, arguments in ended] == [

@@ -22,6 +22,7 @@ from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.transport.security import create_client_key, user_key
+from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 from tests.features.gateway.shell.test_tls import make_certificate
 
@@ -41,6 +42,11 @@ pytestmark = pytest.mark.skipif(not can_hide(), reason="needs mount namespaces")
 
 
 def shell(cluster: Cluster, line: str) -> subprocess.CompletedProcess[str]:
+    """Run a line in the key directory, with its errors in its output. A plain command needs no new process."""
+    if re.fullmatch(r"mesos-actor [-\w ,:./=]+", line):
+        (output := cluster.directory / "shell.out").write_text("")
+        status = run_command(line.split()[1:], cluster.environment(), cluster.key_dir, output, output, LIMIT_S)
+        return subprocess.CompletedProcess(line, status, output.read_text())
     program = (
         f'mesos_actor() {{ {sys.executable} -m mesos_actor "$@"; }}; {line.replace("mesos-actor ", "mesos_actor ")}'
     )

@@ -35,8 +35,8 @@ def get(cluster: Cluster, path: str) -> tuple[int, str]:
         connection.close()
 
 
-def test_a_task_runs_while_http_is_answered_on_the_same_port(sharing: Cluster, tmp_path: Path) -> None:
-    run = sharing.spawn("run", "--cpus", "0.1", "--shell", "--", f"echo before; {gate(tmp_path / 'go')}; echo after")
+def kill_the_gateway_and_stop_the_master(sharing: Cluster, go: Path) -> None:
+    run = sharing.spawn("run", "--cpus", "0.1", "--shell", "--", f"echo before; {gate(go)}; echo after")
     until(lambda: run.out() == "before\n", "the first line of run")
     assert get(sharing, "/state") == (401, "401 Unauthorized.")
 
@@ -45,7 +45,7 @@ def test_a_task_runs_while_http_is_answered_on_the_same_port(sharing: Cluster, t
     until(lambda: "gateway_ended" in sharing.logs(), "the master has noticed")
     assert get(sharing, "/health") == (200, "")
 
-    (tmp_path / "go").touch()
+    go.touch()
     ended = run.ended()
     assert (ended.status, ended.out) == (0, "before\nafter\n"), ended
     sharing.master.signal(signal.SIGTERM)
@@ -53,8 +53,8 @@ def test_a_task_runs_while_http_is_answered_on_the_same_port(sharing: Cluster, t
     assert sharing.pids_with("port_sharing.process") + sharing.pids_with("apps.gateway") == []
 
 
-def test_the_cluster_goes_on_when_the_sharing_process_is_killed(sharing: Cluster, tmp_path: Path) -> None:
-    framework_id = sharing.batch("long", shell=gate(tmp_path / "go"), group="long")
+def kill_the_sharing_process(sharing: Cluster, go: Path) -> None:
+    framework_id = sharing.batch("long", shell=gate(go), group="long")
     sharing.until_task("long.0", "RUNNING")
     registrations, killed = sharing.registrations("h1"), sharing_process(sharing)
 
@@ -64,11 +64,16 @@ def test_the_cluster_goes_on_when_the_sharing_process_is_killed(sharing: Cluster
     assert sharing.ok("run", "--cpus", "0.1", "--", "echo", "new") == "new\n"
     until(lambda: sharing.framework(framework_id).get("state") == "active", "the framework is back")
     assert sharing.task("long.0")["state"] == "RUNNING"
-    (tmp_path / "go").touch()
+    go.touch()
     assert sharing.cli("wait", framework_id).status == 0
     assert sharing_process(sharing) != killed
     assert sharing.master.is_alive()
     assert "port_sharing_ended" in sharing.logs()
+
+
+def test_http_and_tasks_share_a_port_and_outlive_the_processes_that_serve_it(sharing: Cluster, tmp_path: Path) -> None:
+    kill_the_sharing_process(sharing, tmp_path / "first")
+    kill_the_gateway_and_stop_the_master(sharing, tmp_path / "second")
 
 
 @pytest.mark.thorough

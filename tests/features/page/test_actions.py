@@ -131,6 +131,7 @@ def test_planted_bugs_are_found(
         act_beyond_rights(has_own_process)
 
 
+@pytest.mark.slow
 @BOTH
 def test_a_rollback_survives_a_failover_and_is_not_repeated_from_a_stale_dialog(has_own_process: bool) -> None:
     sim = teams(masters=3)

@@ -54,6 +54,7 @@ def sent(sim: SimCluster, kind: type[Message]) -> list[Any]:
     return messages
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SIM_SEEDS", "2"))))
 def test_pages_catch_up_after_faults(seed: int) -> None:
     rng = random.Random(seed)

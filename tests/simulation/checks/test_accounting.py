@@ -77,6 +77,7 @@ def with_crashes() -> SimCluster:
     return sim
 
 
+@pytest.mark.slow
 def test_tasks_batches_and_usage_survive_crashes_and_the_loss_of_every_disk_in_turn() -> None:
     sim = with_crashes()
     for master in sim.masters:

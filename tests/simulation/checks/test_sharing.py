@@ -263,6 +263,7 @@ def gangs_never_deadlock(seed: int = 0) -> None:
         assert max(started) - min(started) < 100_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *thorough([2, 3])])
 def test_gangs_never_deadlock(seed: int) -> None:
     gangs_never_deadlock(seed)
@@ -357,6 +358,7 @@ def test_a_gang_preempts_for_all_of_its_tasks_or_not_at_all() -> None:
 # -- waiting
 
 
+@pytest.mark.slow
 def test_larger_tasks_reach_their_fair_share_of_gpus() -> None:
     sim = cluster(agents=2, resources="cpus:4;mem:1024;gpus:4")
     for seconds in (3.1, 3.7, 4.3, 4.7, 5.3, 5.9, 6.1, 6.7):  # so that two GPUs are seldom free at once
@@ -380,6 +382,7 @@ def a_large_share_is_not_starved() -> None:
     assert outcome(sim, submit(sim, 1, 0.1, "big"), 10) == "finished"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("holds", [True, False])
 def test_small_tasks_starve_a_large_one_unless_resources_are_held_for_it(holds: bool) -> None:
     sim = cluster(agents=1, master={} if holds else {"hold_timeout_ms": 0})
@@ -419,6 +422,7 @@ class Idler(Framework):
         self.accept(offers[0], [command_task("tiny", ["true"], Resources.of(cpus=0.1))])
 
 
+@pytest.mark.slow
 def test_a_tiny_launch_does_not_let_a_principal_hold_without_a_break() -> None:
     sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
     submit(sim, 1, 9_999, "busy", by="ann")
@@ -453,6 +457,7 @@ def test_a_hold_and_the_tasks_of_its_role_stay_within_its_limit_together() -> No
     assert running(other) + running(busy) == 6
 
 
+@pytest.mark.slow
 def test_limits_of_a_principal() -> None:
     sim = cluster(agents=3, master={"max_tasks_per_principal": 2, "max_offers_per_principal": 1})
     batches = [submit(sim, 60, 0.01, by="ann") for _ in range(2)]

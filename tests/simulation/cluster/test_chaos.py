@@ -79,6 +79,7 @@ def test_a_planned_bad_day_ends_well(plan: Plan, day: list[Blow]) -> None:
     planned_day(plan, sorted(day, key=lambda blow: blow.at_s))
 
 
+@pytest.mark.slow
 def test_a_bad_day_can_be_lived_again() -> None:
     one, again = jobs_day(7), jobs_day(7)
     replayed = jobs_day(8)

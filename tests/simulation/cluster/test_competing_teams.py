@@ -26,6 +26,7 @@ from tests.simulation.checks.test_sharing import outcome, preempted, running, se
 # -- guarantees
 
 
+@pytest.mark.slow
 def test_a_guarantee_that_is_used_again_and_again_is_served_at_once_beside_a_flood() -> None:
     sim = cluster(agents=4)
     set_quotas(sim, quota("web", "cpus:4"))
@@ -60,6 +61,7 @@ def holders(sim: SimCluster) -> list[str]:
     return sorted(claim.client.role for claim in state.claims.values())
 
 
+@pytest.mark.slow
 def test_each_team_has_a_hold_of_its_own_and_only_one() -> None:
     sim = among_teams(3, demand_patience_ms=1_000)
     submit(sim, 2, 999, "lab", by="eve", constraints=["hostname:UNIQUE", "hostname!=host2"])

@@ -29,6 +29,7 @@ LOST_LAUNCH = 25
 SUBSCRIBE = {"type": "SUBSCRIBE", "subscribe": {"framework_info": {"user": "root", "name": "n"}}}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", sorted({*range(int(os.environ.get("SIM_SEEDS", "2"))), LOST_LAUNCH}))
 def test_http_frameworks_finish_despite_faults(seed: int) -> None:
     rng = random.Random(seed)

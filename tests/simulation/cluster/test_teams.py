@@ -107,6 +107,7 @@ def task_of(sim: SimCluster, role: str) -> Any:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [1, *thorough([2])])
 def test_a_hostile_team_gains_nothing_through_crashes(seed: int) -> None:
     sim = teams(masters=3, seed=seed)
@@ -249,6 +250,7 @@ def test_named_operators_give_orders_and_the_audit_log_survives_a_failover() -> 
     assert {row["principal"] for row in rows(sim, "bob", "audit")} == {"bob"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("refuser", ["master", "agent"])
 def test_a_teams_task_without_a_process_limit_never_starts(monkeypatch: pytest.MonkeyPatch, refuser: str) -> None:
     sim = teams()

@@ -273,6 +273,7 @@ def test_the_rare_branches_that_can_be_named_are_those_of_the_code() -> None:
     assert named == set(F.SITES)
 
 
+@pytest.mark.slow
 def test_what_was_not_reached_is_told_without_clockwork() -> None:
     sim = busy(masters=3)
     with pytest.raises(NotReached) as caught:
@@ -304,6 +305,7 @@ def test_a_hanging_task_ends_when_all_is_calm() -> None:
     assert mine.states("t")[-1] is TaskState.FINISHED
 
 
+@pytest.mark.slow
 @given(st.integers(0, 500))
 @settings(max_examples=20)
 def test_a_replay_file_is_written_and_read_again(seed: int) -> None:

@@ -37,7 +37,9 @@ cloudpickle.register_pickle_by_value(sys.modules[__name__])  # no worker could i
 @pytest.fixture(params=["processes", "cluster"])
 def pool(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Executor]:
     if request.param == "processes":
-        with ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as processes:
+        context = multiprocessing.get_context("forkserver")
+        context.set_forkserver_preload([__name__])  # or each worker imports pytest and the cluster anew
+        with ProcessPoolExecutor(1, mp_context=context) as processes:
             yield processes
         return
     served = Served(InstantCluster(tmp_path, processes=True))

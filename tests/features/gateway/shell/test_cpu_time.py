@@ -5,9 +5,12 @@ from __future__ import annotations
 import gc
 import time
 
+import pytest
+
 from mesos_actor.features.gateway.shell.cpu_time import exclude_collections, work_ns
 
 
+@pytest.mark.slow
 def test_a_full_collection_is_left_out_once() -> None:
     exclude_collections()
     exclude_collections()

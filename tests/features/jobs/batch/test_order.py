@@ -49,6 +49,7 @@ def launched(**group: Any) -> list[Task]:
     return sent
 
 
+@pytest.mark.slow
 def test_most_short_tasks_are_queued_and_each_is_launched_once() -> None:
     sent = launched(shell="sleep 0.005", instances=200)
 
@@ -64,6 +65,7 @@ def test_long_few_or_bound_tasks_are_not_queued(group: dict[str, Any]) -> None:
     assert not any(task.queued for task in launched(**{"shell": "sleep 0.005", "instances": 30, **group}))
 
 
+@pytest.mark.slow
 def test_work_with_long_tasks_among_the_short_soon_stops_queueing() -> None:
     items = ["2" if number % 20 == 19 else "0.005" for number in range(300)]
     sent = launched(command=["sleep", "{}"], each=items)

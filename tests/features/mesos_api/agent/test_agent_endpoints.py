@@ -151,6 +151,7 @@ def generated(rng: random.Random, kind: str, words: dict[str, list[str]], depth:
 USUAL = ("uuid", "source", "command", "value", "container_id", "process_io")
 
 
+@pytest.mark.slow
 @settings(max_examples=10, deadline=None)
 @given(st.randoms(use_true_random=True), st.lists(st.text(), max_size=3), st.binary())
 def test_no_request_crashes_the_agent_or_goes_unanswered(rng: random.Random, texts: list[str], noise: bytes) -> None:

@@ -99,6 +99,7 @@ def test_an_update_is_accepted_only_once_it_is_on_disk() -> None:
     assert (update.status, [one.state for one in scene.owner.statuses]) == (202, [TaskState.FAILED])
 
 
+@pytest.mark.slow
 def test_a_second_subscription_replaces_the_first_and_a_missing_one_ends_the_executor() -> None:
     scene = Scene(on_executor("t", "e"))
     first, second = scene.as_executor("e", "SUBSCRIBE"), scene.as_executor("e", "SUBSCRIBE")

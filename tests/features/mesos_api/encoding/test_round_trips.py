@@ -61,6 +61,7 @@ ANY_JSON = st.recursive(
 )
 
 
+@pytest.mark.slow
 @laws
 @given(ANY_MESSAGE)
 def test_json_and_protobuf_say_the_same(drawn: tuple[str, dict[str, Any]]) -> None:

@@ -396,6 +396,7 @@ def test_recorded_calls_get_the_recorded_responses() -> None:
         assert (answer.status, answer.body.decode()) == (call["status"], call["text"]), row
 
 
+@pytest.mark.slow
 def test_a_running_task_does_not_start_again_after_the_gateway_has_restarted() -> None:
     client = new(failover_timeout=100).having(acknowledges=False).launch()
     (starting,) = (one for one in client.seen if one["type"] == "UPDATE")

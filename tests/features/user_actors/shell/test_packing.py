@@ -68,6 +68,7 @@ def printed(directory: Path, *arguments: str) -> list[str]:
     return subprocess.check_output([sys.executable, *arguments], cwd=directory, text=True).splitlines()
 
 
+@pytest.mark.slow
 def test_a_scripts_class_is_loaded_elsewhere_or_refused_with_the_fix(tmp_path: Path) -> None:
     (tmp_path / "beside.py").write_text("import msgspec\nclass Label(msgspec.Struct):\n    text: str\n")
     (tmp_path / "script.py").write_text(SCRIPT)
@@ -100,6 +101,7 @@ def test_a_class_from_exec_keeps_the_types_of_its_annotations(names: dict[str, A
         assert cluster.spawn(loaded).ask("kind", "1.5").result() == "Decimal"
 
 
+@pytest.mark.slow
 def test_of_a_large_program_only_what_the_class_imports_is_sent(tmp_path: Path) -> None:
     sources = {
         "unrelated.py": f"NOISE = {random.Random(0).randbytes(MAX_RECORD_BYTES).hex()!r}",

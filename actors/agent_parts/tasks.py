@@ -153,7 +153,9 @@ class Tasks:
         if count >= most or (is_shared and 2 * count >= most and workload.is_full_for(principal, most)):
             return f"The agent holds {count} tasks already (max_tasks)"
         if workload.task_bytes >= MAX_TASK_BYTES:
-            return f"The agent holds {MAX_TASK_BYTES >> 20} MiB of tasks already; acknowledge the ends of yours"
+            return (
+                f"The agent holds {MAX_TASK_BYTES >> 20} MiB of tasks' commands and files, also of unacknowledged ends"
+            )
         return ""
 
     def _update_framework(self, ctx: Context, message: RunTasks) -> HostedFramework:

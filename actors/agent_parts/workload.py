@@ -16,6 +16,7 @@ import msgspec
 from msgspec.structs import asdict, replace
 
 from ...protocol.access import DEFAULT_ROLE, Access
+from ...protocol.decoded_size import decoded_bytes
 from ...protocol.fair_bounds import evicted
 from ...protocol.ids import (
     Address,
@@ -117,7 +118,7 @@ class EndedTasks:
                 return tuple(page), last
             (_, task), last = self._tasks[known], known
             page.append(task)
-            size_bytes += len(msgspec.msgpack.encode(task))
+            size_bytes += decoded_bytes(task)
         return tuple(page), 0
 
 
@@ -480,7 +481,7 @@ class Workload:
     def count_task(self, framework_id: FrameworkId, task: Task) -> None:
         """Add a run or a queued task to `task_bytes`, if the access table is enforced."""
         if self.access.enforced:
-            self._sizes_bytes[framework_id, task.task_id] = size_bytes = len(msgspec.msgpack.encode(task))
+            self._sizes_bytes[framework_id, task.task_id] = size_bytes = decoded_bytes(task)
             self.task_bytes += size_bytes
 
     def uncount_task(self, framework_id: FrameworkId, task_id: TaskId) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from collections.abc import Sequence
 from functools import partial
 from typing import Any
@@ -18,7 +19,7 @@ from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts import operators, term_metrics
 from mesos_actor.actors.sharing import principal_limits
-from mesos_actor.protocol.ids import Address, AgentId, OperationId, Role, TaskId
+from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
@@ -173,6 +174,18 @@ def test_an_agent_keeps_a_bounded_amount_of_unacknowledged_data(monkeypatch: pyt
     assert ended_tasks(among_teams(1), kind, "eve", "lab") > 3
     monkeypatch.setattr(f"mesos_actor.actors.agent_parts.{limit}", 25_000)
     assert ended_tasks(among_teams(1), kind, "eve", "lab") == 3
+
+
+def test_an_agent_counts_the_memory_of_short_strings_and_not_their_length() -> None:
+    sim = among_teams(1)
+    sim.run(5)
+    workload = sim.agents[0].actor.workload
+    task = command_task("t", ["true", *map(str, range(1_000))], Resources.of(cpus=1, mem=32))
+    assert task.command is not None
+
+    workload.count_task(FrameworkId("f"), task)
+
+    assert workload.task_bytes > sum(map(sys.getsizeof, task.command.argv))
 
 
 def test_the_data_of_updates_does_not_stay_on_the_disk_of_an_agent() -> None:

@@ -319,3 +319,10 @@ def test_a_command_longer_than_any_kernel_executes_is_refused(command: Command, 
     else:
         assert problem is not None
         assert problem.startswith(f"Task's command has 'argv' and 'env' of {size} bytes together; at most 2097152 can")
+
+
+def test_the_labels_of_a_task_are_bounded_together() -> None:
+    fitting = {"a": "x" * (validation.MAX_LABELS_BYTES - 100)}
+
+    assert validation.task_error(make(labels=fitting), (), ()) is None
+    assert "bytes together" in (validation.task_error(make(labels=fitting | {"b": "x" * 100}), (), ()) or "")

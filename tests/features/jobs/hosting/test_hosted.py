@@ -230,3 +230,14 @@ def test_a_compaction_remembers_that_a_submitted_key_was_deleted() -> None:
 
     assert compacts
     assert restored.state == log.state == {"b": b"2"}
+
+
+def test_a_batch_of_100_000_instances_keeps_another_principal_waiting_for_one_task_only() -> None:
+    sim = cluster(agents=2)
+    large = submit(sim, "batch", batch(100_000), "bob")
+    sim.run(2)
+    began_us = sim.world.now_us
+
+    assert outcome(sim, submit(sim, "batch", batch(), "ann")) == "finished"
+    assert sim.world.now_us - began_us < 4_000_000
+    assert 0 < len(sim.leader.cluster.frameworks[large].tasks) < 1_000

@@ -88,11 +88,18 @@ async def _tasks_of(client: Client, name: str) -> list[Row]:
 
 
 def _pieces(
-    sandbox: SandboxClient, path: str, offset_bytes: int, follow: bool, on_truncated: Callable[[], None]
+    sandbox: SandboxClient,
+    path: str,
+    offset_bytes: int,
+    follow: bool,
+    on_truncated: Callable[[], None],
+    gaps: list[int],
 ) -> AsyncIterator[bytes]:
-    return sandbox.pieces(
-        path, offset_bytes, follow, lambda count: note(dropped_text(sandbox.task_id, path, count)), on_truncated
-    )
+    def on_dropped(count: int) -> None:
+        gaps.append(count)
+        note(dropped_text(sandbox.task_id, path, count))
+
+    return sandbox.pieces(path, offset_bytes, follow, on_dropped, on_truncated)
 
 
 async def print_file(
@@ -102,7 +109,7 @@ async def print_file(
     another principal's file is escaped on a terminal."""
     count, out = 0, sys.stdout
     terminals = [out.fileno()] if out.isatty() else []
-    pieces = _pieces(sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path)))
+    pieces = _pieces(sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path)), [])
     async with output_filter(sandbox.client, sandbox.framework_id, terminals, is_raw) as shown:
         async for piece in pieces:
             count += len(piece)
@@ -157,25 +164,26 @@ async def _copy_entry(sandbox: SandboxClient, source: str, target: Path, mode: i
     return below
 
 
-async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path, mode: int) -> None:
+async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path, mode: int) -> int:
     """Copy files of a sandbox, one after the other, into `target`, which is replaced only once the copy is complete.
-    Raises MesosActorError, OSError."""
+    Returns how many bytes are missing because the agent has rotated them away. Raises MesosActorError, OSError."""
     if target.is_symlink() or (target.exists() and not target.is_file()):
         raise MesosActorError(f"{str(target)!r} is not a regular file; name another, or use `files cat`")
 
     def truncated() -> None:
         raise MesosActorError(f"{' or '.join(map(repr, paths))} was truncated during the copy; copy it again")
 
-    partial = target.with_name(f".{new_id()}.part")
+    partial, gaps = target.with_name(f".{new_id()}.part"), list[int]()
     try:
         with (
             os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode & 0o777), "wb") as file,
             activity(f"copying {paths[0]}") as shown,
         ):
             for path in paths:
-                async for piece in _pieces(sandbox, path, 0, False, truncated):
+                async for piece in _pieces(sandbox, path, 0, False, truncated, gaps):
                     file.write(piece)
                     shown.text = f"copying {path}: {size(file.tell())}"
         partial.replace(target)
     finally:
         partial.unlink(missing_ok=True)
+    return sum(gaps)

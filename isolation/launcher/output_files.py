@@ -42,16 +42,27 @@ def _create(stack: ExitStack, file: dict[str, Any]) -> int:
     directory = held(open_inside(held(os.open("/", _DIRECTORY)), file["directory"], _DIRECTORY, ROOT_LINKS))
     marker = held(os.open(_part(file["marker"]), _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory))
     *folders, name = map(_part, file["name"].split("/"))
+    if not os.access(".", os.W_OK, dir_fd=marker):
+        raise PermissionError("no receipt can be left")
+    mode = _mode_like(os.lstat("batch", dir_fd=marker))
     for folder in folders:
         with suppress(FileExistsError):
             os.mkdir(folder, dir_fd=directory)
         directory = held(os.open(folder, _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory))
     with suppress(FileNotFoundError):
-        if stat.S_ISREG(os.lstat(name, dir_fd=directory).st_mode):
+        if stat.S_ISREG((earlier := os.lstat(name, dir_fd=directory)).st_mode):
+            mode = _mode_like(earlier)
             os.unlink(name, dir_fd=directory)  # an attempt on a lost agent may still be writing to it
-    descriptor = held(os.open(name, _NEW_FILE, 0o666, dir_fd=directory))
+    descriptor = held(os.open(name, _NEW_FILE, mode, dir_fd=directory))
     held(os.open(_part(file["receipt"]), _NEW_FILE, 0o666, dir_fd=marker))
     return descriptor
+
+
+def _mode_like(model: os.stat_result) -> int:
+    """The mode that shows the output to nobody who may not read `model`. Raises OSError if that excludes its owner."""
+    if model.st_uid != os.geteuid() and not model.st_mode & stat.S_IROTH:
+        raise PermissionError("only the submitter can make this private file")
+    return model.st_mode & 0o666
 
 
 def _part(name: str) -> str:

@@ -265,7 +265,8 @@ class OutputFile(Value, frozen=True):
     name: Text
     """The file's path below `directory`. Missing folders are created, and an earlier file is replaced."""
     marker: Id[str]
-    """The name of a subdirectory of `directory`, which proves that this is the directory that the submitter means."""
+    """The name of a subdirectory of `directory`, which proves that this is the directory that the submitter means.
+    A new file gets the mode of the file `batch` in it."""
     receipt: Text
     """The name of an empty file that is created in the marker if the output is redirected."""
 

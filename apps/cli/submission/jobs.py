@@ -26,6 +26,8 @@ from ..views.tables import away_text
 if TYPE_CHECKING:
     from ....features.jobs.hosting.submission import Submission
 
+AGAIN_LABEL = "mesos-actor/again"
+"""The label of a batch that holds the id of the batch whose unfinished part it runs."""
 OUTPUT_LABEL = "mesos-actor/output"
 """The label of a batch that holds its `output_files.Plan`, as JSON. A finished batch has no spec any more."""
 POLL_INTERVAL_S = 0.05

@@ -31,10 +31,10 @@ from ....runtime.connection import Connection
 from ..file_transfer import copy_files
 from ..output import note
 from . import jobs
-from .jobs import OUTPUT_LABEL
+from .jobs import AGAIN_LABEL, OUTPUT_LABEL
 
 BATCH_FILE = "batch"
-"""The file in a marker that holds the batch's id."""
+"""The file in a marker that holds the batch's id. Tasks copy its mode, which is that of the submitter's new files."""
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -66,16 +66,17 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
     markers = [directory / plan.marker for directory in plan.directories()]
     labels = submission.labels | {OUTPUT_LABEL: msgspec.json.encode(plan).decode()}
     marked = Submission("batch", submission.spec | {"output_marker": plan.marker}, labels)
-    with contextlib.ExitStack() as undo, _writing():
+    with _writing(), contextlib.ExitStack() as opened, contextlib.ExitStack() as undo:
+        batch_files = []
         for marker in markers:
             marker.mkdir(parents=True)
             undo.callback(shutil.rmtree, marker, ignore_errors=True)
+            batch_files.append(opened.enter_context((marker / BATCH_FILE).open("x")))
             marker.chmod(marker.parent.stat().st_mode)  # who may write a file may leave its receipt
         framework_id = jobs.submit(cluster, marked, operation_id)
         undo.pop_all()
-        for marker in markers:
-            with (marker / BATCH_FILE).open("x") as file:
-                file.write(framework_id)
+        for file in batch_files:
+            file.write(framework_id)
     note(
         f"mesos-actor: tasks write to {markers[0].parent} where their host shares that directory; the other files are "
         f"fetched by: mesos-actor wait {framework_id}"
@@ -94,7 +95,15 @@ def _writing() -> Iterator[None]:
 async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
     """Fetch the missing output files of a batch, a row of `frameworks`; before its end, those of finished tasks. With
     `output_dir` they go there, and replace nothing. Returns False, after a note, if it has ended and files are lost.
-    Raises Unavailable if no master answers."""
+    At its end, it also fetches those of the batches that it runs `--again`. Raises Unavailable if no master answers."""
+    is_whole = await _fetch_batch(client, batch, output_dir)
+    if batch["state"] == "removed" and (before := batch["labels"].get(AGAIN_LABEL)):
+        for row in await client.query("frameworks", {"framework_id": before}):
+            is_whole &= OUTPUT_LABEL not in row["labels"] or await fetch(client, row, output_dir)
+    return is_whole
+
+
+async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> bool:
     framework_id, has_ended = batch["framework_id"], batch["state"] == "removed"
     plan = _plan_of(batch)
     files, unknown = _files_of(plan, framework_id, await _tasks_of(client, framework_id, has_ended))
@@ -121,7 +130,8 @@ async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
             if os.path.lexists(path) if output_dir else file.receipt in (receipts or ()):
                 continue
             try:
-                await _fetch_file(client, task, file, path, output_dir or directory, silent)
+                if output_dir or not _is_newer(path, task, marker):
+                    await _fetch_file(client, task, file, path, output_dir or directory, silent)
                 with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
                     if output_dir is None:
                         (marker / file.receipt).touch()
@@ -194,6 +204,19 @@ def _receipts(marker: Path, framework_id: str) -> set[str] | None:
         return None
 
 
+def _ended_s(task: Row) -> float:
+    return int(task.get("updated_us") or task["ended_us"] or task["launched_us"]) / 1e6
+
+
+def _is_newer(path: Path, task: Row, marker: Path) -> bool:
+    """Whether a later batch has written `path`. The marker's time guards against clocks that differ."""
+    try:
+        written_s, submitted_s = path.lstat().st_mtime, (marker / BATCH_FILE).stat().st_mtime
+    except OSError:
+        return False
+    return written_s > max(_ended_s(task) + 0.001, submitted_s)
+
+
 async def _fetch_file(client: Client, task: Row, file: OutputFile, path: Path, within: Path, silent: set[str]) -> None:
     """Copy a task's streams to `path`, which must be below `within`. `silent` collects the agents that do not answer,
     so that each is waited for once. Raises MesosActorError."""
@@ -203,8 +226,12 @@ async def _fetch_file(client: Client, task: Row, file: OutputFile, path: Path, w
         if not Path(os.path.realpath(path.parent)).is_relative_to(os.path.realpath(within)):
             raise MesosActorError(f"it is not below {within}; remove the link, or see: mesos-actor logs")
         path.parent.mkdir(parents=True, exist_ok=True)
+        mode = path.stat().st_mode if path.is_file() else 0o666
         try:
-            await copy_files(SandboxClient(client, task), file.streams, path, 0o666)
+            lost_bytes = await copy_files(SandboxClient(client, task), file.streams, path, mode)
         except Unavailable:
             silent.add(task["agent_id"])
             raise
+        os.utime(path, (_ended_s(task), _ended_s(task)))  # for `_is_newer`
+    if lost_bytes:
+        raise MesosActorError(f"its first {lost_bytes:,} bytes exceeded the output limit, or the task's `disk`")

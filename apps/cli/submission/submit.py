@@ -19,6 +19,7 @@ from ....runtime.connection import Connection
 from ..options import AFTER_DASHES, SLOWEST_CLUSTER
 from . import jobs
 from . import local_files as spec_files
+from .jobs import AGAIN_LABEL
 from .local_files import with_local_files
 from .one_command import (
     FROM_INPUT,
@@ -33,8 +34,6 @@ from .one_command import (
 )
 from .output_files import submit_batch
 
-AGAIN_LABEL = "mesos-actor/again"
-"""The label of a batch that holds the id of the batch whose unfinished part it runs."""
 NOTHING_LEFT = "every instance has finished, or was ended for good; to run it anew, submit it"
 
 

@@ -4,20 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 from pathlib import Path
 from typing import Any, cast
 
 import pytest
 
 from mesos_actor.apps.cli.submission import output_files
-from mesos_actor.apps.cli.submission.jobs import OUTPUT_LABEL
+from mesos_actor.apps.cli.submission.jobs import AGAIN_LABEL, OUTPUT_LABEL
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
 from mesos_actor.runtime.client import Client, Row
+
+END_US = 4_000_000_000 * 10**6
+"""Later than every file that a test writes."""
 
 
 def task(task_id: str, state: str = "FINISHED") -> Row:
     where = {"agent_id": "a", "agent_address": "tcp://a:1/agent", "hostname": "h", "container_id": "c"}
-    return {"task_id": task_id, "framework_id": "f", "state": state, "reason": "", **where}
+    return {"task_id": task_id, "framework_id": "f", "state": state, "reason": "", "updated_us": END_US, **where}
 
 
 class Cluster:
@@ -27,27 +31,33 @@ class Cluster:
         self.directory, self.marker = directory, directory / ".marker"
         self.tasks, self.forgotten = [task("t.0")], list[Row]()
         self.copied: list[str] = []
-        self.answers = True
+        self.answers, self.lost_bytes = True, 0
+        self.labels: dict[str, str] = {}
+        self.frameworks: list[Row] = []
         self.marker.mkdir(parents=True)
         (self.marker / "batch").write_text("f")
         monkeypatch.setattr(output_files, "copy_files", self.copy)
 
     async def query(self, what: str, match: object = None) -> list[Row]:
+        if what == "frameworks":
+            return self.frameworks
         return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent"}]
 
     async def page(self, query: object) -> tuple[list[Row], str]:
         return [row | {"run_id": "c"} for row in self.forgotten], ""
 
-    async def copy(self, sandbox: Any, paths: object, target: Path, mode: int) -> None:
+    async def copy(self, sandbox: Any, paths: object, target: Path, mode: int) -> int:
         self.copied.append(sandbox.task_id)
         if not self.answers:
             raise Unavailable("the agent did not answer")
         target.write_text(sandbox.task_id)
+        target.chmod(mode & 0o777)
+        return self.lost_bytes
 
     def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
         plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}}
         batch = {"framework_id": framework_id, "state": "removed", "outcome": "finished"}
-        row = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan)}}
+        row = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
         return asyncio.run(output_files.fetch(cast(Client, self), row, to))
 
     def files(self) -> dict[str, str]:
@@ -104,3 +114,34 @@ def test_a_directory_that_the_user_names_keeps_its_files(cluster: Cluster, tmp_p
 
     assert cluster.fetch(count=2, to=tmp_path)
     assert [(tmp_path / name).read_text() for name in "01"] == ["mine", "t.1"]
+
+
+def test_a_file_without_its_beginning_is_kept_and_told(cluster: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
+    cluster.lost_bytes = 5
+
+    assert not cluster.fetch() and not cluster.fetch()
+    assert cluster.files() == {"0": "t.0"}
+    assert capsys.readouterr().err.count("its first 5 bytes") == 2
+
+
+def test_an_older_file_is_replaced_with_its_mode_and_a_newer_one_stays(cluster: Cluster) -> None:
+    cluster.tasks = [task("t.0"), task("t.1")]
+    for name, after_s in (("0", -1), ("1", 1)):
+        (path := cluster.directory / name).write_text("of another batch")
+        path.chmod(0o600)
+        os.utime(path, (0, END_US // 10**6 + after_s))
+
+    assert cluster.fetch(count=2)
+    assert cluster.files() == {"0": "t.0", "1": "of another batch"}
+    assert ((found := (cluster.directory / "0").stat()).st_mode & 0o777, found.st_mtime) == (0o600, END_US / 1e6)
+
+
+def test_the_batch_that_was_run_again_is_fetched_too(cluster: Cluster) -> None:
+    (cluster.directory / ".before").mkdir()
+    (cluster.directory / ".before" / "batch").write_text("before")
+    plan = json.dumps({"marker": ".before", "groups": {"t": [f"{cluster.directory}/old-%a", "", 1]}})
+    cluster.frameworks = [{"framework_id": "before", "state": "removed", "labels": {OUTPUT_LABEL: plan}}]
+    cluster.labels = {AGAIN_LABEL: "before"}
+
+    assert cluster.fetch()
+    assert cluster.files() == {"0": "t.0", "old-0": "t.0"}

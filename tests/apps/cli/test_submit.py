@@ -9,7 +9,7 @@ import pytest
 
 from mesos_actor.apps.cli.submission import jobs
 from mesos_actor.apps.cli.submission import submit as again
-from mesos_actor.apps.cli.submission.submit import AGAIN_LABEL
+from mesos_actor.apps.cli.submission.jobs import AGAIN_LABEL
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.specs.jobs import batch_spec

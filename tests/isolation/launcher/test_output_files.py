@@ -26,8 +26,10 @@ def test_redirect(
 ) -> None:
     directory = tmp_path / "out"
     (directory / "marker").mkdir(parents=True)
+    (directory / "marker" / "batch").touch(0o640)
     (directory / "link").symlink_to(tmp_path)
     (directory / "old").write_text("an earlier attempt")
+    (directory / "old").chmod(0o600)
     own = os.dup(1)
     try:
         redirect([{"streams": ["stdout"], "directory": str(directory), "name": name, "marker": marker, "receipt": "r"}])
@@ -40,6 +42,7 @@ def test_redirect(
     assert list(tmp_path.iterdir()) == [directory]
     if is_redirected:
         assert (directory / name).read_text() == "words"
+        assert (directory / name).stat().st_mode & 0o777 == (0o600 if name == "old" else 0o640)
         assert capfd.readouterr().out == f"mesos-actor: this output is in {directory / name}\n"
     else:
         assert (capfd.readouterr().out, (directory / "old").read_text()) == ("words", "an earlier attempt")

@@ -19,6 +19,7 @@ from mesos_actor.protocol.ids import (
     TaskId,
 )
 from mesos_actor.protocol.messages.agents import RegisterAgent
+from mesos_actor.protocol.messages.bounds import MAX_LABELS_BYTES
 from mesos_actor.protocol.messages.values import (
     MAX_REFUSE_MS,
     AgentInfo,
@@ -322,7 +323,7 @@ def test_a_command_longer_than_any_kernel_executes_is_refused(command: Command, 
 
 
 def test_the_labels_of_a_task_are_bounded_together() -> None:
-    fitting = {"a": "x" * (validation.MAX_LABELS_BYTES - 100)}
+    fitting = {"a": "x" * (MAX_LABELS_BYTES - 100)}
 
     assert validation.task_error(make(labels=fitting), (), ()) is None
     assert "bytes together" in (validation.task_error(make(labels=fitting | {"b": "x" * 100}), (), ()) or "")

@@ -21,9 +21,8 @@ from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
 from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
-from ...protocol.resources.bundle import Resources, total
+from ...protocol.resources.bundle import Remainder, Resources, total
 from ...protocol.resources.operations import ResourceOperation
-from ...protocol.resources.remainder import Remainder
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation import rules as validation

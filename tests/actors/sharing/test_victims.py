@@ -8,7 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
-from mesos_actor.actors.sharing import active_preemptions as efforts
+from mesos_actor.actors.sharing import preemption as efforts
 from mesos_actor.actors.sharing.victims import Holding, Planner, Site
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import KillTask

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.protocol.resources.bundle import Resources
-from mesos_actor.protocol.resources.remainder import Remainder
+from mesos_actor.protocol.resources.bundle import Remainder, Resources
 
 OFFERED = Resources.parse("cpus:3;cpus(eng):9;mem:100;ports:[1-10]")
 

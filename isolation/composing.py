@@ -1,19 +1,21 @@
-"""Combines several containerizers, routing each launch by its kind of container.
+"""Finds an agent's containerizers by name, built in or installed as entry points, and combines them.
 
-The kind is `command.container.type`. If it is empty, the launch goes to the first containerizer, skipping `process`
-when the command has a container. Other messages go to the containerizer that owns the container. Requests about many
-containers go to all containerizers, and the replies are merged.
+Each launch is routed by its kind, `command.container.type`. If that is empty, the launch goes to the first
+containerizer, skipping `process` when the command has a container. Other messages go to the containerizer that owns the
+container. Requests about many containers go to all containerizers, and the replies are merged.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing
+from typing import Any, cast
 
-from ..protocol.ids import Address, ContainerId, Node, Principal, local
+from ..protocol.errors import ConfigError
+from ..protocol.ids import Address, ContainerId, Node, Principal
 from ..protocol.messages.base import Message
 from ..protocol.messages.containers import (
     ContainerExited,
-    ContainerFailed,
     ContainersRecovered,
     ContainerUsage,
     ForgetContainer,
@@ -27,15 +29,74 @@ from ..protocol.messages.containers import (
     WriteFile,
 )
 from ..protocol.ports import Outlet
-from ..protocol.senders import may_send
-from .containerizer import ACCEPTS, Containerizer
-from .pipeline.exit_reports import NOT_KNOWN
+from .containerizer import Containerizer, ContainerizerConfig
+from .pipeline.exit_reports import NOT_KNOWN, ExitReporter
+
+GROUP = "mesos_actor.containerizers"
+"""The group of entry points."""
+Make = Callable[[ContainerizerConfig], Containerizer]
+
+
+def _process(config: ContainerizerConfig) -> Containerizer:
+    from .pipeline.pipeline import ProcessContainerizer
+
+    return ProcessContainerizer(config.work_dir, config.executor_environment, sources=config.sources)
+
+
+def _linux(config: ContainerizerConfig) -> Containerizer:
+    from .linux import LinuxContainerizer
+
+    return LinuxContainerizer(config)
+
+
+def _docker(config: ContainerizerConfig) -> Containerizer:
+    """Raises ConfigError if no engine responds: an operator who enables Docker expects it to work."""
+    from .docker.containerizer import DockerContainerizer
+    from .docker.engine import EngineError, open_engine
+
+    try:
+        with closing(open_engine()) as engine:
+            engine.ping()
+    except EngineError as error:
+        raise ConfigError(
+            f"containerizers: 'docker' needs Docker Engine or podman's service: {error}; start it, say by DOCKER_HOST "
+            "where it listens, or leave 'docker' out"
+        ) from None
+    return DockerContainerizer(
+        config.work_dir,
+        config.executor_environment,
+        volume_roots=config.volume_roots,
+        pids_limit=config.settings.container_pids_limit,
+        sources=config.sources,
+    )
+
+
+BUILT_IN: dict[str, Make] = {"process": _process, "linux": _linux, "docker": _docker}
+
+
+def find(name: str) -> Make:
+    """The factory of the named built-in or installed containerizer. Raises ConfigError."""
+    if name in BUILT_IN:
+        return BUILT_IN[name]
+    from importlib import metadata  # 1.7 MiB, with the email and zipfile packages
+
+    installed = {point.name: point for point in metadata.entry_points(group=GROUP)}
+    point = installed.get(name)
+    if point is None:
+        known = ", ".join(sorted({*BUILT_IN, *installed}))
+        raise ConfigError(f"containerizers: there is no {name!r}; installed are {known}")
+    try:
+        made = point.load()
+    except Exception as error:
+        raise ConfigError(f"containerizers: {name!r} ({point.value}) cannot be loaded: {error!r}") from error
+    if not callable(made):
+        raise ConfigError(f"containerizers: {name!r} ({point.value}) is no callable that makes a containerizer")
+    return cast("Make", made)
+
 
 NO_CONTAINERS = "process"
 """The kind that runs commands on the host only."""
 
-MAX_FAILED = 10_000
-"""Maximum launches of unknown kinds remembered, so that a retry gets the same reply. The oldest is dropped."""
 
 MAX_MEASUREMENTS = 8
 """Maximum concurrent measurements. Further requests get an empty reply."""
@@ -43,8 +104,7 @@ MAX_MEASUREMENTS = 8
 
 def kind_of(launch: LaunchContainer) -> str:
     """The kind of container that a launch asks for."""
-    spec = getattr(launch.command, "container", None)
-    return str(getattr(spec, "type", "") or "")
+    return launch.command.container.type if launch.command.container else ""
 
 
 class _InnerOutlet:
@@ -84,13 +144,13 @@ class ComposingContainerizer:
         self._first_for_containers = next((kind for kind in self._by_kind if kind != NO_CONTAINERS), self._first)
         #: The containerizer of each container, until it is forgotten. Bounded by their own limits.
         self._owner: dict[ContainerId, str] = {}
-        self._failed: dict[ContainerId, ContainerFailed] = {}
         self._recovery: _PendingRequest | None = None
         self._measurements: dict[str, _PendingRequest] = {}
-        self._agent = local("agent")
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
+        #: For the launches of unknown kinds. Exits are resent by the containerizers themselves.
+        self._reporter = ExitReporter(outlet, tuple)
         for kind, one in self._by_kind.items():
             one.start(_InnerOutlet(kind, outlet, self._on_reply))
 
@@ -106,72 +166,55 @@ class ComposingContainerizer:
         return any(one.is_live(container_id) for one in self._by_kind.values())
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if type(message) in ACCEPTS and not may_send(ACCEPTS, principal, message):
-            self._outlet.log("not_from_agent", level="warning", sender=sender, principal=principal)
+        if (route := self._reporter.handler_of(sender, principal, message, self._ROUTES)) is None:
             return
-        self._agent = sender
-        match message:
-            case LaunchContainer():
-                self._on_launch(sender, cause, principal, message)
-            case KillContainer() | UpdateContainer() | ForgetContainer() | WriteFile():
-                self._on_one(sender, cause, principal, message)
-            case RecoverContainers():
-                self._recovery = _PendingRequest(self._by_kind)
-                self._to_all(sender, cause, principal, message)
-            case MeasureContainers():
-                self._on_measure(sender, cause, principal, message)
-            case _:
-                self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
+        for kind in route(self, message):
+            self._by_kind[kind].on_message(sender, cause, principal, message)
+            if isinstance(message, ForgetContainer) and not self._by_kind[kind].is_live(message.container_id):
+                self._owner.pop(message.container_id, None)
 
-    # -- requests to the containerizers -----------------------------------------------------------------------------
+    # -- requests: each route returns the kinds that get the message, or answers it ---------------------------------
 
-    def _to_all(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        for one in self._by_kind.values():
-            one.on_message(sender, cause, principal, message)
-
-    def _on_launch(self, sender: Address, cause: str, principal: Principal, message: LaunchContainer) -> None:
+    def _route_launch(self, message: LaunchContainer) -> Iterable[str]:
         container_id = message.container_id
-        kind = self._owner.get(container_id) or kind_of(message) or self._default_of(message)
-        if container_id in self._failed:
-            self._outlet.send(sender, self._failed[container_id])
+        default = self._first if message.command.container is None else self._first_for_containers
+        kind = self._owner.get(container_id) or kind_of(message) or default
+        if failed := self._reporter.failed(container_id):
+            self._reporter.send(failed)
         elif kind not in self._by_kind:
             text = f"container.type: this agent has no {kind!r}, only {', '.join(self._by_kind)}; name one of these"
-            if len(self._failed) >= MAX_FAILED:
-                del self._failed[next(iter(self._failed))]
-            self._failed[container_id] = ContainerFailed(container_id, "spawn", text)
-            self._outlet.send(sender, self._failed[container_id])
+            self._reporter.report_failure(container_id, "spawn", text)
         else:
             self._owner[container_id] = kind
-            self._by_kind[kind].on_message(sender, cause, principal, message)
+            return (kind,)
+        return ()
 
-    def _default_of(self, message: LaunchContainer) -> str:
-        return self._first if message.command.container is None else self._first_for_containers
+    def _route_to_owner(self, message: KillContainer | UpdateContainer | ForgetContainer | WriteFile) -> Iterable[str]:
+        if (failed := self._reporter.failed(message.container_id)) is None:
+            return (self._owner.get(message.container_id, self._first),)
+        if isinstance(message, KillContainer):
+            self._reporter.send(failed)
+        elif isinstance(message, ForgetContainer):
+            self._reporter.forget(message.container_id)
+        return ()
 
-    def _on_one(
-        self,
-        sender: Address,
-        cause: str,
-        principal: Principal,
-        message: KillContainer | UpdateContainer | ForgetContainer | WriteFile,
-    ) -> None:
-        container_id = message.container_id
-        if container_id in self._failed:
-            if isinstance(message, KillContainer):
-                self._outlet.send(sender, self._failed[container_id])
-            elif isinstance(message, ForgetContainer):
-                del self._failed[container_id]
-            return
-        owner = self._owner.get(container_id, self._first)
-        self._by_kind[owner].on_message(sender, cause, principal, message)
-        if isinstance(message, ForgetContainer) and not self._by_kind[owner].is_live(container_id):
-            self._owner.pop(container_id, None)
+    def _route_recover(self, message: RecoverContainers) -> Iterable[str]:
+        self._recovery = _PendingRequest(self._by_kind)
+        return self._by_kind
 
-    def _on_measure(self, sender: Address, cause: str, principal: Principal, message: MeasureContainers) -> None:
+    def _route_measure(self, message: MeasureContainers) -> Iterable[str]:
         if message.operation_id in self._measurements or len(self._measurements) >= MAX_MEASUREMENTS:
-            self._outlet.send(sender, ContainerUsage((), message.operation_id))
-            return
+            self._reporter.send(ContainerUsage((), message.operation_id))
+            return ()
         self._measurements[message.operation_id] = _PendingRequest(self._by_kind)
-        self._to_all(sender, cause, principal, message)
+        return self._by_kind
+
+    _ROUTES: dict[type[Message], Callable[[Any, Any], Iterable[str]]] = {
+        LaunchContainer: _route_launch,
+        RecoverContainers: _route_recover,
+        MeasureContainers: _route_measure,
+        **dict.fromkeys((KillContainer, UpdateContainer, ForgetContainer, WriteFile), _route_to_owner),
+    }
 
     # -- replies from the containerizers ----------------------------------------------------------------------------
 
@@ -181,9 +224,10 @@ class ComposingContainerizer:
                 self._on_recovered(kind, message)
             case ContainerUsage():
                 self._on_usage(kind, message)
-            case ContainerExited(text=text) if text == NOT_KNOWN and message.container_id in self._owner:
-                if self._owner[message.container_id] == kind:
-                    self._outlet.send(to, message, cause)
+            case ContainerExited(text=text) if (
+                text == NOT_KNOWN and self._owner.get(message.container_id, kind) != kind
+            ):
+                pass  # another containerizer has it
             case _:
                 self._outlet.send(to, message, cause)
 
@@ -197,7 +241,7 @@ class ComposingContainerizer:
         request.containers += message.containers
         if not request.missing:
             self._recovery = None
-            self._outlet.send(self._agent, ContainersRecovered(tuple(request.containers)))
+            self._reporter.send(ContainersRecovered(tuple(request.containers)))
 
     def _on_usage(self, kind: str, message: ContainerUsage) -> None:
         request = self._measurements.get(message.operation_id)
@@ -207,4 +251,4 @@ class ComposingContainerizer:
         request.usages += message.usages
         if not request.missing:
             del self._measurements[message.operation_id]
-            self._outlet.send(self._agent, ContainerUsage(tuple(request.usages), message.operation_id))
+            self._reporter.send(ContainerUsage(tuple(request.usages), message.operation_id))

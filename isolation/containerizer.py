@@ -22,7 +22,7 @@ cleanup   ForgetContainer: the agent has persisted the exit. Remove everything o
 Containers outlive the agent. Requests are accepted only from the agent in the same process (`principal` is `local`).
 Nothing blocks the loop. Third parties add a containerizer with an entry point in the group
 `mesos_actor.containerizers`: a callable that takes `ContainerizerConfig` and returns a `Containerizer`.
-`--containerizers NAME` enables it alongside the agent's own (see composing.py and containerizers.py).
+`--containerizers NAME` enables it alongside the agent's own (see composing.py).
 
 Mesos: src/slave/containerizer/containerizer.hpp.
 """

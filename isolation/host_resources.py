@@ -14,6 +14,7 @@ from __future__ import annotations
 import os
 import shutil
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -96,33 +97,12 @@ def _not_measured(name: str, default: str) -> str:
 
 def measure(work_dir: Path) -> Measured:
     """Measure this host and the file system of `work_dir`, which need not exist yet. Never raises."""
-    return Measured(
-        cpus=os.cpu_count(),
-        usable_cpus=_usable_cpus(),
-        mem_bytes=_mem_bytes(),
-        disk_bytes=_disk_bytes(work_dir),
-    )
-
-
-def _usable_cpus() -> int | None:
-    try:
-        return len(os.sched_getaffinity(0))
-    except OSError:
-        return None
-
-
-def _mem_bytes() -> int | None:
-    try:
-        return int(Path("/proc/meminfo").read_text().partition("MemTotal:")[2].split()[0]) << 10
-    except (OSError, IndexError):
-        return None
-
-
-def _disk_bytes(work_dir: Path) -> int | None:
-    existing = work_dir.absolute()
-    while not existing.exists() and existing != existing.parent:
-        existing = existing.parent
-    try:
-        return shutil.disk_usage(existing).total
-    except OSError:
-        return None
+    usable_cpus = mem_bytes = disk_bytes = None
+    with suppress(OSError):
+        usable_cpus = len(os.sched_getaffinity(0))
+    with suppress(OSError, IndexError):
+        mem_bytes = int(Path("/proc/meminfo").read_text().partition("MemTotal:")[2].split()[0]) << 10
+    with suppress(OSError):
+        nearest = next(path for path in (work_dir, *work_dir.absolute().parents) if path.exists())
+        disk_bytes = shutil.disk_usage(nearest).total
+    return Measured(cpus=os.cpu_count(), usable_cpus=usable_cpus, mem_bytes=mem_bytes, disk_bytes=disk_bytes)

@@ -16,8 +16,8 @@ from __future__ import annotations
 import errno
 import os
 import stat
-from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from .confinement import syscalls as linux_calls
@@ -34,6 +34,15 @@ MAX_LINKS = 40
 MAX_NAMES = 256
 """Maximum names that `real_path` looks up, those in the targets of symlinks included."""
 _HERE = os.O_PATH | os.O_CLOEXEC
+
+
+@contextmanager
+def closed_after(descriptor: int) -> Iterator[int]:
+    """Yield the descriptor, and close it at the end of the block."""
+    try:
+        yield descriptor
+    finally:
+        os.close(descriptor)
 
 
 def open_inside(root: int, path: str, flags: int, links: int = NO_LINKS) -> int:
@@ -241,8 +250,7 @@ class _Walk:
 
 def _opened_up(parent: int, name: str) -> int:
     """Open a subdirectory, after giving its owner the permissions to empty it. Root needs none."""
-    with ExitStack() as stack:
-        stack.callback(os.close, handle := open_inside(parent, name, os.O_PATH | os.O_DIRECTORY))
+    with closed_after(open_inside(parent, name, os.O_PATH | os.O_DIRECTORY)) as handle:
         found = os.fstat(handle)
         if found.st_mode & 0o700 != 0o700 and 0 != os.geteuid() == found.st_uid:
             Path(f"/proc/self/fd/{handle}").chmod(0o700)

@@ -8,7 +8,6 @@ Sandboxes go oldest first. That is throttled, because thousands of deletions at 
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import errno
 import functools
@@ -42,7 +41,7 @@ from ..protocol.ports import Outlet
 from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender, may_send
 from .disk.space import space_of
-from .inside import INNER_LINKS, open_inside, remove_tree
+from .inside import INNER_LINKS, closed_after, open_inside, remove_tree
 from .launcher.process_tree import boot_id
 from .output.files import STREAMS, OutputFiles, Span, open_sandbox
 from .pipeline.paths import directory_name, sandbox_of, sandboxes_of
@@ -84,16 +83,11 @@ def list_directory(sandbox: str, path: str, limit: int, after: bytes = b"") -> t
     return tuple(found), page[-1] if len(page) == limit else b""
 
 
-@contextlib.contextmanager
-def _opened(sandbox: str, path: str, flags: int) -> Iterator[int]:
+def _opened(sandbox: str, path: str, flags: int) -> contextlib.AbstractContextManager[int]:
     if "\0" in path:
         raise ValueError(path)
-    with contextlib.ExitStack() as stack:
-        top = open_sandbox(sandbox)
-        stack.callback(os.close, top)
-        descriptor = open_inside(top, path, flags, INNER_LINKS)
-        stack.callback(os.close, descriptor)
-        yield descriptor
+    with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)) as top:
+        return closed_after(open_inside(top, path, flags, INNER_LINKS))
 
 
 def _entry(name: bytes, about: os.stat_result) -> DirectoryEntry:
@@ -114,56 +108,6 @@ MAX_DELETIONS = 10_000
 """Maximum sandboxes deleted per CollectGarbage; the next request continues."""
 
 
-class SandboxCollector:
-    """`is_live` and `free_permille` must be thread-safe. Once `stop` is set, a removal ends after its current file."""
-
-    def __init__(
-        self,
-        work_dir: Path,
-        is_live: Callable[[ContainerId], bool],
-        free_permille: Callable[[], int],
-        pause_s: float,
-        stop: threading.Event,
-    ) -> None:
-        self._work_dir = work_dir
-        self._is_live = is_live
-        self._free_permille = free_permille
-        self._pause_s = pause_s
-        self._stop = stop
-
-    def collect(self, message: CollectGarbage) -> tuple[GarbageCollected, list[str]]:
-        """Remove the sandboxes that `message` asks for. Returns the answer, and the paths that could not be removed."""
-        newest_s = time.time() - allowed_age_ms(max(0, message.max_age_ms), self._free_permille()) / 1000
-        ended = sorted(self._ended(_names_of(message.keep), newest_s))
-        removed: list[ContainerId] = []
-        failed: list[str] = []
-        try:
-            for changed_s, path in ended[:MAX_DELETIONS]:
-                if changed_s >= newest_s or self._stop.is_set():
-                    break
-                if self._is_live(ContainerId(path.name)):
-                    continue
-                if remove_tree(path, self._stop.is_set):
-                    removed.append(ContainerId(path.name))
-                else:
-                    failed.append(str(path))
-                if message.until_free_bytes and space_of(self._work_dir).free_bytes >= message.until_free_bytes:
-                    break
-                self._stop.wait(self._pause_s)
-        except OSError as error:
-            failed.append(f"{error.filename}: {error.strerror}")
-        return GarbageCollected(tuple(removed), self._free_permille(), len(failed), len(ended) - len(removed)), failed
-
-    def _ended(self, keep: set[str], newest_s: float) -> Iterator[tuple[float, Path]]:
-        """Yield each ended container's sandbox with its last change. Removes empty directories up to `newest_s`."""
-        for framework in _folders(sandboxes_of(self._work_dir)):
-            if not (sandboxes := _folders(framework)):
-                _remove_if_empty(framework, newest_s)
-            for sandbox in sandboxes:
-                if not (sandbox.name in keep or self._is_live(ContainerId(sandbox.name)) or self._stop.is_set()):
-                    yield _last_change_s(sandbox), sandbox
-
-
 def _names_of(ids: Iterable[str]) -> set[str]:
     names = set()
     for one in ids:
@@ -181,11 +125,9 @@ def _folders(path: Path) -> list[Path]:
 
 
 def _remove_if_empty(framework: Path, newest_s: float) -> None:
-    try:
+    with contextlib.suppress(OSError):  # in use again
         if framework.stat().st_mtime < newest_s:
             framework.rmdir()
-    except OSError:
-        return  # in use again
 
 
 def _last_change_s(sandbox: Path) -> float:
@@ -239,44 +181,27 @@ def read_piece(sandbox: str, path: str, offset_bytes: int, length_bytes: int) ->
     try:
         if path in STREAMS and (span := _of_stream(sandbox, path, offset_bytes, length_bytes)) is not None:
             return span.begin_bytes, span.size_bytes, span.data
-        descriptor = _open(sandbox, path)
+        with _opened(sandbox, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY) as descriptor:
+            found = os.fstat(descriptor)
+            if not stat.S_ISREG(found.st_mode):
+                raise ReadError(f"path: {path!r} is not a regular file")
+            begin = max(0, found.st_size + offset_bytes) if offset_bytes < 0 else offset_bytes
+            if begin < found.st_size:
+                return begin, found.st_size, os.pread(descriptor, min(length_bytes, MAX_READ_BYTES), begin)
+        if begin > found.st_size and path in STREAMS and (span := _of_stream(sandbox, path, begin, length_bytes)):
+            return span.begin_bytes, span.size_bytes, span.data  # just rotated, not truncated by the task
+        return begin, found.st_size, b""
     except OSError as error:
         if error.errno == errno.EXDEV:
             raise ReadError(f"path: {path!r} leads out of the sandbox") from None
         raise ReadError(f"path: cannot read {path!r}: {error.strerror}") from None
-    try:
-        found = os.fstat(descriptor)
-        if not stat.S_ISREG(found.st_mode):
-            raise ReadError(f"path: {path!r} is not a regular file")
-        begin = max(0, found.st_size + offset_bytes) if offset_bytes < 0 else offset_bytes
-        data = b""
-        if begin < found.st_size:
-            data = os.pread(descriptor, min(length_bytes, MAX_READ_BYTES), begin)
-        elif begin > found.st_size and path in STREAMS and (span := _of_stream(sandbox, path, begin, length_bytes)):
-            return span.begin_bytes, span.size_bytes, span.data  # just rotated, not truncated by the task
-        return begin, found.st_size, data
-    except OSError as error:
-        raise ReadError(f"path: cannot read {path!r}: {error.strerror}") from None
-    finally:
-        os.close(descriptor)
 
 
 def _of_stream(sandbox: str, name: str, offset_bytes: int, length_bytes: int) -> Span | None:
     """Read from a rotated output stream; None if it was never rotated. Raises OSError."""
-    top = open_sandbox(sandbox)
-    try:
+    with closed_after(open_sandbox(sandbox)) as top:
         files = OutputFiles(top, name)
         return None if files.is_whole() else files.read(offset_bytes, min(length_bytes, MAX_READ_BYTES))
-    finally:
-        os.close(top)
-
-
-def _open(sandbox: str, path: str) -> int:
-    top = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC)
-    try:
-        return open_inside(top, path, os.O_RDONLY | os.O_NONBLOCK | os.O_NOCTTY, INNER_LINKS)
-    finally:
-        os.close(top)
 
 
 def free_permille_of(path: Path) -> int:
@@ -310,9 +235,8 @@ class FileSandbox:
         self._outlet = outlet
         self._stop.clear()
         self._askers.clear()
-        self._collector = SandboxCollector(self._work_dir, self._is_live, self._free, self._pause_s, self._stop)
-        self._threads = Threads(asyncio.get_running_loop(), 1, "garbage", self._stop.is_set)
-        self._readers = Threads(asyncio.get_running_loop(), 1, "reads", self._stop.is_set)
+        self._threads = Threads(1, "garbage")
+        self._readers = Threads(1, "reads")
         self._listings = 0
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
@@ -355,11 +279,8 @@ class FileSandbox:
                 sandbox = sandbox_of(self._work_dir, message.framework_id, message.container_id)
             except InvalidInput as error:
                 return FileList(message.operation_id, error=str(error))
-            return (
-                list_files(sandbox, message)
-                if os.path.lexists(sandbox)
-                else FileList(message.operation_id, error=REMOVED)
-            )
+            is_there = os.path.lexists(sandbox)
+            return list_files(sandbox, message) if is_there else FileList(message.operation_id, error=REMOVED)
 
         def reply(answer: FileList) -> None:
             self._listings -= 1
@@ -376,15 +297,42 @@ class FileSandbox:
         if sender not in self._askers:
             self._askers.append(sender)
         if not is_running:
-            self._collect(message)
+            self._threads.run(partial(self._collect, message), lambda result: self._collected(*result))
 
-    def _collect(self, message: CollectGarbage) -> None:
-        def work() -> tuple[GarbageCollected, list[str]]:
-            if message.until_free_bytes:
-                self._drop_caches()
-            return self._collector.collect(message)
+    def _collect(self, message: CollectGarbage) -> tuple[GarbageCollected, list[str]]:
+        """Remove the sandboxes that `message` asks for. Returns the answer, and the paths that could not be removed.
+        Runs on a thread. After `close`, a removal ends with its current file."""
+        if message.until_free_bytes:
+            self._drop_caches()
+        newest_s = time.time() - allowed_age_ms(max(0, message.max_age_ms), self._free()) / 1000
+        ended = sorted(self._ended(_names_of(message.keep), newest_s))
+        removed: list[ContainerId] = []
+        failed: list[str] = []
+        try:
+            for changed_s, path in ended[:MAX_DELETIONS]:
+                if changed_s >= newest_s or self._stop.is_set():
+                    break
+                if self._is_live(ContainerId(path.name)):
+                    continue
+                if remove_tree(path, self._stop.is_set):
+                    removed.append(ContainerId(path.name))
+                else:
+                    failed.append(str(path))
+                if message.until_free_bytes and space_of(self._work_dir).free_bytes >= message.until_free_bytes:
+                    break
+                self._stop.wait(self._pause_s)
+        except OSError as error:
+            failed.append(f"{error.filename}: {error.strerror}")
+        return GarbageCollected(tuple(removed), self._free(), len(failed), len(ended) - len(removed)), failed
 
-        self._threads.run(work, lambda result: self._collected(*result))
+    def _ended(self, keep: set[str], newest_s: float) -> Iterator[tuple[float, Path]]:
+        """Yield each ended container's sandbox with its last change. Removes empty directories up to `newest_s`."""
+        for framework in _folders(sandboxes_of(self._work_dir)):
+            if not (sandboxes := _folders(framework)):
+                _remove_if_empty(framework, newest_s)
+            for sandbox in sandboxes:
+                if not (sandbox.name in keep or self._is_live(ContainerId(sandbox.name)) or self._stop.is_set()):
+                    yield _last_change_s(sandbox), sandbox
 
     def _collected(self, answer: GarbageCollected, failed: list[str]) -> None:
         askers, self._askers = self._askers, []

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 from collections.abc import Mapping
 from pathlib import Path
@@ -45,11 +44,10 @@ class SandboxBrowser:
 
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()
-        self._closed = False
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
-        self._threads = Threads(asyncio.get_running_loop(), 1, "files", lambda: self._closed)
+        self._threads = Threads(1, "files")
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, InspectPath) and may_send(ACCEPTS, principal, message):
@@ -59,5 +57,4 @@ class SandboxBrowser:
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
     def close(self) -> None:
-        self._closed = True
         self._threads.close()

@@ -17,9 +17,8 @@ from mesos_actor._version import __version__
 from ...actors.agent import Agent
 from ...features.history.accountant import Accountant
 from ...isolation.checks.factory import checks_port
-from ...isolation.composing import ComposingContainerizer
+from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig
-from ...isolation.containerizers import find
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort
 from ...isolation.host_resources import detect, measure

@@ -125,7 +125,7 @@ def _registry(config: StartConfig, part: ProcessRole) -> Said:
 
 
 def _isolation(config: StartConfig, part: ProcessRole) -> Said:
-    from ...isolation.containerizers import find
+    from ...isolation.composing import find
     from .agent_assembly import isolation_of
 
     choice = isolation_of(config, part.role == "both")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import os
 import secrets
@@ -116,7 +115,7 @@ class KeyTrackingContainerizer:
     def _publish(self) -> None:
         assert self._listener_secret is not None
         public = zmq.curve_public(self._listener_secret)
-        threads = self._threads = self._threads or Threads(asyncio.get_running_loop(), 1, "keys", lambda: False)
+        threads = self._threads = self._threads or Threads(1, "keys")
         for container_id, framework_id in self._executors.items():  # an executor can hold its sandbox's lock
             write = partial(self._write_for, framework_id, container_id, public)
             threads.run(write, partial(self._on_written, container_id), framework_id)

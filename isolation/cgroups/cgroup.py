@@ -19,6 +19,8 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
+from ..inside import closed_after
+from ..launcher.cgroup_members import write_file
 from .files import CgroupNode, CgroupTotals, CgroupUsage, totals_of, usage_of
 from .limits import DEFAULTS, NOT_EVERYWHERE, Write
 
@@ -52,9 +54,6 @@ class Cgroup:
         """Typed access to the cgroup's files. Created lazily, because short tasks rarely need it."""
         return CgroupNode(self.directory)
 
-    def __repr__(self) -> str:
-        return f"Cgroup({self.directory!r})"
-
     @property
     def procs_path(self) -> str:
         """The file to which a process writes its pid (or 0) to join, as the launcher's child does before exec."""
@@ -86,12 +85,7 @@ class Cgroup:
             if DEFAULTS.get(write.file) == write.content:
                 continue
             try:
-                # Like CgroupNode.write, but cheaper: this runs once per file for every task.
-                descriptor = os.open(f"{self.directory}/{write.file}", os.O_WRONLY | os.O_TRUNC | os.O_CLOEXEC)
-                try:
-                    os.write(descriptor, write.content.encode())
-                finally:
-                    os.close(descriptor)
+                write_file(f"{self.directory}/{write.file}", write.content.encode())  # `node` would cost each task more
             except OSError as error:
                 if not self._is_optional(write, error):
                     raise CgroupError(self._refusal(write, error)) from None
@@ -165,29 +159,18 @@ class Cgroup:
         """Wait until the kernel reports the cgroup and its descendants empty. Returns False on timeout. A removed
         cgroup counts as empty."""
         until = time.monotonic() + timeout_s
-        try:
-            descriptor = os.open(f"{self.directory}/cgroup.events", os.O_RDONLY | os.O_CLOEXEC)
-        except OSError as error:
-            if error.errno in GONE:
+
+        def wait() -> bool:
+            with closed_after(os.open(f"{self.directory}/cgroup.events", os.O_RDONLY | os.O_CLOEXEC)) as events:
+                poll = select.poll()
+                poll.register(events, select.POLLPRI)
+                while b"populated 0" not in os.pread(events, 4096, 0).splitlines():
+                    if (left_s := until - time.monotonic()) <= 0:
+                        return False
+                    poll.poll(left_s * 1000)
                 return True
-            raise failed(f"{self.directory}/cgroup.events", "", error) from None
-        poll = select.poll()
-        poll.register(descriptor, select.POLLPRI)
-        try:
-            while True:
-                text = os.pread(descriptor, 4096, 0).decode()
-                if "populated 0" in text.splitlines():
-                    return True
-                left_s = until - time.monotonic()
-                if left_s <= 0:
-                    return False
-                poll.poll(left_s * 1000)
-        except OSError as error:
-            if error.errno in GONE:
-                return True
-            raise failed(f"{self.directory}/cgroup.events", "", error) from None
-        finally:
-            os.close(descriptor)
+
+        return self._read(wait) is not False
 
     def destroy(self, timeout_s: float = WAIT_S) -> None:
         """Kill the remaining processes and remove the cgroup recursively. A missing cgroup is not an error."""
@@ -202,7 +185,9 @@ class Cgroup:
             return
         if not self.kill(timeout_s):
             raise CgroupError(f"{self.directory}: processes {self.pids()[:10]} did not die within {timeout_s:g} s")
-        for directory in _bottom_up(self.directory):
+        for directory, _, _ in os.walk(self.directory, topdown=False, followlinks=False):
+            if directory.count("/") - self.directory.count("/") > MAX_DEPTH:
+                raise CgroupError(f"{directory}: deeper than the {MAX_DEPTH} levels a container may have")
             _remove(directory, until)
 
 
@@ -217,15 +202,6 @@ def _restoring_content(write: Write, before: str) -> str:
     if write.file == "io.weight":
         return before.partition("\n")[0]
     return before or "\n"
-
-
-def _bottom_up(directory: str) -> Iterator[str]:
-    """The cgroups to remove, children first."""
-    depth = directory.count("/")
-    for path, _, _ in os.walk(directory, topdown=False, followlinks=False):
-        if path.count("/") - depth > MAX_DEPTH:
-            raise CgroupError(f"{path}: deeper than the {MAX_DEPTH} levels a container may have")
-        yield path
 
 
 def _remove(directory: str, until: float) -> None:

@@ -17,15 +17,14 @@ before any launch.
 Mesos: src/slave/containerizer/mesos/isolators/cgroups/subsystems/cpuset.cpp. Kernel document:
 Documentation/admin-guide/cgroup-v2.rst, "Cpuset Interface Files".
 
-Mesos: src/slave/containerizer/mesos/isolators/cgroups/cpuset (which pins nothing by itself). Kernel documents:
-Documentation/ABI/stable/sysfs-devices-node, Documentation/admin-guide/cputopology.rst.
+Topology: Documentation/ABI/stable/sysfs-devices-node, Documentation/admin-guide/cputopology.rst.
 """
 
 from __future__ import annotations
 
 import re
 import threading
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -35,9 +34,9 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
-from ..pipeline.records import Assigned, ContainerRecords
+from ..pipeline.records import Assigned, ContainerRecords, Pool
 from .cgroup import CgroupError
-from .files import CgroupNode
+from .files import CgroupNode, text_of
 from .limits import MAX_CPU, Write, list_of
 from .tree import CgroupTree
 
@@ -67,10 +66,10 @@ def discover(allowed: Iterable[int], root: str = "/sys") -> tuple[Processor, ...
     except OSError:
         nodes = []
     for path in nodes:
-        node_of.update(dict.fromkeys(numbers_of(_read(path / "cpulist")), int(path.name[4:])))
+        node_of.update(dict.fromkeys(numbers_of(text_of(path / "cpulist")), int(path.name[4:])))
     found = []
     for number in sorted(set(allowed)):
-        siblings = numbers_of(_read(devices / f"cpu/cpu{number}/topology/thread_siblings_list"))
+        siblings = numbers_of(text_of(devices / f"cpu/cpu{number}/topology/thread_siblings_list"))
         found.append(Processor(number, node_of.get(number, 0), min(siblings, default=number)))
     return tuple(found)
 
@@ -84,13 +83,6 @@ def numbers_of(text: str) -> tuple[int, ...]:
             return ()
         found += range(int(match[1]), min(int(match[2] or match[1]), MAX_CPU) + 1)
     return tuple(found)
-
-
-def _read(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace")
-    except OSError:
-        return ""
 
 
 def choose(free: Iterable[Processor], count: int) -> tuple[int, ...] | None:
@@ -129,38 +121,28 @@ def _of_node(members: Iterable[Processor], count: int) -> list[int]:
     return chosen
 
 
-class ProcessorPool:
-    """Tracks exclusive assignments of `processors`. Pure: the agent persists them, and `recover` restores them."""
+class ProcessorPool(Pool[int]):
+    """Tracks exclusive assignments of `processors`, by their numbers. The unassigned ones are shared."""
 
     def __init__(self, processors: Sequence[Processor]) -> None:
         #: All usable processors, by number.
         self._processors = {processor.number: processor for processor in processors}
-        #: Processor number -> owner. Never larger than `_processors`.
-        self._owners: dict[int, str] = {}
-
-    @property
-    def shared(self) -> tuple[int, ...]:
-        """The unassigned processors."""
-        return tuple(number for number in sorted(self._processors) if number not in self._owners)
+        super().__init__(self._processors)
 
     @property
     def is_whole(self) -> bool:
         """Whether all processors are unassigned."""
         return not self._owners
 
-    def held(self, owner: str) -> tuple[int, ...]:
-        """The processors of `owner`, sorted."""
-        return tuple(sorted(number for number, other in self._owners.items() if other == owner))
-
     def assign(self, owner: str, count: int, keep: int = 0) -> tuple[int, ...]:
         """Assign `count` processors to `owner`, leaving at least `keep` shared. Idempotent.
 
         Raises NotEnoughProcessors without changing anything.
         """
-        held = self.held(owner)
+        held = self.units_of(owner)
         if len(held) == count:
             return held
-        free = [self._processors[number] for number in sorted({*self.shared, *held})]
+        free = [self._processors[number] for number in sorted({*self.unassigned, *held})]
         chosen = choose(free, count) if len(free) - count >= keep else None
         if chosen is None:
             raise NotEnoughProcessors(self._told(count, len(free), keep))
@@ -173,27 +155,6 @@ class ProcessorPool:
         if keep and count <= free:
             text += f", for other containers need {keep}"
         return text
-
-    def release(self, owner: str) -> bool:
-        """Release the processors of `owner`. Returns whether it had any."""
-        held = self.held(owner)
-        for number in held:
-            del self._owners[number]
-        return bool(held)
-
-    def recover(self, assigned: Mapping[str, Iterable[int]]) -> dict[str, tuple[int, ...]]:
-        """Restore the assignments (owner -> processors) after a restart. Returns, by owner, the processors that were
-        not restored because they are no longer usable or are also recorded for another owner."""
-        lost: dict[str, tuple[int, ...]] = {}
-        for owner, numbers in assigned.items():
-            gone = [
-                number
-                for number in numbers
-                if number not in self._processors or self._owners.setdefault(number, owner) != owner
-            ]
-            if gone:
-                lost[owner] = tuple(gone)
-        return lost
 
 
 CLEANUP_S = 10.0
@@ -272,7 +233,7 @@ class ProcessorsIsolator(BaseIsolator):
             if self._pool.is_whole:
                 self._others.add(container_id)
                 return
-            shared = self._pool.shared
+            shared = self._pool.unassigned
             if not shared:
                 raise NotEnoughProcessors("other containers have all the processors of this agent for themselves")
             self._others.add(container_id)
@@ -286,7 +247,7 @@ class ProcessorsIsolator(BaseIsolator):
         for container_id in others:
             with self._lock:
                 # An empty cpuset inherits from the parent, as containers launched later do.
-                shared = () if self._pool.is_whole else self._pool.shared
+                shared = () if self._pool.is_whole else self._pool.unassigned
                 if container_id in self._others and (shared or self._pool.is_whole):
                     self._write(container_id, shared)
 
@@ -302,7 +263,7 @@ class ProcessorsIsolator(BaseIsolator):
     def started(self, container_id: ContainerId, pid: int) -> None:
         """Track a running container. After a restart, this is how the isolator learns which ones run."""
         with self._lock:
-            if not self._pool.held(container_id):
+            if not self._pool.units_of(container_id):
                 self._others.add(container_id)
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
@@ -326,7 +287,7 @@ class ProcessorsIsolator(BaseIsolator):
             return  # an invalid id never had processors
         try:
             # A container left by the agent's previous run may still have live processes.
-            if self._pool.held(container_id) and cgroup.is_populated() and not cgroup.kill(CLEANUP_S):
+            if self._pool.units_of(container_id) and cgroup.is_populated() and not cgroup.kill(CLEANUP_S):
                 raise IsolatorError(
                     "spawn", f"{container_id}: did not die within {CLEANUP_S:g} s, keeps its processors"
                 )

@@ -17,7 +17,8 @@ import errno
 # mypy: allow-subclassing-any
 import os
 import re
-from typing import Any
+from pathlib import Path
+from typing import Any, cast
 
 import msgspec
 from cgroupspy.controllers import Controller
@@ -31,6 +32,8 @@ from cgroupspy.interfaces import (
     MultiLineIntegerFile,
 )
 from cgroupspy.nodes import Node
+
+from ..launcher.cgroup_members import write_file
 
 _READ_BYTES = 65_536
 _BYTES_READ = re.compile(rb" rbytes=(\d+)")
@@ -114,6 +117,14 @@ def read_file(path: str) -> bytes:
         os.close(descriptor)
 
 
+def text_of(path: Path) -> str:
+    """Return the stripped text of a file of the kernel; empty if it cannot be read."""
+    try:
+        return path.read_text(errors="replace").strip()
+    except OSError:
+        return ""
+
+
 def _read_optional(path: str) -> bytes:
     try:
         return read_file(path)
@@ -129,77 +140,21 @@ def counter(text: bytes, name: bytes) -> int:
     return int(rest.split(None, 1)[0]) if rest else 0
 
 
-READ_BYTES = 65_536
 MAX_LINES = 10_000
 """Maximum lines parsed per file."""
-
-
-class Number(IntegerFile):
-    """A single whole number."""
-
-    def __get__(self, instance: Any, owner: Any = None) -> int:
-        return int(super().__get__(instance, owner))
 
 
 class Maximum(BaseFileInterface):
     """A whole number, or None for `max`."""
 
-    def __get__(self, instance: Any, owner: Any = None) -> int | None:
-        text = str(super().__get__(instance, owner))
-        return None if text == "max" else int(text)
-
-
-class Flag(FlagFile):
-    """0 or 1."""
-
-    def __get__(self, instance: Any, owner: Any = None) -> bool:
-        return bool(super().__get__(instance, owner))
-
-    def __set__(self, instance: Any, value: bool) -> None:
-        super().__set__(instance, value)
-
-
-class Text(BaseFileInterface):
-    """One unparsed line."""
-
-    def __get__(self, instance: Any, owner: Any = None) -> str:
-        return str(super().__get__(instance, owner))
-
-    def __set__(self, instance: Any, value: str) -> None:
-        super().__set__(instance, value)
-
-
-class Names(ListFile):
-    """Names on one line."""
-
-    def __get__(self, instance: Any, owner: Any = None) -> tuple[str, ...]:
-        return tuple(super().__get__(instance, owner))
-
-
-class Numbers(MultiLineIntegerFile):
-    """One number per line. Writing takes one number, because the kernel moves one process per write."""
-
-    def __get__(self, instance: Any, owner: Any = None) -> list[int]:
-        return list(super().__get__(instance, owner))
-
-    def __set__(self, instance: Any, value: int) -> None:
-        super().__set__(instance, (value,))
-
-
-class Processors(CommaDashSetFile):
-    """Numbers in the kernel's list format, `0-3,8`."""
-
-    def __get__(self, instance: Any, owner: Any = None) -> set[int]:
-        return set(super().__get__(instance, owner))
+    def sanitize_get(self, value: str) -> int | None:
+        return None if value == "max" else int(value)
 
 
 class Counters(DictFile):
     """Lines of `name number`. Unlike cgroupspy's class, this accepts an empty file."""
 
     readonly = True
-
-    def __get__(self, instance: Any, owner: Any = None) -> dict[str, int]:
-        return dict(super().__get__(instance, owner))
 
     def sanitize_get(self, value: str) -> dict[str, int]:
         parts = (line.split() for line in value.splitlines()[:MAX_LINES])
@@ -209,8 +164,8 @@ class Counters(DictFile):
 class Quota(BaseFileInterface):
     """cpu.max: the quota (None for `max`) and the period, both in microseconds."""
 
-    def __get__(self, instance: Any, owner: Any = None) -> tuple[int | None, int]:
-        quota, period = str(super().__get__(instance, owner)).split()
+    def sanitize_get(self, value: str) -> tuple[int | None, int]:
+        quota, period = value.split()
         return None if quota == "max" else int(quota), int(period)
 
 
@@ -219,48 +174,38 @@ class Files(Controller):
     a misleading EACCES."""
 
     def get_property(self, filename: bytes) -> str:
-        descriptor = os.open(self.filepath(filename), os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            parts = []
-            while part := os.read(descriptor, READ_BYTES):
-                parts.append(part)
-        finally:
-            os.close(descriptor)
-        return b"".join(parts).decode(errors="replace").strip()
+        with open(self.filepath(filename), "rb", buffering=0) as file:
+            return file.read().decode(errors="replace").strip()
 
-    def set_property(self, filename: bytes, value: object) -> int:
-        descriptor = os.open(self.filepath(filename), os.O_WRONLY | os.O_TRUNC | os.O_CLOEXEC)
-        try:
-            return os.write(descriptor, str(value).encode())
-        finally:
-            os.close(descriptor)
+    def set_property(self, filename: bytes, value: object) -> None:
+        write_file(os.fsdecode(self.filepath(filename)), str(value).encode())
 
 
 class CoreFiles(Files):
     """The files common to all cgroups. The root cgroup has only some of them."""
 
-    procs = Numbers("cgroup.procs")
-    subtree_controllers = Names("cgroup.subtree_control")
-    subtree_control = Text("cgroup.subtree_control")
-    events = Counters("cgroup.events")
-    kill = Flag("cgroup.kill", writeonly=True)
+    procs = cast("list[int]", MultiLineIntegerFile("cgroup.procs"))
+    subtree_controllers = cast("list[str]", ListFile("cgroup.subtree_control"))
+    subtree_control = cast("str", BaseFileInterface("cgroup.subtree_control"))
+    events = cast("dict[str, int]", Counters("cgroup.events"))
+    kill = cast("bool", FlagFile("cgroup.kill", writeonly=True))
 
 
 class CpuFiles(Files):
-    weight = Number("cpu.weight")
-    max = Quota("cpu.max")
+    weight = cast("int", IntegerFile("cpu.weight"))
+    max = cast("tuple[int | None, int]", Quota("cpu.max"))
 
 
 class CpusetFiles(Files):
-    cpus_effective = Processors("cpuset.cpus.effective", readonly=True)
+    cpus_effective = cast("set[int]", CommaDashSetFile("cpuset.cpus.effective", readonly=True))
 
 
 class MemoryFiles(Files):
-    max = Maximum("memory.max")
+    max = cast("int | None", Maximum("memory.max"))
 
 
 class PidsFiles(Files):
-    max = Maximum("pids.max")
+    max = cast("int | None", Maximum("pids.max"))
 
 
 class CgroupNode(Node):

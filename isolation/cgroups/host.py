@@ -9,6 +9,7 @@ Kernel document: Documentation/admin-guide/cgroup-v2.rst, "Delegation". systemd:
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -173,11 +174,9 @@ def _undelegated(own: str, run: str) -> Missing | None:
     if not Path(run, "systemd/system").is_dir() or not unit.endswith((".service", ".scope", ".slice")):
         return None
     for name in ("user.delegate", "trusted.delegate"):
-        try:
+        with contextlib.suppress(OSError):
             if os.getxattr(own, name) == b"1":
                 return None
-        except OSError:
-            continue
     fix = (
         f"in the unit: Delegate=yes (and DelegateSubgroup={SELF} where systemd is 254 or newer); by hand: `systemd-run "
         f"{'' if os.geteuid() == 0 else '--user '}--scope -p Delegate=yes`"

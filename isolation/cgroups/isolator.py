@@ -13,7 +13,6 @@ Mesos: src/slave/containerizer/mesos/isolators/cgroups2/ (cgroups2.cpp; controll
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import functools
 import threading
 from collections import Counter
@@ -25,7 +24,7 @@ from msgspec.structs import replace
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer, Usage
-from ...protocol.messages.values import HugePages, Statistics, TaskLimits
+from ...protocol.messages.values import HugePages, Statistics
 from ...protocol.validation.team_limits import default_pids
 from ..disk.block_device import Disk, NoDisk, disk_for, disk_of
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
@@ -153,9 +152,6 @@ class CgroupIsolator(BaseIsolator):
         self._pids_limit = pids_limit
         self._sandboxes = sandboxes
         self._find_disk = find_disk
-        self._events: CgroupEvents | None = None
-        self._watch: IsolatorContext | None = None
-        self._loop: asyncio.AbstractEventLoop | None = None
         #: All recently started containers that are not watched yet.
         self._unwatched: dict[ContainerId, None] = {}
         self._log = KernelLog()
@@ -168,15 +164,11 @@ class CgroupIsolator(BaseIsolator):
         self._loop.add_reader(self._events.fileno(), self._read_events)
 
     def close(self) -> None:
-        if self._events is not None:
-            with contextlib.suppress(RuntimeError):  # the loop is already closed
-                asyncio.get_running_loop().remove_reader(self._events.fileno())
-            self._events.close()
-            self._events = None
+        self._unwatched.clear()
+        if self._events.fileno() >= 0:
+            self._loop.remove_reader(self._events.fileno())  # does nothing if the loop is closed
+        self._events.close()
         self._log.close()
-
-    def _cgroup(self, container_id: ContainerId) -> Cgroup:
-        return self._tree.of(container_id)
 
     # -- launching and limits ---------------------------------------------------------------------------------------
 
@@ -201,18 +193,16 @@ class CgroupIsolator(BaseIsolator):
 
     def started(self, container_id: ContainerId, pid: int) -> None:
         """Watch the container after WATCH_AFTER_S. If it exits sooner, its files are read at the exit."""
-        if self._loop is None:
-            return
         if not self._unwatched:
             self._loop.call_later(WATCH_AFTER_S, self._watch_all)
         self._unwatched[container_id] = None
 
     def _watch_all(self) -> None:
         unwatched, self._unwatched = self._unwatched, {}
-        for container_id in unwatched if self._events is not None else ():
-            cgroup = self._cgroup(container_id)
+        for container_id in unwatched:
+            cgroup = self._tree.of(container_id)
             try:
-                if self._events is not None and cgroup.exists():
+                if cgroup.exists():
                     self._events.watch(cgroup)
             except CgroupError as error:
                 # The files are still read at the exit, so the events are only delayed.
@@ -239,7 +229,7 @@ class CgroupIsolator(BaseIsolator):
             )
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
-        cgroup = self._cgroup(container_id)
+        cgroup = self._tree.of(container_id)
         if not cgroup.exists():
             return
         writes = writes_of(limits_of(launch, self._pids_limit, self._disk(launch, self._sandboxes)))
@@ -269,7 +259,7 @@ class CgroupIsolator(BaseIsolator):
     # -- usage ------------------------------------------------------------------------------------------------------
 
     def usage(self, usage: Usage) -> Usage:
-        cgroup = self._cgroup(usage.container_id)
+        cgroup = self._tree.of(usage.container_id)
         try:
             found = cgroup.usage()
             if found is None:
@@ -300,10 +290,9 @@ class CgroupIsolator(BaseIsolator):
 
     def ended(self, container_id: ContainerId) -> Ending:
         self._unwatched.pop(container_id, None)
-        if self._events is not None:
-            self._events.unwatch(container_id)
+        self._events.unwatch(container_id)
         try:
-            cgroup = self._cgroup(container_id)
+            cgroup = self._tree.of(container_id)
             found = cgroup.totals()
             if found is None:
                 return Ending()
@@ -332,8 +321,6 @@ class CgroupIsolator(BaseIsolator):
         return Limitation("memory", text)
 
     def _read_events(self) -> None:
-        if self._events is None:
-            return
         for event in self._events.read():
             if isinstance(event, OomKilled):
                 self._warn("container_oom_killed", container=event.container_id, processes=event.processes)
@@ -341,14 +328,13 @@ class CgroupIsolator(BaseIsolator):
                 self._warn("container_fork_refused", container=event.container_id, times=event.times)
 
     def _warn(self, event: str, **fields: object) -> None:
-        if self._watch is not None:
-            self._watch.log(event, level="warning", **fields)
+        self._watch.log(event, level="warning", **fields)
 
     # -- cleanup and recovery ---------------------------------------------------------------------------------------
 
     def cleanup(self, container_id: ContainerId) -> None:
         try:
-            self._tree.destroy(self._cgroup(container_id), CLEANUP_S)
+            self._tree.destroy(self._tree.of(container_id), CLEANUP_S)
         except CgroupError as error:
             raise IsolatorError("spawn", str(error)) from None
         except InvalidInput:
@@ -372,6 +358,8 @@ def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk |
     if mem_limit is not None and mem_limit != UNLIMITED:
         mem_limit = max(mem_limit, MEM_MIN_BYTES)
     pids = asked.pids if asked.pids is not None else default_pids(resources, launch.team_name, pids_limit)
+    rates = (asked.io_read_bytes, asked.io_write_bytes, asked.io_reads, asked.io_writes)
+    device = None if disk is None else DeviceLimit(disk.major, disk.minor, *rates)
     return Limits(
         cpus_request_milli=weighted_millicpus(launch),
         cpus_limit_milli=asked.cpus_milli,
@@ -383,7 +371,7 @@ def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk |
         io_weight=asked.io_weight,
         swap_limit_bytes=asked.mem_swap_bytes or 0,
         huge_pages=asked.hugetlb,
-        device=None if disk is None else _device_limit(disk, asked),
+        device=device,
     )
 
 
@@ -398,17 +386,6 @@ def without_other_huge_pages(limits: Limits, page_sizes_bytes: Collection[int]) 
 def _page_sizes_bytes() -> tuple[int, ...]:
     found = Path("/sys/kernel/mm/hugepages").glob("hugepages-*kB")
     return tuple(int(path.name.removeprefix("hugepages-").removesuffix("kB")) << 10 for path in found)
-
-
-def _device_limit(disk: Disk, asked: TaskLimits) -> DeviceLimit:
-    return DeviceLimit(
-        major=disk.major,
-        minor=disk.minor,
-        read_bytes=asked.io_read_bytes,
-        write_bytes=asked.io_write_bytes,
-        reads=asked.io_reads,
-        writes=asked.io_writes,
-    )
 
 
 _writes = functools.lru_cache(maxsize=1_000)(writes_of)

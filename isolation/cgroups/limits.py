@@ -80,7 +80,7 @@ class Write(NamedTuple):
     content: str
 
 
-class DeviceLimit(msgspec.Struct, frozen=True, kw_only=True):
+class DeviceLimit(msgspec.Struct, frozen=True):
     """Per-second limits for one block device (io.max). None means unlimited."""
 
     major: int

@@ -195,7 +195,7 @@ def _move_own_processes(own: str) -> None:
                 what = f"{own} holds a process of another pid namespace, so its controllers cannot be handed down"
                 raise Unusable([Missing(what, "start the agent in a cgroup of its own")])
             try:
-                aside.core.procs = pid
+                aside.core.procs = [pid]
             except ProcessLookupError:
                 continue  # the process has exited
             except OSError as error:

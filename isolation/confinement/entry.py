@@ -42,11 +42,10 @@ because the launcher may be older than the agent.
 from __future__ import annotations
 
 import os
-from contextlib import ExitStack
 from typing import Any
 
-from ..inside import ROOT_LINKS, open_inside
-from ..launcher.spawn import SpawnError
+from ..inside import ROOT_LINKS, closed_after, open_inside
+from ..launcher.spawn import SpawnError, step
 from ..privacy import hiding
 from . import mounts, namespaces, privileges, terminal
 from .syscalls import processor_error
@@ -106,11 +105,9 @@ def enter(fields: dict[str, Any]) -> None:
 
 def _change_directory(path: str) -> None:
     """Follows no link of /proc: those lead out of the root and to what is hidden. Raises SpawnError."""
-    try:
-        with ExitStack() as stack:
-            stack.callback(os.close, root := os.open("/", _DIRECTORY))
-            stack.callback(os.close, directory := open_inside(root, path, _DIRECTORY, ROOT_LINKS))
-            os.fchdir(directory)
-    except OSError as error:
-        text = f"cannot enter the working directory {path!r} in the container: {error.strerror}"
-        raise SpawnError("sandbox", text) from None
+    with (
+        step(f"enter the working directory {path!r} in the container", "sandbox"),
+        closed_after(os.open("/", _DIRECTORY)) as root,
+        closed_after(open_inside(root, path, _DIRECTORY, ROOT_LINKS)) as directory,
+    ):
+        os.fchdir(directory)

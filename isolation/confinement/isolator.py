@@ -34,7 +34,7 @@ from ...protocol.validation.container import DOCKER
 from ...protocol.validation.image_reference import parse_image_reference
 from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
 from ..images.errors import ImageError
-from ..images.manifest import ImageRun, resolve_user, run_in_image
+from ..images.manifest import resolve_user, run_in_image
 from ..images.registry import RegistryOptions
 from ..images.rootfs import RootfsPlan, StoredLayer, copy_rootfs, is_in, text_of
 from ..images.store import IMAGES_MAX_BYTES, MAX_IMAGE_BYTES, ImageCaches, ImageStore, provide
@@ -45,7 +45,7 @@ from ..outlet import Outlet, connecting_from
 from ..pipeline.command import CommandError, as_host_user, directory_of, host_identity, owner_of
 from ..pipeline.fetch import AnyReader, Hidden, PrivateReader
 from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
-from ..pipeline.paths import directory_name
+from ..pipeline.paths import SANDBOX_INSIDE, directory_name
 from ..pipeline.volumes import hand_over, source_of
 from .plan import MAX_OPTION_BYTES, Confinement, Overlay, User, Volume, fields_of
 
@@ -86,8 +86,6 @@ def _read(host: Path, path: str) -> bytes:
         return b""
 
 
-SANDBOX_INSIDE = "/mnt/mesos/sandbox"
-"""Where a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
 MAX_ACCOUNTS_BYTES = 1 << 20
 """Maximum bytes read from an image's /etc/passwd and /etc/group."""
 NETWORKS = {"host": "host", "own": "loopback", "none": "none", BRIDGE: "join"}
@@ -132,7 +130,6 @@ class RootIsolator(BaseIsolator):
         self._joined = joined
         self._outlet = outlet
         self._hidden = hidden
-        self._watch: IsolatorContext | None = None
 
     def start(self, watch: IsolatorContext) -> None:
         """Raises ImageError when the directory cannot be used."""
@@ -234,7 +231,7 @@ class RootIsolator(BaseIsolator):
             stop_signal=run.stop_signal,
         )
         return Contribution(
-            defaults=_environment(run, who.home),
+            defaults={"HOME": who.home, **run.env},
             argv=run.argv,
             sandbox=SANDBOX_INSIDE,
             fields={"confine": fields_of(plan)},
@@ -266,20 +263,18 @@ class RootIsolator(BaseIsolator):
         return str(own / "root"), None, RootfsPlan(str(own), (StoredLayer("root", Unpacked(0, 0)),))
 
     def _log_skipped(self, image: str, left_out: Mapping[str, int]) -> None:
-        if self._watch is not None:
-            text = ", ".join(f"{count} {what}" for what, count in sorted(left_out.items()))
-            self._watch.log("image_without", image=image, text=f"left out: {text}")
+        text = ", ".join(f"{count} {what}" for what, count in sorted(left_out.items()))
+        self._watch.log("image_without", image=image, text=f"left out: {text}")
 
     def _collect(self, used: ImageStore) -> None:
         """Garbage-collect images. A failure does not prevent the launch."""
         try:
             results = self._caches.collect(used, self._images_max_bytes)
         except OSError as error:
-            if self._watch is not None:
-                self._watch.log("images_not_removed", level="warning", text=str(error))
+            self._watch.log("images_not_removed", level="warning", text=str(error))
             return
         for one in results:
-            if one.images and self._watch is not None:
+            if one.images:
                 self._watch.log("images_removed", images=", ".join(one.images), freed_bytes=one.freed_bytes)
 
     # -- common settings ----------------------------------------------------------------------------------------------
@@ -361,7 +356,3 @@ def _persistent_volumes(launch: LaunchContainer, sandbox: str, owner: tuple[int,
     for volume in launch.volumes:
         source, target = hand_over(volume, sandbox, owner), Path(SANDBOX_INSIDE, volume.path)
         yield Volume(source=str(source), target=str(target), read_only=volume.read_only)
-
-
-def _environment(run: ImageRun, home: str) -> dict[str, str]:
-    return {"HOME": home, **run.env}

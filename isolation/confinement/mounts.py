@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from ..inside import INNER_LINKS, ROOT_LINKS, make_inside, open_inside
+from ..inside import INNER_LINKS, ROOT_LINKS, closed_after, make_inside, open_inside
 from ..launcher.spawn import SpawnError
 from . import syscalls as linux_calls
 from .syscalls import MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY
@@ -82,9 +82,7 @@ def _step(what: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        advice = ""
-        if error.errno == errno.ENOSYS:
-            advice = "; this needs Linux 5.12 or newer"
+        advice = "; this needs Linux 5.12 or newer" if error.errno == errno.ENOSYS else ""
         raise SpawnError("spawn", f"cannot {what}: {error.strerror}{advice}") from None
 
 
@@ -95,13 +93,11 @@ def mount_all(fields: dict[str, Any]) -> None:
     """
     namespaces = fields.get("namespaces", ())
     # The root and the volumes are detached from the host's paths before any of those is covered.
-    root = (
-        _overlay(*fields["overlay"])
-        if fields.get("overlay")
-        else _taken_root(fields["root"])
-        if fields.get("root")
-        else None
-    )
+    root = None
+    if fields.get("overlay"):
+        root = _overlay(*fields["overlay"])
+    elif fields.get("root"):
+        root = _taken_root(fields["root"])
     volumes = [_taken_volume(volume) for volume in fields.get("volumes", ())]
     mask = os.umask(0)
     with _step("detach the mounts of the container from the host's"):
@@ -272,35 +268,28 @@ def _new_nodes(inside: Inside, nodes: Sequence[tuple[Any, ...]]) -> dict[str, tu
 
 
 def _hide(inside: Inside, masked: Sequence[str], read_only: Sequence[str]) -> None:
-    for path in masked:
-        with _step(f"hide {path}"):
-            target = _existing(inside, path)
-            if target is None:
-                continue
-            if stat.S_ISDIR(os.fstat(target).st_mode):
-                mount = linux_calls.new_mount("tmpfs", {"mode": "555"}, _DATA | MOUNT_ATTR_RDONLY)
-            else:
-                nothing = os.open("/dev/null", _ANYTHING)
-                mount = linux_calls.clone_mount(nothing)
-                os.close(nothing)
-            linux_calls.attach_mount(mount, target)
-            os.close(mount)
-            os.close(target)
-    for path in read_only:
-        with _step(f"make {path} read-only"):
-            target = _existing(inside, path)
-            if target is None:
-                continue
-            mount = linux_calls.clone_mount(target)
-            linux_calls.change_mount(mount, MOUNT_ATTR_RDONLY, recursive=True)
-            linux_calls.attach_mount(mount, target)
-            os.close(mount)
-            os.close(target)
+    for paths, what, cover_for in (
+        (masked, "hide {}", _empty_mount),
+        (read_only, "make {} read-only", _read_only_mount),
+    ):
+        for path in paths:
+            with _step(what.format(path)):
+                try:
+                    target = inside.open(path)
+                except FileNotFoundError:
+                    continue  # this kernel has nothing there to hide
+                with closed_after(target), closed_after(cover_for(target)) as mount:
+                    linux_calls.attach_mount(mount, target)
 
 
-def _existing(inside: Inside, path: str) -> int | None:
-    """Open `path`. Returns None if it does not exist on this kernel, so there is nothing to hide."""
-    try:
-        return inside.open(path)
-    except FileNotFoundError:
-        return None
+def _empty_mount(target: int) -> int:
+    if stat.S_ISDIR(os.fstat(target).st_mode):
+        return linux_calls.new_mount("tmpfs", {"mode": "555"}, _DATA | MOUNT_ATTR_RDONLY)
+    with closed_after(os.open("/dev/null", _ANYTHING)) as nothing:
+        return linux_calls.clone_mount(nothing)
+
+
+def _read_only_mount(target: int) -> int:
+    mount = linux_calls.clone_mount(target)
+    linux_calls.change_mount(mount, MOUNT_ATTR_RDONLY, recursive=True)
+    return mount

@@ -27,7 +27,8 @@ import struct
 from collections.abc import Callable, Sequence
 from typing import NoReturn
 
-from ..launcher.spawn import SpawnError
+from ..launcher.cgroup_members import write_file
+from ..launcher.spawn import SpawnError, step
 from . import syscalls as linux_calls
 from .wait_loops import FAILED, PASSED_ON, run_init, run_waiter
 
@@ -51,12 +52,10 @@ def enter(kinds: Sequence[str], joined: dict[str, str], maps: dict[str, list[lis
     """Join the namespaces of `joined` (kind -> path), then make new ones of `kinds`; the user namespace first, with
     `maps` of "uid" and "gid" as [inside, outside, count]."""
     for kind, path in joined.items():
-        try:
+        with step(f"join the {kind} namespace {path}"):
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
             linux_calls.setns(descriptor, KINDS[kind])
             os.close(descriptor)
-        except OSError as error:
-            raise SpawnError("spawn", f"cannot join the {kind} namespace {path}: {error.strerror}") from None
     if "user" in kinds:
         _enter_user_namespace(maps)
     flags = 0
@@ -86,39 +85,24 @@ def _enter_user_namespace(maps: dict[str, list[list[int]]]) -> None:
         if error.errno in (1, 28):  # EPERM, ENOSPC
             text += "; see user.max_user_namespaces and kernel.unprivileged_userns_clone of this host's sysctl"
         raise SpawnError("spawn", text) from None
-    try:
-        _write("/proc/self/setgroups", "deny")
+    with step(f"map the ids of the user namespace {maps}"):
+        write_file("/proc/self/setgroups", b"deny")
         for name in ("uid", "gid"):
-            _write(f"/proc/self/{name}_map", "".join(f"{a} {b} {c}\n" for a, b, c in maps[name]))
-    except OSError as error:
-        raise SpawnError("spawn", f"cannot map the ids of the user namespace {maps}: {error.strerror}") from None
-
-
-def _write(path: str, text: str) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
-    try:
-        os.write(descriptor, text.encode())
-    finally:
-        os.close(descriptor)
+            write_file(f"/proc/self/{name}_map", "".join(f"{a} {b} {c}\n" for a, b, c in maps[name]).encode())
 
 
 def set_hostname(name: str) -> None:
     """Set the host name of this uts namespace."""
-    try:
+    with step(f"set the hostname {name!r}"):
         socket.sethostname(name)
-    except OSError as error:
-        raise SpawnError("spawn", f"cannot set the hostname {name!r}: {error.strerror}") from None
 
 
 def loopback_up() -> None:
     """Bring up `lo` of this network namespace; the kernel gives it 127.0.0.1 and ::1."""
-    try:
-        with socket.socket(socket.AF_INET, socket.SOCK_DGRAM | socket.SOCK_CLOEXEC) as control:
-            request = struct.pack("16sH14x", b"lo", 0)
-            flags = struct.unpack_from("16sH", fcntl.ioctl(control, _SIOCGIFFLAGS, request))[1]
-            fcntl.ioctl(control, _SIOCSIFFLAGS, struct.pack("16sH14x", b"lo", flags | _IFF_UP))
-    except OSError as error:
-        raise SpawnError("spawn", f"cannot bring up the loopback device: {error.strerror}") from None
+    with step("bring up the loopback device"), socket.socket(type=socket.SOCK_DGRAM) as control:
+        request = struct.pack("16sH14x", b"lo", 0)
+        flags = struct.unpack_from("16sH", fcntl.ioctl(control, _SIOCGIFFLAGS, request))[1]
+        fcntl.ioctl(control, _SIOCSIFFLAGS, struct.pack("16sH14x", b"lo", flags | _IFF_UP))
 
 
 # -- the pid namespace ---------------------------------------------------------------
@@ -135,10 +119,8 @@ class PidNamespace:
     def become_init(self, launcher: int) -> None:
         """Return in the new process 1. The caller stays behind as the waiter and never returns."""
         signal.pthread_sigmask(signal.SIG_BLOCK, (*PASSED_ON, signal.SIGCHLD))
-        try:
+        with step("fork into the pid namespace"):
             init = os.fork()
-        except OSError as error:
-            raise SpawnError("spawn", f"cannot fork into the pid namespace: {error.strerror}") from None
         if init:
             self._wait(init, launcher)
         self._waiters_end.close()
@@ -152,10 +134,8 @@ class PidNamespace:
     def become_command(self, confine_init: Callable[[], None]) -> None:
         """Return in a new process that leads a session of its own. The caller stays behind as init, confines itself by
         `confine_init` and never returns."""
-        try:
+        with step("fork in the pid namespace"):
             command = os.fork()
-        except OSError as error:
-            raise SpawnError("spawn", f"cannot fork in the pid namespace: {error.strerror}") from None
         if command:
             self._reap(command, confine_init)
         self._inits_end.send(_HERE)  # carries our pid, as seen from the waiter's namespace

@@ -10,11 +10,9 @@ from __future__ import annotations
 import errno
 import os
 import resource
-from collections.abc import Iterator
-from contextlib import contextmanager
 from typing import Any
 
-from ..launcher.spawn import SpawnError
+from ..launcher.spawn import step
 from ..privacy.hiding import enter_landlock_domain
 from . import syscalls as linux_calls
 
@@ -26,26 +24,17 @@ _NO_KEYRING = (errno.ENOSYS, errno.EPERM, errno.EDQUOT)
 are used up; all its tasks have one user, and share that user's keyring anyway."""
 
 
-@contextmanager
-def _step(what: str) -> Iterator[None]:
-    try:
-        yield
-    except (OSError, ValueError) as error:
-        why = error.strerror if isinstance(error, OSError) else str(error)
-        raise SpawnError("spawn", f"cannot {what}: {why}") from None
-
-
 def reduce(fields: dict[str, Any]) -> None:
     """Apply the limits, user and privileges in `fields`, and drop all other privileges."""
     _hide_memory()
     for name, (soft, hard) in fields.get("rlimits", {}).items():
-        with _step(f"set the resource limit {name} to {soft}:{hard}"):
+        with step(f"set the resource limit {name} to {soft}:{hard}"):
             resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
     _leave_session_keyring()
     bounding, effective = fields.get("bounding"), fields.get("effective")
     no_new_privs, program = bool(fields.get("no_new_privs")), fields.get("seccomp") or b""
     if bounding is not None and bounding != effective:
-        with _step("make root no exception from capabilities"):
+        with step("make root no exception from capabilities"):
             linux_calls.prctl(linux_calls.PR_SET_SECUREBITS, linux_calls.SECBIT_NOROOT_LOCKED)
     if bounding is not None:
         _bound(bounding)
@@ -54,7 +43,7 @@ def reduce(fields: dict[str, Any]) -> None:
     if effective is not None:
         _keep_only(effective)
     if no_new_privs:
-        with _step("set no_new_privs"):
+        with step("set no_new_privs"):
             linux_calls.prctl(linux_calls.PR_SET_NO_NEW_PRIVS, 1)
         if fields.get("landlock"):
             enter_landlock_domain(required=fields["landlock"] == "required")
@@ -71,14 +60,14 @@ def reduce_init(fields: dict[str, Any]) -> None:
 def _hide_memory() -> None:
     """Allow no core dump and no tracing until exec. This process has a copy of the launcher's memory, with other tasks'
     variables and secrets, and the task's own rlimits can end it with a dump into its sandbox."""
-    with _step("forbid core dumps"):
+    with step("forbid core dumps"):
         linux_calls.prctl(linux_calls.PR_SET_DUMPABLE, 0)
 
 
 def _leave_session_keyring() -> None:
     """Join a new session keyring (session-keyring(7)). systemd gives the agent one, and all processes that inherit it
     may read each other's keys in it, whatever their users. Call it as the agent's user, whose quota of keys it uses."""
-    with _step("leave the agent's session keyring"):
+    with step("leave the agent's session keyring"):
         try:
             linux_calls.syscall(linux_calls.SYS_KEYCTL, _JOIN_SESSION_KEYRING, 0)
         except OSError as error:
@@ -87,12 +76,12 @@ def _leave_session_keyring() -> None:
 
 
 def _filter(program: bytes) -> None:
-    with _step("load the system call filter"):
+    with step("load the system call filter"):
         linux_calls.set_seccomp_filter(program)
 
 
 def _bound(bounding: int) -> None:
-    with _step("drop capabilities from the bounding set"):
+    with step("drop capabilities from the bounding set"):
         for number in range(MAX_CAPABILITIES):
             if bounding >> number & 1:
                 continue
@@ -109,9 +98,9 @@ def _become(user: list[Any] | None, *, keep: bool) -> None:
         return
     user_id, group_id, groups = user
     if keep and user_id != 0:
-        with _step("keep capabilities across the change of user"):
+        with step("keep capabilities across the change of user"):
             linux_calls.prctl(linux_calls.PR_SET_KEEPCAPS, 1)
-    with _step(f"become user {user_id} and group {group_id}"):
+    with step(f"become user {user_id} and group {group_id}"):
         try:
             os.setgroups(groups)
         except PermissionError:
@@ -125,7 +114,7 @@ def _become(user: list[Any] | None, *, keep: bool) -> None:
 def _keep_only(effective: int) -> None:
     """Keep only the `effective` capabilities. They are made ambient, so they survive exec for any user and program. (An
     exec as root grants the whole bounding set, unless SECBIT_NOROOT is set.)"""
-    with _step("set the capabilities"):
+    with step("set the capabilities"):
         linux_calls.set_capabilities(effective, effective, effective)
         linux_calls.prctl(linux_calls.PR_CAP_AMBIENT, linux_calls.PR_CAP_AMBIENT_CLEAR_ALL)
         for number in range(MAX_CAPABILITIES):

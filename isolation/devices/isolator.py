@@ -18,7 +18,7 @@ import os
 import re
 import stat
 import threading
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -28,8 +28,9 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ..cgroups.cgroup import CgroupError
+from ..cgroups.files import text_of
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
-from ..pipeline.records import Assigned, ContainerRecords
+from ..pipeline.records import Assigned, ContainerRecords, Pool
 from .filter import DEFAULT_RULES, DeviceRule, attach, program_of
 
 MAX_GPUS: Final = 64
@@ -85,9 +86,9 @@ def discover(root: str = "/") -> tuple[Gpu, ...]:
     found: list[Gpu] = []
     for address in names:
         device = top / "sys/bus/pci/devices" / address
-        if _read(device / "class")[:6] not in CLASSES or len(found) >= MAX_GPUS:
+        if text_of(device / "class")[:6] not in CLASSES or len(found) >= MAX_GPUS:
             continue
-        vendor = _read(device / "vendor")
+        vendor = text_of(device / "vendor")
         nodes = _drm_nodes(top, device)
         shared: list[Node] = []
         if vendor == NVIDIA:
@@ -96,15 +97,8 @@ def discover(root: str = "/") -> tuple[Gpu, ...]:
                 nodes.append(nvidia)
                 shared = [node for name in _NVIDIA_SHARED if (node := _node(top, f"/dev/{name}")) is not None]
         if nodes:
-            found.append(Gpu(address, vendor, _read(device / "device"), tuple(sorted(nodes)), tuple(shared)))
+            found.append(Gpu(address, vendor, text_of(device / "device"), tuple(sorted(nodes)), tuple(shared)))
     return tuple(found)
-
-
-def _read(path: Path) -> str:
-    try:
-        return path.read_text(errors="replace").strip()
-    except OSError:
-        return ""
 
 
 def _drm_nodes(top: Path, device: Path) -> list[Node]:
@@ -120,7 +114,7 @@ def _drm_nodes(top: Path, device: Path) -> list[Node]:
 
 def _nvidia_node(top: Path, address: str) -> Node | None:
     """The node of an Nvidia GPU. The major number is 195; the driver reports the minor number in /proc."""
-    for line in _read(top / "proc/driver/nvidia/gpus" / address / "information").splitlines():
+    for line in text_of(top / "proc/driver/nvidia/gpus" / address / "information").splitlines():
         name, _, value = line.partition(":")
         if name.strip() == "Device Minor" and value.strip().isdigit():
             return _node(top, f"/dev/nvidia{value.strip()}")
@@ -133,7 +127,7 @@ def _node(top: Path, path: str, numbers: Path | None = None) -> Node | None:
         status = (top / path.lstrip("/")).lstat()
     except OSError:
         return None
-    told = re.fullmatch(r"(\d+):(\d+)", _read(numbers)) if numbers is not None else None
+    told = re.fullmatch(r"(\d+):(\d+)", text_of(numbers)) if numbers is not None else None
     if told is not None:
         return Node(path, int(told[1]), int(told[2]))
     if not stat.S_ISCHR(status.st_mode):
@@ -142,25 +136,20 @@ def _node(top: Path, path: str, numbers: Path | None = None) -> Node | None:
 
 
 class NotEnoughGpus(Exception):
-    """Fewer GPUs are free than requested. The message gives the count and the owners of the rest."""
+    """Fewer GPUs are free than requested."""
 
 
-class GpuPool:
-    """Tracks assignments of `gpus`. Pure: the agent persists them, and `recover` restores them."""
+class GpuPool(Pool[str]):
+    """Tracks the containers' `gpus`, by their addresses."""
 
     def __init__(self, gpus: Iterable[Gpu]) -> None:
         #: All GPUs of this host, by address.
         self._gpus = {gpu.address: gpu for gpu in gpus}
-        #: Address -> owning container. Never larger than `_gpus`.
-        self._owners: dict[str, str] = {}
-
-    @property
-    def free(self) -> int:
-        return len(self._gpus) - len(self._owners)
+        super().__init__(self._gpus)
 
     def held(self, container_id: str) -> tuple[Gpu, ...]:
         """The container's GPUs, sorted by address."""
-        return tuple(self._gpus[a] for a in sorted(a for a, owner in self._owners.items() if owner == container_id))
+        return tuple(self._gpus[a] for a in self.units_of(container_id))
 
     def assign(self, container_id: str, count: int) -> tuple[Gpu, ...]:
         """Give the container a total of `count` GPUs, lowest addresses first. Idempotent. If the count changes, the
@@ -170,8 +159,7 @@ class GpuPool:
         """
         if count < 0:
             raise InvalidInput(f"gpus: {count} is no number of GPUs: use 0 or more")
-        held = [gpu.address for gpu in self.held(container_id)]
-        free = [address for address in sorted(self._gpus) if address not in self._owners]
+        held, free = self.units_of(container_id), self.unassigned
         if count - len(held) > len(free):
             # The text names no other container, which may be another team's.
             raise NotEnoughGpus(f"{count} GPUs wanted, {len(held) + len(free)} of {len(self._gpus)} can be had")
@@ -180,23 +168,6 @@ class GpuPool:
         for address in free[: max(0, count - len(held))]:
             self._owners[address] = container_id
         return self.held(container_id)
-
-    def release(self, container_id: str) -> None:
-        """Release the container's GPUs, if any."""
-        self._owners = {address: owner for address, owner in self._owners.items() if owner != container_id}
-
-    def recover(self, assigned: Mapping[str, Iterable[str]]) -> dict[str, tuple[str, ...]]:
-        """Restore the assignments (container -> addresses) after a restart. Returns, by container, the addresses that
-        were not restored because they no longer exist or are also recorded for another container."""
-        lost: dict[str, tuple[str, ...]] = {}
-        for container_id, addresses in assigned.items():
-            gone = []
-            for address in addresses:
-                if address not in self._gpus or self._owners.setdefault(address, container_id) != container_id:
-                    gone.append(address)
-            if gone:
-                lost[container_id] = tuple(gone)
-        return lost
 
 
 GPU_VARIABLE = "MESOS_ACTOR_GPUS"
@@ -225,7 +196,6 @@ class DevicesIsolator(BaseIsolator):
         self._pool = GpuPool(gpus)
         self._attach = attach_filter
         self._lock = threading.Lock()
-        self._watch: IsolatorContext | None = None
 
     def start(self, watch: IsolatorContext) -> None:
         """Raises OSError when the directory cannot be made."""
@@ -285,6 +255,5 @@ class DevicesIsolator(BaseIsolator):
         with self._lock:
             lost = self._pool.recover({name: names for name, names in found.items() if name in wanted})
         for container_id, addresses in lost.items():
-            if self._watch is not None:
-                self._watch.log("gpus_lost", level="warning", container=container_id, gpus=", ".join(addresses))
+            self._watch.log("gpus_lost", level="warning", container=container_id, gpus=", ".join(addresses))
         return [container_id for container_id in found if container_id not in wanted]

@@ -11,11 +11,11 @@ import fcntl
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
 from pathlib import Path
 
 from ...protocol.errors import ConfigError
 from ...runtime.work_directory import IMAGE_FILE
+from ..inside import closed_after
 from .limit import shown_size
 from .quota import why_no_quotas
 
@@ -60,7 +60,8 @@ def mount_image(directory: Path, size_bytes: int) -> None:
     image = directory / IMAGE_FILE
     if not (size_bytes or image.exists()):
         return
-    with _locked(directory):
+    with closed_after(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as locked:
+        fcntl.flock(locked, fcntl.LOCK_EX)  # excludes a second process that starts on the same directory
         if needs_image(directory, size_bytes):
             _create(directory, size_bytes)
         elif image.exists():
@@ -91,17 +92,6 @@ def _create(directory: Path, size_bytes: int) -> None:
 
 def _mount(image: Path) -> None:
     _run(_KERNEL_NEEDS, *_MOUNT, str(image), str(image.parent))
-
-
-@contextlib.contextmanager
-def _locked(directory: Path) -> Iterator[None]:
-    """Exclude a second process that starts on the same directory."""
-    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
-        yield
-    finally:
-        os.close(descriptor)
 
 
 def _run(fix: str, *argv: str) -> None:

@@ -16,7 +16,6 @@ Source: Mesos src/slave/containerizer/mesos/isolators/posix/disk.cpp, xfs/disk.c
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 import stat
 import threading
@@ -32,13 +31,14 @@ from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer, Usage
 from ...protocol.ports import TimerHandle
 from ..images.directory import Parts, Tree
-from ..inside import open_inside
+from ..images.errors import FULL_ERRNOS
+from ..inside import closed_after, open_inside
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
 from ..pipeline.paths import sandbox_of, sandboxes_of
 from ..pipeline.records import ContainerRecords
 from .limit import HEADROOM_BYTES, ProjectIds, disk_limitation
 from .quota import ProjectQuotas
-from .usage import DiskUsage, Look, LoopSchedule, Round, Schedule, Target
+from .usage import DiskUsage, LoopSchedule, Round, Schedule, Target
 
 MAX_TRIES = 64
 """Maximum ids tried to find one with no remaining usage."""
@@ -50,11 +50,8 @@ class DiskProjects:
     """Manages the projects of sandboxes. The caller holds the isolator's lock."""
 
     def __init__(self, quotas: ProjectQuotas, used: Iterable[int] = ()) -> None:
-        self._quotas = quotas
+        self.quotas = quotas
         self._ids = ProjectIds(used=used)
-
-    def close(self) -> None:
-        self._quotas.close()
 
     def add(self, sandbox: str, limit_bytes: int | None) -> int:
         """Charge the sandbox's current and future files to a new project. The sandbox must not be in use yet. Returns
@@ -77,7 +74,7 @@ class DiskProjects:
             project = self._ids.take()
             if project is None:
                 return 0
-            if not self._quotas.used_bytes(project):
+            if not self.quotas.used_bytes(project):
                 return project
             self._ids.release(project)  # an uncollected sandbox is still charged to this id
         return 0
@@ -91,37 +88,29 @@ class DiskProjects:
                 if len(at) > MAX_DEPTH:
                     raise OSError(f"what was fetched is more than {MAX_DEPTH} directories deep: {sandbox}")
                 folder = tree.directory(at)
-                self._quotas.assign(folder, project)
+                self.quotas.assign(folder, project)
                 for name in os.listdir(folder):  # noqa: PTH208
                     mode = os.stat(name, dir_fd=folder, follow_symlinks=False).st_mode
                     if stat.S_ISDIR(mode):
                         waiting.append((*at, name))
                     elif stat.S_ISREG(mode):
-                        file = open_inside(folder, name, os.O_RDONLY | os.O_NONBLOCK)
-                        try:
-                            self._quotas.assign(file, project)
-                        finally:
-                            os.close(file)
+                        with closed_after(open_inside(folder, name, os.O_RDONLY | os.O_NONBLOCK)) as file:
+                            self.quotas.assign(file, project)
 
     def limit(self, project: int, limit_bytes: int | None) -> None:
         """Set the hard quota to the limit plus headroom; None removes it. Raises OSError."""
-        self._quotas.set_limit(project, 0 if limit_bytes is None else limit_bytes + HEADROOM_BYTES)
-
-    def used_bytes(self, project: int) -> int:
-        """Return the project's usage. Raises OSError."""
-        return self._quotas.used_bytes(project)
+        self.quotas.set_limit(project, 0 if limit_bytes is None else limit_bytes + HEADROOM_BYTES)
 
     def release(self, project: int) -> None:
         """Release the project. Files left in the sandbox are no longer limited."""
         with contextlib.suppress(OSError):
-            self._quotas.set_limit(project, 0)
+            self.quotas.set_limit(project, 0)
         self._ids.release(project)
 
 
 INTERVAL_S = 15.0
 """(Mesos: --container_disk_watch_interval, 15 s.)"""
 WALK_EVERY = 8
-_FULL = (errno.ENOSPC, errno.EDQUOT)
 
 
 class DiskRecord(msgspec.Struct, frozen=True):
@@ -198,7 +187,7 @@ class DiskIsolator(BaseIsolator):
         with self._lock:
             projects, self._projects = self._projects, None
         if projects is not None:
-            projects.close()
+            projects.quotas.close()
 
     # -- launching and limits ---------------------------------------------------------------------------------------
 
@@ -214,7 +203,7 @@ class DiskIsolator(BaseIsolator):
                     kept.record = replace(record, project=self._projects.add(sandbox, wanted))
                 self._records.write(launch.container_id, kept.record)
         except OSError as error:
-            reason = "full" if error.errno in _FULL else "spawn"
+            reason = "full" if error.errno in FULL_ERRNOS else "spawn"
             raise IsolatorError(reason, f"disk: the limit cannot be set: {error}") from None
         return Contribution()
 
@@ -281,24 +270,18 @@ class DiskIsolator(BaseIsolator):
             targets = [self._target(kept) for kept in self._tracked.values() if self._is_watched(kept)]
         self._began_s = self._schedule.now_s()
         self._round = Round(targets)
-        self._schedule.on_thread(self._round.step, self._on_checked)
+        self._round.run(self._schedule, lambda look: self._check(*look), self._end_round)
 
     def _target(self, kept: _Tracked) -> Target:
         record = kept.record
         kept.looks += 1
         counted = None
         if self._projects is not None and record.project and kept.looks % WALK_EVERY:
-            counted = partial(self._projects.used_bytes, record.project)
+            counted = partial(self._projects.quotas.used_bytes, record.project)
         assert record.wanted_bytes is not None
         return Target(record.container_id, os.fsdecode(record.sandbox), record.wanted_bytes, counted)
 
-    def _on_checked(self, looks: list[Look]) -> None:
-        for look in looks:
-            self._check(look.container_id, look.usage)
-        assert self._round is not None
-        if not self._round.done:
-            self._schedule.on_thread(self._round.step, self._on_checked)
-            return
+    def _end_round(self) -> None:
         self._round = None
         # Spend at most half of the time scanning, however large the sandboxes are.
         took_s = self._schedule.now_s() - self._began_s
@@ -351,7 +334,7 @@ class DiskIsolator(BaseIsolator):
         if self._projects is None or not kept.record.project:
             return None
         try:
-            return self._projects.used_bytes(kept.record.project)
+            return self._projects.quotas.used_bytes(kept.record.project)
         except OSError:
             return None
 

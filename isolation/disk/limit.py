@@ -54,18 +54,15 @@ class ProjectIds:
     def __init__(self, first: int = FIRST_PROJECT, last: int = LAST_PROJECT, used: Iterable[int] = ()) -> None:
         if not 0 < first <= last < (1 << 32) - 1:
             raise ValueError(f"project ids: {first} to {last} is not a range above 0")
-        self._used = {number for number in used if first <= number <= last}
-        self._free = dict.fromkeys(number for number in range(first, last + 1) if number not in self._used)
+        self._all = range(first, last + 1)
+        self._free = dict.fromkeys(sorted(set(self._all).difference(used)))
 
     def take(self) -> int | None:
         """Allocate an id; None if all are in use."""
-        for number in self._free:
+        if (number := next(iter(self._free), None)) is not None:
             del self._free[number]
-            self._used.add(number)
-            return number
-        return None
+        return number
 
     def release(self, number: int) -> None:
-        if number in self._used:
-            self._used.discard(number)
+        if number in self._all:
             self._free[number] = None

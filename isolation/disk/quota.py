@@ -18,6 +18,8 @@ import struct
 from pathlib import Path
 
 from ...protocol.errors import InvalidInput
+from ...runtime.file_names import naming
+from ..confinement.syscalls import syscall
 
 _QUOTACTL_FD = 443
 """The system call's number, the same on every architecture."""
@@ -85,10 +87,8 @@ class ProjectQuotas:
         return _DQBLK.unpack(block.raw)
 
     def _quotactl(self, command: int, project: int, block: ctypes.Array[ctypes.c_char]) -> None:
-        number = ctypes.c_uint(command << 8 | _PROJECT)
-        if _LIBC.syscall(ctypes.c_long(_QUOTACTL_FD), self._descriptor, number, ctypes.c_uint(project), block):
-            code = ctypes.get_errno()
-            raise OSError(code, os.strerror(code), self._path)
+        with naming(self._path):
+            syscall(_QUOTACTL_FD, self._descriptor, command << 8 | _PROJECT, project, block)
 
 
 def why_no_quotas(path: Path) -> str:
@@ -124,11 +124,11 @@ def _attributes(descriptor: int) -> tuple[int, ...]:
 
 def _kernel_has_quotas() -> bool:
     """ENOSYS is ambiguous: a file system without quotas also returns it (fs/quota/quota.c `do_quotactl`)."""
-    nowhere = ctypes.c_int(-1)
-    _LIBC.syscall(
-        ctypes.c_long(_QUOTACTL_FD), nowhere, ctypes.c_uint(_Q_GETQUOTA << 8 | _PROJECT), ctypes.c_uint(0), None
-    )
-    return ctypes.get_errno() != errno.ENOSYS
+    try:
+        syscall(_QUOTACTL_FD, -1, _Q_GETQUOTA << 8 | _PROJECT, 0, None)
+    except OSError as error:
+        return error.errno != errno.ENOSYS
+    return True
 
 
 def _why(error: OSError) -> str:

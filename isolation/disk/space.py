@@ -8,6 +8,7 @@ written.
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
@@ -70,8 +71,6 @@ class DiskSpacePort:
         self._refused = self._asked = False
         self._timer: TimerHandle | None = None
         self._round: Round | None = None
-        self._found: list[SandboxSize] = []
-        self._sandboxes: dict[ContainerId, str] = {}
         self._closed = self._read_only = False
 
     def start(self, outlet: Outlet) -> None:
@@ -164,26 +163,21 @@ class DiskSpacePort:
         """Measure sandboxes. Requests do not overlap, because the agent waits for each reply."""
         if self._round is not None:
             return
-        targets = []
+        sandboxes: dict[ContainerId, str] = {}
         for framework_id, container_id in message.containers:
-            try:
-                sandbox = sandbox_of(self._work_dir, framework_id, container_id)
-            except InvalidInput:
-                continue  # an invalid id has no sandbox
-            targets.append(Target(container_id, sandbox, 0))
-        self._found, self._sandboxes = [], {one.container_id: one.sandbox for one in targets}
-        self._round = Round(targets)
-        self._schedule.on_thread(self._round.step, lambda looks: self._on_measured(sender, looks))
+            with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
+                sandboxes[container_id] = sandbox_of(self._work_dir, framework_id, container_id)
+        found: list[SandboxSize] = []
 
-    def _on_measured(self, sender: Address, looks: list[Look]) -> None:
-        for name, usage in looks:
-            self._found.append(_size(name, usage, self.download_bytes(Path(self._sandboxes[name]))))
-        assert self._round is not None
-        if not self._round.done:
-            self._schedule.on_thread(self._round.step, lambda more: self._on_measured(sender, more))
-            return
-        self._round = None
-        self._outlet.send(sender, SandboxSizes(tuple(self._found)))
+        def on_look(look: Look) -> None:
+            found.append(_size(*look, self.download_bytes(Path(sandboxes[look.container_id]))))
+
+        def on_done() -> None:
+            self._round = None
+            self._outlet.send(sender, SandboxSizes(tuple(found)))
+
+        self._round = Round(Target(name, sandbox, 0) for name, sandbox in sandboxes.items())
+        self._round.run(self._schedule, on_look, on_done)
 
 
 def _size(container_id: ContainerId, usage: DiskUsage, download_bytes: int) -> SandboxSize:

@@ -209,7 +209,7 @@ class Look(NamedTuple):
 
 
 class Round:
-    """Checks each target once. Call `step` on a thread until `done`."""
+    """Checks each target once. `run` calls `step` on a thread until it is `done`."""
 
     def __init__(self, targets: Iterable[Target]) -> None:
         self._waiting = deque(targets)
@@ -229,6 +229,19 @@ class Round:
             self._waiting.clear()
             while self._walks:
                 self._walks.pop()[1].close()
+
+    def run(self, schedule: Schedule, on_look: Callable[[Look], None], on_done: Callable[[], None]) -> None:
+        """Check all targets in slices. The two functions are called on the loop."""
+
+        def stepped(looks: list[Look]) -> None:
+            for look in looks:
+                on_look(look)
+            if self.done:
+                on_done()
+            else:
+                schedule.on_thread(self.step, stepped)
+
+        schedule.on_thread(self.step, stepped)
 
     def step(self) -> list[Look]:
         """Run one slice. Returns the results that it completed."""
@@ -298,8 +311,7 @@ class LoopSchedule:
 
     def __init__(self, threads: int = 1, name: str = "disk") -> None:
         self._loop = asyncio.get_running_loop()
-        self._closed = False
-        self._threads = Threads(self._loop, threads, name, lambda: self._closed)
+        self._threads = Threads(threads, name, self._loop)
 
     def now_s(self) -> float:
         return time.monotonic()
@@ -311,5 +323,4 @@ class LoopSchedule:
         self._threads.run(work, then)
 
     def close(self) -> None:
-        self._closed = True
         self._threads.close()

@@ -6,7 +6,6 @@ Source: Mesos src/slave/paths.cpp `getPersistentVolumePath`.
 
 from __future__ import annotations
 
-import asyncio
 import os
 from collections.abc import Mapping
 from contextlib import closing
@@ -22,7 +21,7 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import checkpointed
 from ...protocol.senders import Sender, may_send
 from ...runtime.store import sync_directory
-from ..inside import remove_tree
+from ..inside import closed_after, remove_tree
 from ..pipeline.threads import Threads
 from ..pipeline.volumes import directory_of
 from .limit import FIRST_VOLUME_PROJECT, HEADROOM_BYTES, LAST_VOLUME_PROJECT
@@ -49,12 +48,11 @@ class VolumesPort:
     def __init__(self, work_dir: Path) -> None:
         self._work_dir = work_dir.absolute()
         self._busy: set[TendVolume] = set()
-        self._threads: Threads | None = None
-        self._is_closed = False
+        self._threads = Threads(1, "volumes")
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
-        self._is_closed = False
+        self._threads = Threads(1, "volumes")  # the port may have been closed before
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not (may_send(ACCEPTS, principal, message) and isinstance(message, TendVolume)):
@@ -63,8 +61,6 @@ class VolumesPort:
             self._answer(sender, self._tend(message))
         elif message not in self._busy:
             self._busy.add(message)
-            if self._threads is None:
-                self._threads = Threads(asyncio.get_running_loop(), 1, "volumes", lambda: self._threads is None)
             queue = f"{message.action} {message.directory.role.partition('/')[0]}"
             self._threads.run(partial(self._tend, message), partial(self._answer, sender), queue)
 
@@ -86,7 +82,7 @@ class VolumesPort:
                         folder.mkdir(mode=0o700 if folder == path else 0o711)
                         sync_directory(folder.parent)
             elif os.path.lexists(path):
-                if not remove_tree(path, lambda: self._is_closed):
+                if not remove_tree(path, lambda: self._threads.is_closed):
                     return VolumeTended(request, f"{path} cannot be removed")
                 sync_directory(path.parent)
         except (InvalidInput, OSError) as error:
@@ -95,9 +91,7 @@ class VolumesPort:
 
     def close(self) -> None:
         """Abandon the work in progress, which the agent asks for again after its restart."""
-        threads, self._threads, self._is_closed = self._threads, None, True
-        if threads is not None:
-            threads.close()
+        self._threads.close()
 
 
 def _limit(path: Path, size_bytes: int) -> None:
@@ -109,16 +103,12 @@ def _limit(path: Path, size_bytes: int) -> None:
         quotas = ProjectQuotas(str(path))
     except QuotaError:
         return  # the volume is only measured
-    with closing(quotas):
-        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)
-        try:
-            project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
-            if project > LAST_VOLUME_PROJECT:
-                raise OSError(f"{path} gets no project quota: its inode number is too large")
-            quotas.set_limit(project, size_bytes + HEADROOM_BYTES)
-            if quotas.project() != project:  # a listing waits for the directory's lock, which a task can hold
-                with os.scandir(descriptor) as entries:
-                    if next(entries, None) is None:
-                        quotas.assign(descriptor, project)
-        finally:
-            os.close(descriptor)
+    with closing(quotas), closed_after(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)) as descriptor:
+        project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
+        if project > LAST_VOLUME_PROJECT:
+            raise OSError(f"{path} gets no project quota: its inode number is too large")
+        quotas.set_limit(project, size_bytes + HEADROOM_BYTES)
+        if quotas.project() != project:  # a listing waits for the directory's lock, which a task can hold
+            with os.scandir(descriptor) as entries:
+                if next(entries, None) is None:
+                    quotas.assign(descriptor, project)

@@ -32,7 +32,7 @@ from ..pipeline.command import CommandError, owner_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
 from ..pipeline.helper_process import FetchError
 from ..pipeline.isolator import IsolatorError
-from .engine import Engine, EngineError
+from .engine import Engine, EngineError, ignoring
 from .spec import create_parameters, mounted_secrets, persistent_mounts, spec_of, volume_error
 
 ENGINE_PAUSE_S = 1.0
@@ -42,88 +42,65 @@ LOG_DRAIN_S = 5.0
 READ_AGAIN_BYTES = 16 << 20
 """A longer log is not reread after the exit, because the engine would resend all of it."""
 NOBODY = 65_534
-FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
 
 class WatchOptions(msgspec.Struct, frozen=True):
     key: str
     volume_roots: tuple[str, ...] = ()
-    init: bool = False
     pids_limit: int = 0
     pause_s: float = ENGINE_PAUSE_S
     sources: Sources = DEFAULT_SOURCES
 
 
-class ContainerThread:
+class ContainerThread(msgspec.Struct, eq=False, dict=True):
     """Manages one container; `launch` is None if it was recovered after an agent restart. `tell(kind, what)` reports
     `started` and `ended` with an EngineState, `failed` with a IsolatorError, and `removed` if the engine lost it."""
 
-    def __init__(
-        self,
-        open_engine: Callable[[], Engine],
-        options: WatchOptions,
-        name: str,
-        sandbox: str,
-        tell: Callable[[str, Any], None],
-        pulls: threading.Semaphore,
-        launch: LaunchContainer | None = None,
-        extra: dict[str, str] | None = None,
-    ) -> None:
-        self._open = open_engine
-        self._options = options
-        self._name = name
-        self._sandbox = sandbox
-        self._tell = tell
-        self._pulls = pulls
-        self._launch = launch
-        self._extra = extra or {}
-        #: Set when the launch is cancelled; nothing is started afterwards.
-        self.cancelled = threading.Event()
-        #: Set by a kill. The exit then does not wait for all output, because another task may need the resources.
-        self.killed = threading.Event()
-        #: When output was last added.
-        self._copied_s = 0.0
-        #: Set when the agent shuts down; the container keeps running.
-        self.closed = threading.Event()
+    open_engine: Callable[[], Engine]
+    options: WatchOptions
+    name: str
+    sandbox: str
+    tell: Callable[[str, Any], None]
+    pulls: threading.Semaphore
+    launch: LaunchContainer | None
+    extra: dict[str, str]
+    cancelled: threading.Event = msgspec.field(default_factory=threading.Event)
+    """Set when the launch is cancelled; nothing is started afterwards."""
+    killed: threading.Event = msgspec.field(default_factory=threading.Event)
+    """Set by a kill. The exit then does not wait for all output, because another task may need the resources."""
+    closed: threading.Event = msgspec.field(default_factory=threading.Event)
+    """Set when the agent shuts down; the container keeps running."""
+    copied_s: float = 0.0
+    """When output was last added."""
 
     def begin(self) -> None:
         threading.Thread(target=self._run, name="docker", daemon=True).start()
 
     def _run(self) -> None:
         try:
-            with closing(self._open()) as self._engine:
-                self._watch(self._prepare() if self._launch is not None else self._name)
+            with closing(self.open_engine()) as self._engine:
+                self._watch(self._prepare(self.launch) if self.launch is not None else self.name)
         except IsolatorError as failed:
-            self._tell("failed", failed)
+            self.tell("failed", failed)
         except EngineError as error:
-            self._tell("failed", IsolatorError("spawn", str(error)))
+            self.tell("failed", IsolatorError("spawn", str(error)))
         except Exception as error:  # noqa: BLE001 - a bug of ours must not leave the launch without an answer
-            self._tell("failed", IsolatorError("spawn", f"internal error in the container's thread: {error!r}"))
+            self.tell("failed", IsolatorError("spawn", f"internal error in the container's thread: {error!r}"))
 
     # -- preparation ------------------------------------------------------------------------------------------------
 
-    def _prepare(self) -> str:
+    def _prepare(self, launch: LaunchContainer) -> str:
         """Get the image, fetch the files and start the container. Returns its engine id."""
-        launch = self._launch
-        assert launch is not None
         try:
             self._fetch(launch)
             image = self._image(launch)
-            options = self._options
-            disk = disk_for(launch.limits, self._sandbox)
-            parameters = create_parameters(
-                launch,
-                image,
-                self._sandbox,
-                options.key,
-                self._extra,
-                options.init,
-                options.pids_limit,
-                None if disk is None else disk.path,
-            )
-            self._check_volumes(parameters)
-            parameters["HostConfig"]["Mounts"] += persistent_mounts(launch, self._sandbox)
-            parameters["HostConfig"]["Mounts"] += mounted_secrets(launch, self._sandbox)
+            key, pids_limit = self.options.key, self.options.pids_limit
+            disk = disk_for(launch.limits, self.sandbox)
+            node = None if disk is None else disk.path
+            parameters = create_parameters(launch, image, self.sandbox, key, self.extra, pids_limit, node)
+            self._check_volumes(launch, parameters)
+            parameters["HostConfig"]["Mounts"] += persistent_mounts(launch, self.sandbox)
+            parameters["HostConfig"]["Mounts"] += mounted_secrets(launch, self.sandbox)
             self._stop_if_cancelled()
             engine_id = self._create(parameters)
             if not self._engine.inspect(engine_id).has_started:
@@ -140,20 +117,9 @@ class ContainerThread:
 
     def _fetch(self, launch: LaunchContainer) -> None:
         if launch.command.uris:
-            rights = rights_of(launch.command.user)
-            fetch(
-                launch.command.uris,
-                self._sandbox,
-                self.cancelled,
-                rights,
-                launch.resources.disk_bytes(),
-                self._options.sources._replace(
-                    private=launch.private,
-                    connects_as_user=bool(launch.team_name),
-                    avoids_loopback=launch.avoids_loopback,
-                ),
-                launch.principal,
-            )
+            rights, sources = rights_of(launch.command.user), self.options.sources.of(launch)
+            disk_bytes = launch.resources.disk_bytes()
+            fetch(launch.command.uris, self.sandbox, self.cancelled, rights, disk_bytes, sources, launch.principal)
 
     def _image(self, launch: LaunchContainer) -> str:
         """Make the image available according to the pull policy. Returns its name in the engine."""
@@ -170,7 +136,7 @@ class ContainerThread:
             return name
         if spec.pull == "never":
             raise IsolatorError("fetch", f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-        while not self._pulls.acquire(timeout=0.2):
+        while not self.pulls.acquire(timeout=0.2):
             self._stop_if_cancelled()
         try:
             self._stop_if_cancelled()
@@ -178,16 +144,14 @@ class ContainerThread:
                 self._engine.pull(name, self.cancelled)
                 return name
             rights = rights_of(launch.command.user)
-            with open_regular(reference.path, rights[2] if rights else None, self._sandbox) as file:
+            with open_regular(reference.path, rights[2] if rights else None, self.sandbox) as file:
                 loaded = self._engine.load(file, self.cancelled)
             return name or loaded
         finally:
-            self._pulls.release()
+            self.pulls.release()
 
-    def _check_volumes(self, parameters: dict[str, Any]) -> None:
+    def _check_volumes(self, launch: LaunchContainer, parameters: dict[str, Any]) -> None:
         """Resolve symlinks in the volume paths, and reject paths that the operator has not allowed."""
-        launch = self._launch
-        assert launch is not None
         volumes = spec_of(launch.command).volumes
         for volume, mount in zip(volumes, parameters["HostConfig"]["Mounts"][1:], strict=True):
             if volume.name:
@@ -197,7 +161,7 @@ class ContainerThread:
                 real = real_path(volume.host_path)
             except OSError as error:
                 raise IsolatorError("sandbox", f"volume: 'host_path' {volume.host_path!r}: {error.strerror}") from None
-            problem = volume_error(msgspec.structs.replace(volume, host_path=real), self._options.volume_roots)
+            problem = volume_error(msgspec.structs.replace(volume, host_path=real), self.options.volume_roots)
             if problem is None and not os.path.lexists(real):
                 problem = f"volume: 'host_path' {volume.host_path!r} does not exist on this host"
             if problem is None and launch.team_name and (place := _changeable_parent(Path(real))):
@@ -218,13 +182,10 @@ class ContainerThread:
             raise IsolatorError("sandbox", f"volume: {volume.name!r} has the driver {driver!r}, not {volume.driver!r}")
 
     def _create(self, parameters: dict[str, Any]) -> str:
-        try:
-            return self._engine.create(self._name, parameters)
-        except EngineError as error:
-            if error.kind != "conflict":
-                raise
+        with ignoring("conflict"):
+            return self._engine.create(self.name, parameters)
         # The agent created it and died before the reply. The name is unique to this container.
-        return self._engine.inspect(self._name).engine_id
+        return self._engine.inspect(self.name).engine_id
 
     def _start(self, engine_id: str) -> None:
         try:
@@ -245,7 +206,7 @@ class ContainerThread:
         state = self._retry(lambda: self._engine.inspect(engine_id))
         if state is None:
             return
-        self._tell("started", state)
+        self.tell("started", state)
         logs = [threading.Thread(target=self._copy_log, args=(engine_id, stream), daemon=True) for stream in STREAMS]
         for log in logs:
             log.start()
@@ -257,11 +218,11 @@ class ContainerThread:
         for log in logs:
             self._await_output(log)
         if state is not None:
-            self._tell("ended", state)
+            self.tell("ended", state)
 
     def _await_output(self, log: threading.Thread) -> None:
         log.join(LOG_DRAIN_S)
-        while log.is_alive() and not self.killed.is_set() and time.monotonic() < self._copied_s + LOG_DRAIN_S:
+        while log.is_alive() and not self.killed.is_set() and time.monotonic() < self.copied_s + LOG_DRAIN_S:
             log.join(LOG_DRAIN_S)
 
     def _retry(self, ask: Callable[[], Any]) -> Any:
@@ -271,9 +232,9 @@ class ContainerThread:
                 return ask()
             except EngineError as error:
                 if error.kind == "missing":
-                    self._tell("removed", str(error))
+                    self.tell("removed", str(error))
                     return None
-                self.closed.wait(self._options.pause_s)
+                self.closed.wait(self.options.pause_s)
         return None
 
     def _copy_log(self, engine_id: str, stream: str) -> None:
@@ -282,7 +243,7 @@ class ContainerThread:
         A followed log may miss the last output (as with podman), so it is reread after the exit, unless it is large.
         """
         has_ended = False
-        with closing(self._open()) as engine:
+        with closing(self.open_engine()) as engine:
             while not self.closed.is_set():
                 try:
                     self._copy_from_start(engine, engine_id, stream)
@@ -290,24 +251,24 @@ class ContainerThread:
                         return
                     has_ended = engine.inspect(engine_id).has_ended
                     if not has_ended:
-                        self.closed.wait(self._options.pause_s)  # the connection to the engine was lost
-                    elif written_bytes(self._sandbox, stream) > READ_AGAIN_BYTES:
+                        self.closed.wait(self.options.pause_s)  # the connection to the engine was lost
+                    elif written_bytes(self.sandbox, stream) > READ_AGAIN_BYTES:
                         return
                 except EngineError as error:
                     if error.kind != "away":
                         return
-                    self.closed.wait(self._options.pause_s)
+                    self.closed.wait(self.options.pause_s)
                 except OSError as error:
-                    self._tell("log", f"{stream}: {error.strerror}")
+                    self.tell("log", f"{stream}: {error.strerror}")
                     return
 
     def _copy_from_start(self, engine: Engine, engine_id: str, stream: str) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC | os.O_NONBLOCK
-        with os.fdopen(os.open(f"{self._sandbox}/{stream}", flags, 0o644), "wb", buffering=0) as file:
+        with os.fdopen(os.open(f"{self.sandbox}/{stream}", flags, 0o644), "wb", buffering=0) as file:
             found = os.fstat(file.fileno())
             if not stat.S_ISREG(found.st_mode):
                 raise OSError(errno.EINVAL, "it is not a file any more")
-            skipped = written_bytes(self._sandbox, stream)
+            skipped = written_bytes(self.sandbox, stream)
             with closing(engine.follow(engine_id, stream)) as pieces:
                 for piece in pieces:
                     if self.closed.is_set():
@@ -317,7 +278,7 @@ class ContainerThread:
                     while view:
                         view = view[file.write(view) :]
                     if new:
-                        self._copied_s = time.monotonic()
+                        self.copied_s = time.monotonic()
 
 
 def rights_of(user: str) -> tuple[int, int, Reader] | None:

@@ -5,7 +5,7 @@ finds its running and exited containers by these labels, and removes orphans. Ex
 which removes the container from the engine.
 
 As with `docker stop`, TERM goes only to process 1. Without a handler, that process ignores it and gets KILL after the
-grace period, unless `init` is enabled.
+grace period.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import msgspec
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
@@ -27,7 +28,6 @@ from ...protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
     ContainerStarted,
-    ContainerUsage,
     FileData,
     ForgetContainer,
     KillContainer,
@@ -39,15 +39,16 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.validation.team_limits import default_pids
+from ..images.errors import FULL_ERRNOS
 from ..pipeline.command import CommandError, as_host_user
 from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter, recovered_of
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
 from ..pipeline.isolator import IsolatorError
 from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
 from ..pipeline.threads import Threads
-from ..pipeline.usage import measure
-from .container_thread import FULL_ERRNOS, ContainerThread, WatchOptions
-from .engine import Engine, EngineError, open_engine
+from ..pipeline.usage import Measurements
+from .container_thread import ContainerThread, WatchOptions
+from .engine import Engine, EngineError, ignoring, open_engine
 from .spec import CONTAINER_LABEL, FRAMEWORK_LABEL, EngineState, agent_key, engine_name, engine_update, exited_of
 
 CALL_THREADS = 8
@@ -63,55 +64,40 @@ class EngineCalls:
         self._own = threading.local()
         self._opened: list[Engine] = []
         self.closed = threading.Event()
-        self._threads = Threads(asyncio.get_running_loop(), CALL_THREADS, "docker-call", self.closed.is_set)
+        self.threads = Threads(CALL_THREADS, "docker-call", asyncio.get_running_loop())
 
     def close(self) -> None:
         """Shut down without waiting. Connections are closed when the calls in progress finish."""
         self.closed.set()
+        self.threads.close()
         threading.Thread(target=self._end, name="docker-end", daemon=True).start()
 
     def _end(self) -> None:
-        self._threads.close(wait=True)
+        self.threads.close(wait=True)
         for engine in self._opened:
             engine.close()
 
-    def on_thread(self, call: Callable[[], None]) -> None:
-        self._threads.run(call)
-
     def on_loop(self, call: Callable[[], None]) -> None:
         """Schedule `call` on the loop from any thread. Does nothing after `close`."""
-        if not self._threads.on_loop(call):
+        if not (self.closed.is_set() or self.threads.on_loop(call)):
             self.closed.set()
 
-    def later(self, what: str, call: Callable[[Engine], None]) -> None:
-        """Run `call` on a thread, retrying while the engine is unreachable."""
+    def later(self, what: str, call: Callable[[Engine], None], away: Callable[[str], None] | None = None) -> None:
+        """Run `call` on a thread, retrying while the engine is unreachable. With `away`, it is retried after any error,
+        which `away` gets on the loop."""
 
         def work() -> None:
             while not self.closed.is_set():
                 try:
-                    call(self._engine())
-                    return
+                    return call(self._engine())
                 except EngineError as error:
-                    if error.kind != "away":
-                        self.on_loop(partial(self._refused, what, str(error)))
-                        return
+                    if away is not None:
+                        self.on_loop(partial(away, f"Docker Engine: {error}"))
+                    elif error.kind != "away":
+                        return self.on_loop(partial(self._refused, what, str(error)))
                     self.closed.wait(self._pause_s)
 
-        self.on_thread(work)
-
-    def list(self, key: str, found: Callable[[dict[str, EngineState]], None], away: Callable[[str], None]) -> None:
-        """Pass the containers labelled `key` to `found`, by engine id. Retries, and passes each error to `away`."""
-
-        def work() -> None:
-            while not self.closed.is_set():
-                try:
-                    self.on_loop(partial(found, self._states(key)))
-                    return
-                except EngineError as error:
-                    self.on_loop(partial(away, f"Docker Engine: {error}"))
-                    self.closed.wait(self._pause_s)
-
-        self.on_thread(work)
+        self.threads.run(work)
 
     def _engine(self) -> Engine:
         """The calling thread's connection."""
@@ -121,18 +107,6 @@ class EngineCalls:
         engine: Engine = self._own.engine
         return engine
 
-    def _states(self, key: str) -> dict[str, EngineState]:
-        engine = self._engine()
-        engine.ping()
-        states = {}
-        for engine_id in engine.listed(key):
-            try:
-                states[engine_id] = engine.inspect(engine_id)
-            except EngineError as error:
-                if error.kind != "missing":
-                    raise
-        return states
-
 
 MAX_PULLS = 4
 """Images fetched at the same time; the others wait."""
@@ -140,35 +114,36 @@ MAX_CONTAINERS = 1_000
 """Maximum tracked containers, with three threads each. Further launches fail."""
 MAX_WAITING = 10_000
 """Maximum messages queued until the engine has listed its containers. Then launches fail and others are dropped."""
-MAX_MEASUREMENTS_WAITING = 4
 
 
-class _Container:
+class _Container(msgspec.Struct, eq=False):
     """`exit` is set when it has ended, `state` once it was started; neither: it is being prepared."""
 
-    def __init__(self, recovery: int) -> None:
-        self.watch: ContainerThread | None = None
-        self.state: EngineState | None = None
-        self.exit: ContainerExited | None = None
-        self.killed = False
-        #: The kill request issued because the container exceeded a limit.
-        self.limited: KillContainer | None = None
-        self.deadline_us = 0
-        self.timer: TimerHandle | None = None
-        #: Limits received during preparation.
-        self.update: dict[str, Any] | None = None
-        #: The number of RecoverContainers received before the launch. Those cannot make it an orphan.
-        self.recovery = recovery
-        #: The agent did not claim the container, so its exit is not reported.
-        self.orphan = False
+    recovery: int
+    """The number of RecoverContainers received before the launch. Those cannot make it an orphan."""
+    watch: ContainerThread | None = None
+    state: EngineState | None = None
+    exit: ContainerExited | None = None
+    killed: bool = False
+    limited: KillContainer | None = None
+    """The kill request issued because the container exceeded a limit."""
+    deadline_us: int = 0
+    timer: TimerHandle | None = None
+    update: dict[str, Any] | None = None
+    """Limits received during preparation."""
+    orphan: bool = False
+    """The agent did not claim the container, so its exit is not reported."""
+
+    @property
+    def pid(self) -> int:
+        return self.state.pid if self.state else 0
 
 
 class DockerContainerizer:
     """Runs containers in an engine. See protocol/ports.py for the port lifecycle.
 
-    `volume_roots`: host directories that tasks may use as volumes. `init`: run the engine's init process, which
-    forwards signals and reaps. `pids_limit`: the default process limit; 0: none. `engine` is for tests; otherwise `url`
-    or DOCKER_HOST selects the engine.
+    `volume_roots`: host directories that tasks may use as volumes. `pids_limit`: the default process limit; 0: none.
+    `engine` is for tests; otherwise `url` or DOCKER_HOST selects the engine.
     """
 
     def __init__(
@@ -177,7 +152,6 @@ class DockerContainerizer:
         executor_environment: Callable[[ContainerId], dict[str, str]] | None = None,
         url: str = "",
         volume_roots: tuple[str, ...] = (),
-        init: bool = False,
         engine: Callable[[], Engine] | None = None,
         exit_repeat_us: int = EXIT_REPEAT_US,
         pause_s: float = 1.0,
@@ -190,7 +164,7 @@ class DockerContainerizer:
         self._exit_repeat_us = exit_repeat_us
         self._key = agent_key(str(self._work_dir))
         roots = tuple(os.path.realpath(root) for root in volume_roots)
-        self._options = WatchOptions(self._key, roots, init, pids_limit, pause_s, sources)
+        self._options = WatchOptions(self._key, roots, pids_limit, pause_s, sources)
         self._containers: dict[ContainerId, _Container] = {}
         #: This agent's containers found in the engine at startup and not claimed yet.
         self._found: dict[ContainerId, EngineState] = {}
@@ -199,7 +173,6 @@ class DockerContainerizer:
         self._away = ""
         self._waiting: list[Message] = []
         self._pulls = threading.Semaphore(MAX_PULLS)
-        self._measuring = 0
 
     # -- the port ---------------------------------------------------------------------------------------------------
 
@@ -209,7 +182,8 @@ class DockerContainerizer:
         self._reporter = ExitReporter(outlet, self._exits, self._exit_repeat_us)
         make_sandboxes(self._work_dir)
         self._calls = EngineCalls(self._open, self._options.pause_s, self._on_refused)
-        self._calls.list(self._key, self._on_listed, self._on_away)
+        self._measurements = Measurements(self._calls.threads, self._reporter.send)
+        self._calls.later("list", self._list, self._on_away)
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if self._reporter.handler_of(sender, principal, message, self._HANDLERS) is not None:
@@ -254,14 +228,21 @@ class DockerContainerizer:
     def _on_refused(self, what: str, text: str) -> None:
         self._outlet.log("engine_refused", level="warning", what=what, text=text)
 
-    def _on_listed(self, found: dict[str, EngineState]) -> None:
-        for engine_id, state in found.items():
-            self._found[ContainerId(state.labels.get(CONTAINER_LABEL, engine_id))] = state
-        self._listed = True
-        self._away = ""
+    def _list(self, engine: Engine) -> None:
+        """Find this agent's containers. Runs on a thread."""
+        engine.ping()
+        found = {}
+        for engine_id in engine.listed(self._key):
+            with ignoring("missing"):
+                state = engine.inspect(engine_id)
+                found[ContainerId(state.labels.get(CONTAINER_LABEL, engine_id))] = state
+        self._calls.on_loop(partial(self._on_listed, found))
+
+    def _on_listed(self, found: dict[ContainerId, EngineState]) -> None:
+        self._found, self._listed, self._away = found, True, ""
         waiting, self._waiting = self._waiting, []
         for message in waiting:
-            self._HANDLERS[type(message)](self, message)
+            self._take(message)
 
     # -- launching --------------------------------------------------------------------------------------------------
 
@@ -297,21 +278,13 @@ class DockerContainerizer:
             reason = "full" if error.errno in FULL_ERRNOS else "sandbox"
             self._fail(container_id, reason, f"cannot make the sandbox: {error.strerror}: {error.filename}")
             return
-        extra = {}
-        if message.executor and self._executor_environment is not None:
-            extra = self._executor_environment(container_id)
         self._found.pop(container_id, None)
-        self._begin(container_id, engine_name(self._key, container_id), sandbox, message, extra)
+        self._begin(container_id, engine_name(self._key, container_id), sandbox, message)
 
-    def _begin(
-        self,
-        container_id: ContainerId,
-        name: str,
-        sandbox: str,
-        launch: LaunchContainer | None,
-        extra: dict[str, str] | None = None,
-    ) -> _Container:
-        container = _Container(self._recoveries)
+    def _begin(self, container_id: ContainerId, name: str, sandbox: str, launch: LaunchContainer | None) -> _Container:
+        container, extra = _Container(self._recoveries), {}
+        if launch is not None and launch.executor and self._executor_environment is not None:
+            extra = self._executor_environment(container_id)
 
         def tell(kind: str, what: Any) -> None:
             self._calls.on_loop(lambda: self._on_watch(container_id, container, kind, what))
@@ -442,11 +415,8 @@ class DockerContainerizer:
         if container.exit is None:
             self._outlet.log("forget_of_a_running_container", level="warning", container=message.container_id)
             return
-        self._remove(message.container_id, container)
-
-    def _remove(self, container_id: ContainerId, container: _Container) -> None:
-        del self._containers[container_id]
-        engine_id = container.state.engine_id if container.state else engine_name(self._key, container_id)
+        del self._containers[message.container_id]
+        engine_id = container.state.engine_id if container.state else engine_name(self._key, message.container_id)
         self._calls.later("remove", lambda engine: engine.remove(engine_id))
 
     # -- recovering and measuring -----------------------------------------------------------------------------------
@@ -466,8 +436,7 @@ class DockerContainerizer:
         for container_id in message.container_ids:
             known = self._containers.get(container_id)
             if known is not None and not known.orphan and (known.state is not None or known.exit is not None):
-                pid = known.state.pid if known.state is not None else 0
-                found.append(recovered_of(container_id, pid, known.exit))
+                found.append(recovered_of(container_id, known.pid, known.exit))
         self._reporter.send(ContainersRecovered(tuple(found)))
         self._reporter.repeat_later()
 
@@ -495,8 +464,7 @@ class DockerContainerizer:
             container.watch.cancelled.set()
             container.watch.closed.set()
         engine_id = container.state.engine_id if container.state else engine_name(self._key, container_id)
-        pid = container.state.pid if container.state else 0
-        self._outlet.log("orphan_removed", level="warning", container=container_id, pid=pid)
+        self._outlet.log("orphan_removed", level="warning", container=container_id, pid=container.pid)
 
         def gone() -> None:
             if self._containers.get(container_id) is container:
@@ -509,31 +477,11 @@ class DockerContainerizer:
         self._calls.later("remove", remove)
 
     def _on_measure(self, message: MeasureContainers) -> None:
-        if self._measuring >= MAX_MEASUREMENTS_WAITING:
-            self._reporter.send(ContainerUsage((), message.operation_id))
-            return
-        pids = {
-            container_id: container.state.pid
-            for container_id in message.container_ids
-            if (container := self._containers.get(container_id)) is not None
-            and container.exit is None
-            and container.state is not None
-        }
-        now_us = self._outlet.now_us()
-        self._measuring += 1
+        self._measurements.answer(message, self._pid_of, self._outlet.now_us())
 
-        def work() -> None:
-            try:
-                usages = measure(pids, now_us)
-            except OSError:
-                usages = ()  # the measurement failed; the next one may succeed
-            self._calls.on_loop(lambda: self._on_measured(ContainerUsage(usages, message.operation_id)))
-
-        self._calls.on_thread(work)
-
-    def _on_measured(self, usage: ContainerUsage) -> None:
-        self._measuring -= 1
-        self._reporter.send(usage)
+    def _pid_of(self, container_id: ContainerId) -> int:
+        container = self._containers.get(container_id)
+        return 0 if container is None or container.exit else container.pid
 
     def _on_write(self, message: WriteFile) -> None:
         text = "containers of type docker have an empty standard input; run it in one of type linux, or without one"

@@ -10,7 +10,7 @@ import io
 import socket
 import threading
 from collections.abc import Callable, Generator
-from typing import IO, Any, NamedTuple, Protocol
+from typing import IO, Any, NamedTuple
 
 from ...protocol.errors import MesosActorError
 from .spec import AGENT_LABEL, EngineState
@@ -40,58 +40,26 @@ class Exec(NamedTuple):
     """A terminal's bytes; without a terminal, frames of stdout and stderr (Docker Engine API, ContainerAttach)."""
 
 
-class Engine(Protocol):
-    """The engine operations that the containerizer needs. Every method may raise EngineError."""
+class ignoring(contextlib.AbstractContextManager[None]):
+    """Suppresses an EngineError of one of these kinds."""
 
-    def close(self) -> None: ...
-    def ping(self) -> str:
-        """Return the engine's version."""
-        ...
+    def __init__(self, *kinds: str) -> None:
+        self._kinds = kinds
 
-    def volume_driver(self, name: str) -> str:
-        """Return the driver of a named volume; empty if the volume does not exist."""
-        ...
-
-    def has_image(self, name: str) -> bool: ...
-    def pull(self, name: str, cancelled: threading.Event) -> None: ...
-    def load(self, file: IO[bytes], cancelled: threading.Event) -> str:
-        """Load a `docker save` tarball. Returns the name or id of its first image."""
-        ...
-
-    def create(self, name: str, parameters: dict[str, Any]) -> str:
-        """Create a container and return its engine id."""
-        ...
-
-    def start(self, engine_id: str) -> None: ...
-    def update(self, engine_id: str, limits: dict[str, Any]) -> None:
-        """Change the limits of a running container."""
-
-    def inspect(self, engine_id: str) -> EngineState: ...
-    def listed(self, key: str) -> list[str]:
-        """The engine's ids of all containers that this agent made."""
-        ...
-
-    def follow(self, engine_id: str, stream: str) -> Generator[bytes, None, None]:
-        """Stream `stdout` or `stderr` from the beginning until the container exits."""
-        ...
-
-    def wait(self, engine_id: str) -> None:
-        """Block until the container exits, or for WAIT_TIMEOUT_S."""
-
-    def kill(self, engine_id: str, signal: str) -> None: ...
-    def remove(self, engine_id: str) -> None: ...
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object, /) -> bool:
+        return isinstance(error, EngineError) and error.kind in self._kinds
 
 
 def open_engine(url: str = "") -> Engine:
     """Open the engine at `url`, else at DOCKER_HOST, else at the default socket. Raises EngineError."""
     try:
-        return DockerEngine(url)
+        return Engine(url)
     except ImportError:
         raise EngineError("away", "the package 'docker' is missing: pip install 'mesos-actor[docker]'") from None
 
 
-class DockerEngine:
-    """See Engine."""
+class Engine:
+    """A connection to the engine. Every method may raise EngineError."""
 
     def __init__(self, url: str = "") -> None:
         import docker
@@ -134,21 +102,20 @@ class DockerEngine:
         return str(error.explanation or error)[:2_000]
 
     def ping(self) -> str:
+        """Return the engine's version."""
         return str(self._call(self._api.version).get("Version", ""))
 
     def has_image(self, name: str) -> bool:
-        try:
+        with ignoring("image", "missing"):
             self._call(lambda: self._api.inspect_image(name))
-        except EngineError as error:
-            if error.kind in ("image", "missing"):
-                return False
-            raise
-        return True
+            return True
+        return False
 
     def pull(self, name: str, cancelled: threading.Event) -> None:
         self._told(lambda: self._api.pull(name, stream=True, decode=True), cancelled)
 
     def load(self, file: IO[bytes], cancelled: threading.Event) -> str:
+        """Load a `docker save` tarball. Returns the name or id of its first image."""
         lines = self._told(lambda: self._api.load_image(file, quiet=True), cancelled)
         for line in lines:
             for start in ("Loaded image ID: ", "Loaded image: "):
@@ -176,12 +143,14 @@ class DockerEngine:
         return told
 
     def create(self, name: str, parameters: dict[str, Any]) -> str:
+        """Create a container and return its engine id."""
         return str(self._call(lambda: self._api.create_container_from_config(parameters, name))["Id"])
 
     def start(self, engine_id: str) -> None:
         self._call(lambda: self._api.start(engine_id))
 
     def update(self, engine_id: str, limits: dict[str, Any]) -> None:
+        """Change the limits of a running container."""
         # The package's update method does not support all of these limits.
         url = self._api._url("/containers/{0}/update", engine_id)
         self._call(lambda: self._api._result(self._api._post_json(url, data=limits), True))
@@ -202,11 +171,13 @@ class DockerEngine:
         )
 
     def listed(self, key: str) -> list[str]:
+        """The engine's ids of all containers that this agent made."""
         wanted = {"label": [f"{AGENT_LABEL}={key}"]}
         found = self._call(lambda: self._api.containers(all=True, limit=MAX_LISTED, filters=wanted))
         return [str(entry["Id"]) for entry in found]
 
     def follow(self, engine_id: str, stream: str) -> Generator[bytes, None, None]:
+        """Stream `stdout` or `stderr` from the beginning until the container exits."""
         chosen = {"stdout": stream == "stdout", "stderr": stream == "stderr"}
         pieces = self._call(lambda: self._api.logs(engine_id, stream=True, follow=True, **chosen))
         try:
@@ -217,34 +188,24 @@ class DockerEngine:
                 pieces.close()
 
     def wait(self, engine_id: str) -> None:
-        try:
+        """Block until the container exits, or for WAIT_TIMEOUT_S."""
+        with ignoring("missing"):
             self._call(lambda: self._api.wait(engine_id, timeout=WAIT_TIMEOUT_S))
-        except EngineError as error:
-            if error.kind != "missing":
-                raise
 
     def kill(self, engine_id: str, signal: str) -> None:
-        try:
+        with ignoring("missing", "conflict"):  # the container has already exited
             self._call(lambda: self._api.kill(engine_id, signal))
-        except EngineError as error:
-            if error.kind not in ("missing", "conflict"):  # the container has already exited
-                raise
 
     def remove(self, engine_id: str) -> None:
-        try:
+        with ignoring("missing", "conflict"):  # already removed, or being removed
             self._call(lambda: self._api.remove_container(engine_id, v=True, force=True))
-        except EngineError as error:
-            if error.kind not in ("missing", "conflict"):  # already removed, or being removed
-                raise
 
     def volume_driver(self, name: str) -> str:
-        try:
+        """Return the driver of a named volume; empty if the volume does not exist."""
+        with ignoring("missing"):
             found = self._call(lambda: self._api.inspect_volume(name))
-        except EngineError as error:
-            if error.kind == "missing":
-                return ""
-            raise
-        return str(found["Driver"]) if found["Name"] == name else ""
+            return str(found["Driver"]) if found["Name"] == name else ""
+        return ""
 
     def start_exec(self, engine_id: str, argv: list[str], env: list[str], terminal: bool) -> Exec:
         """Start a command in a container. Its streams have no timeout."""

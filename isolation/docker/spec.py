@@ -4,10 +4,7 @@ Requests and limits are converted too. CPU requests become shares, as in Mesos. 
 swap. Limits that the engine cannot enforce are rejected, never ignored. Disk is accepted because it is a request, but
 the engine does not limit it.
 
-Source: Docker Engine API v1.41, HostConfig and ContainerUpdate.
-
-Source: Docker Engine API v1.41, ContainerCreate and ContainerInspect; Mesos src/docker/docker.cpp, src/slave/flags.cpp
-(`--sandbox_directory`).
+Source: Docker Engine API v1.41 (ContainerCreate, ContainerInspect, ContainerUpdate); Mesos src/docker/docker.cpp.
 """
 
 from __future__ import annotations
@@ -35,7 +32,8 @@ from ...protocol.validation.network import BRIDGE, ports_text, published_error
 from ...protocol.validation.rlimits import rlimits_error
 from ...protocol.validation.team_limits import default_pids
 from ..cgroups.limits import MEM_MIN_BYTES, PERIOD_US, QUOTA_MIN_US, UNLIMITED
-from ..pipeline.command import CommandError, directory_of, secret_variables
+from ..pipeline.command import CommandError, directory_of, launch_environment
+from ..pipeline.paths import SANDBOX_INSIDE
 from ..pipeline.volumes import hand_over, sandbox_owner
 from ..privacy.plan import SECRETS_INSIDE, secret_mounts
 from ..privacy.secret_files import SecretFiles
@@ -124,8 +122,6 @@ def engine_update(resources: Resources, limits: TaskLimits, pids_limit: int = 0)
     return none | engine_limits(resources, limits, pids_limit)
 
 
-SANDBOX_INSIDE = "/mnt/mesos/sandbox"
-"""Where a container sees its sandbox (Mesos: the same)."""
 CONTAINER_LABEL, FRAMEWORK_LABEL, AGENT_LABEL = "mesos-actor.container", "mesos-actor.framework", "mesos-actor.agent"
 MAX_NAME = 63
 _NETWORKS = {"host": "host", "none": "none", "own": "bridge", BRIDGE: "bridge"}
@@ -209,7 +205,6 @@ def create_parameters(
     sandbox: str,
     key: str,
     extra: Mapping[str, str],
-    init: bool = False,
     pids_limit: int = 0,
     disk: str | None = None,
 ) -> dict[str, Any]:
@@ -217,20 +212,10 @@ def create_parameters(
     disk. Raises CommandError."""
     command, spec = launch.command, spec_of(launch.command)
     _check_network(launch, spec)
-    env = {name: value for name, value in command.env.items() if name not in environment.RESERVED}
-    if launch.secrets:
-        env |= secret_variables(launch) | {environment.SECRETS: SECRETS_INSIDE}
-    env.update(launch.env)
-    env.update(extra)
-    env[environment.SANDBOX] = SANDBOX_INSIDE
-    if environment.AGENT_ENDPOINT in launch.env:
-        env[environment.DIRECTORY] = SANDBOX_INSIDE
-    env[environment.CONTAINER_ID] = launch.container_id
+    ours = {environment.SECRETS: SECRETS_INSIDE} if launch.secrets else {}
     if spec.ports:
-        env[environment.PORTS] = ports_text(spec.ports)
-    for name, value in env.items():
-        if not name or "=" in name or "\0" in name or "\0" in value:
-            raise CommandError(f"env: {name!r} cannot be set: names are not empty and have no '=', nothing has a NUL")
+        ours[environment.PORTS] = ports_text(spec.ports)
+    env = launch_environment(launch, SANDBOX_INSIDE, {**extra, **ours})
     mounts = [_mount(volume) for volume in (Volume(sandbox, SANDBOX_INSIDE), *spec.volumes)]
     host: dict[str, Any] = {
         "NetworkMode": _NETWORKS[spec.network],
@@ -240,8 +225,6 @@ def create_parameters(
     }
     if launch.is_of_a_team:  # its root could leave a set-user-ID program in the sandbox, which is on the host
         host["SecurityOpt"] = ["no-new-privileges"]
-    if init:
-        host["Init"] = True
     pids = default_pids(launch.resources, launch.team_name, pids_limit)
     host |= engine_limits(launch.resources, launch.limits, pids, disk)
     if spec.dropped_capabilities:
@@ -252,7 +235,7 @@ def create_parameters(
     body: dict[str, Any] = {
         "Image": image,
         "Env": [f"{name}={value}" for name, value in env.items()],
-        "Labels": _labels(launch, key),
+        "Labels": {CONTAINER_LABEL: launch.container_id, FRAMEWORK_LABEL: launch.framework_id, AGENT_LABEL: key},
         "HostConfig": host,
         "OpenStdin": False,
         "Tty": False,
@@ -278,14 +261,6 @@ def create_parameters(
     if spec.entrypoint is not None:
         body["Entrypoint"] = list(spec.entrypoint) or [""]  # [""] clears the image's entrypoint
     return body
-
-
-def _labels(launch: LaunchContainer, key: str) -> dict[str, str]:
-    return {
-        CONTAINER_LABEL: launch.container_id,
-        FRAMEWORK_LABEL: launch.framework_id,
-        AGENT_LABEL: key,
-    }
 
 
 def persistent_mounts(launch: LaunchContainer, sandbox: str) -> list[dict[str, Any]]:

@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from ...protocol.messages.exec_sessions import CHUNK_BYTES
-from ..docker.engine import CALL_TIMEOUT_S, DockerEngine, EngineError
+from ..docker.engine import CALL_TIMEOUT_S, Engine, EngineError
 from ..launcher.process_tree import stat_of
 
 HEADER_BYTES = 8
@@ -37,7 +37,7 @@ def main(plan_file: int, agent: int) -> None:
         plan = json.load(file)
     outcome: int | str
     try:
-        outcome = _Session(DockerEngine(), plan).run(agent)
+        outcome = _Session(Engine(), plan).run(agent)
     except (EngineError, OSError) as error:
         outcome = f"the session in Docker Engine failed: {error!s:.1000}"
     with contextlib.suppress(ConnectionError):  # the agent has closed the session
@@ -46,7 +46,7 @@ def main(plan_file: int, agent: int) -> None:
 
 
 class _Session:
-    def __init__(self, engine: DockerEngine, plan: dict[str, Any]) -> None:
+    def __init__(self, engine: Engine, plan: dict[str, Any]) -> None:
         self._engine = engine
         self._has_terminal: bool = plan["terminal"]
         self._window = (0, 0)

@@ -14,7 +14,6 @@ import os
 import signal
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from ...protocol.backoff import Backoff
 from ...protocol.errors import MesosActorError
@@ -38,7 +37,7 @@ from ..confinement.wait_loops import INPUT, TERMINAL
 from ..output.files import STREAMS
 from ..pipeline.command import CommandError
 from ..sandbox import ReadError, read_piece
-from .session import Streams
+from .session import SessionProcess, Streams
 from .target import Targets
 
 POLL_LEAST_S, POLL_MOST_S = 0.002, 0.1
@@ -104,9 +103,6 @@ class Attachment(Streams):
         return b"", False
 
 
-if TYPE_CHECKING:
-    from .session import Streams
-
 MAX_ENGINE_THREADS = 4
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
     (SpawnExec, OpenAttachment, EndAttachment, SendSignal, ReadExec, WriteExec, ControlExec, CloseExec), Sender.PORT
@@ -137,10 +133,6 @@ class ExecPort:
             self._sessions[message.session].on_request(message)
 
     def _begin(self, agent: Address, request: SpawnExec | OpenAttachment | SendSignal) -> None:
-        # Imported here because most agents never run a session.
-        from .session import SessionProcess
-        from .target import Targets
-
         send, targets = functools.partial(self._outlet.send, agent), Targets(self._work_dir, self._has_cgroups)
         name, action = (
             ("", "send the signal") if isinstance(request, SendSignal) else (request.session, "start the session")

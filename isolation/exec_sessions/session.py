@@ -55,7 +55,7 @@ T = TypeVar("T")
 @functools.lru_cache(maxsize=1)
 def _threads_of(loop: asyncio.AbstractEventLoop) -> Threads:
     """Their threads end when they have no work."""
-    return Threads(loop, 1, "streams", loop.is_closed)
+    return Threads(1, "streams", loop)
 
 
 def _rest_after_write(descriptor: int, data: bytes) -> bytes:

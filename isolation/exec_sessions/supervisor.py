@@ -18,12 +18,11 @@ from pathlib import Path
 from typing import Any, NoReturn
 
 from ..confinement import privileges
-from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, prctl, setns
+from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE, PR_SET_PDEATHSIG, prctl, setns
 from ..confinement.terminal import take_control
 from ..launcher.process_tree import children_of, descendants_of, kill_descendants, reap_child, signal_if_same, stat_of
 from ..launcher.spawn import DEFAULT_PATH, UMASK, SpawnError, enter_cgroup, execute, resolve
 
-PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 MAX_ERROR_BYTES = 1_000
 REAP_INTERVAL_MS = 1_000

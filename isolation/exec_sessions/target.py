@@ -17,6 +17,7 @@ from ..cgroups.host import cgroup_of
 from ..cgroups.tree import is_cgroup_of
 from ..confinement.namespaces import KINDS
 from ..docker import spec
+from ..inside import closed_after
 from ..launcher.process_tree import children_of, marker_of, stat_of
 from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of
 from ..pipeline.paths import directory_name, sandbox_of
@@ -83,13 +84,12 @@ class Targets:
             if not (children := children_of(pid)):
                 raise CommandError(ENDED)
             pid = children[0]
-        pidfd = os.pidfd_open(pid)  # before the checks, so that a pid that is reused after them is not followed
-        try:
+        with closed_after(
+            os.pidfd_open(pid)
+        ) as pidfd:  # before the checks, so that a pid that is reused after them is not followed
             if (stat := stat_of(pid)) is not None and not stat.has_executed:  # its confinement may be incomplete
                 raise CommandError("the task's command has not started yet")
             yield Target(pid, pidfd, self._verified_cgroup(launch, pid), context)
-        finally:
-            os.close(pidfd)
 
     def has_joined_network(self, launch: LaunchContainer) -> bool:
         """Whether the container runs on the agent's bridge network. Raises MesosActorError or OSError."""

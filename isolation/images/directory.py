@@ -13,7 +13,7 @@ import os
 import stat
 from collections.abc import Callable, Iterator
 
-from ..inside import MAX_LINKS, open_inside
+from ..inside import MAX_LINKS, closed_after, open_inside
 
 Parts = tuple[str, ...]
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -104,6 +104,12 @@ class Tree:
     def link(self, parts: Parts) -> str:
         """The target of the symlink at the path."""
         return os.readlink(parts[-1], dir_fd=self.directory(parts[:-1]))
+
+    def hard_link(self, original: Parts, parts: Parts) -> None:
+        """Give the file at `original` the second name `parts`."""
+        with closed_after(os.dup(self.directory(original[:-1]))) as there:
+            here = self.directory(parts[:-1])
+            os.link(original[-1], parts[-1], src_dir_fd=there, dst_dir_fd=here, follow_symlinks=False)
 
     def resolved(self, parts: Parts) -> Parts:
         """Resolve all symlinks in the path, treating this tree as `/`. Missing components count as directories to be

@@ -18,10 +18,6 @@ class ImageError(InvalidInput):
         """Whether the cause was a full disk; the image itself may be valid."""
 
 
-class Cancelled(ImageError):
-    """The request for the image was cancelled."""
-
-
 def from_os_error(what: str, error: OSError) -> ImageError:
     """Convert an OSError to an ImageError about `what`."""
     return ImageError(f"{what}: {error.strerror or error}", full=error.errno in FULL_ERRNOS)

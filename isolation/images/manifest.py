@@ -28,6 +28,7 @@ from ...protocol.messages.values import Command
 from ..pipeline.command import CommandError
 from .blob import checked_digest
 from .errors import ImageError
+from .tar import MAX_ID
 
 MAX_JSON_BYTES = 4 << 20
 """Maximum size of a manifest, index or configuration (registries accept manifests up to 4 MiB)."""
@@ -266,7 +267,6 @@ def _text(named: Platform) -> str:
 
 DEFAULT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 """Docker's default, for images that set no PATH."""
-MAX_ID = (1 << 32) - 2
 
 
 class ImageRun(msgspec.Struct, frozen=True):

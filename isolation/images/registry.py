@@ -17,10 +17,9 @@ import io
 import ipaddress
 import re
 import socket
-import threading
 import time
 import urllib.request
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import cast
 from urllib.parse import urlencode, urljoin, urlsplit
 
@@ -33,7 +32,7 @@ from ...protocol.backoff import Backoff
 from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest
 from ..outlet import Connect
 from .blob import verified
-from .errors import Cancelled, ImageError
+from .errors import ImageError
 from .manifest import (
     INDEXES,
     MANIFESTS,
@@ -101,10 +100,7 @@ def restrict(pool: urllib3.PoolManager, closed_subnet: str, loopback_port: int |
                 raise
             return connected
 
-    class CheckedTls(Checked, HTTPSConnection):
-        pass
-
-    _use(pool, Checked, CheckedTls)
+    _use(pool, Checked)
 
 
 def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
@@ -117,14 +113,12 @@ def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
             except OSError as error:
                 raise NewConnectionError(self, f"no connection from the team's network: {error}") from None
 
-    class DivertedTls(Diverted, HTTPSConnection):
-        pass
-
-    _use(pool, Diverted, DivertedTls)
+    _use(pool, Diverted)
 
 
-def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection], tls: type[HTTPSConnection]) -> None:
-    plain.response_class = tls.response_class = _Response
+def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection]) -> None:
+    plain.response_class = _Response
+    tls = type("Tls", (plain, HTTPSConnection), {})
     pool.pool_classes_by_scheme = {
         "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),
         "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": tls}),
@@ -213,15 +207,10 @@ class RegistrySource:
     """One image of a registry. Use it on one thread."""
 
     def __init__(
-        self,
-        reference: ImageReference,
-        options: RegistryOptions | None = None,
-        cancelled: threading.Event | None = None,
-        own: Platform | None = None,
+        self, reference: ImageReference, options: RegistryOptions | None = None, own: Platform | None = None
     ) -> None:
         self._reference = reference
         self._options = options or RegistryOptions()
-        self._cancelled = cancelled or threading.Event()
         self._own = own or own_platform()
         self._what = f"image {str(reference)!r}"
         host = reference.registry
@@ -260,13 +249,8 @@ class RegistrySource:
             data = self._body(answer, descriptor.size)
         return verified(data, descriptor.digest, f"{self._what}: configuration")
 
-    @contextlib.contextmanager
-    def open(self, layer: LayerBlob) -> Iterator[Source]:
-        stream = _BlobStream(self, f"{self._base}/blobs/{layer.digest}")
-        try:
-            yield stream
-        finally:
-            stream.close()
+    def open(self, layer: LayerBlob) -> contextlib.AbstractContextManager[Source]:
+        return contextlib.closing(_BlobStream(self, f"{self._base}/blobs/{layer.digest}"))
 
     def _body(self, answer: urllib3.BaseHTTPResponse, max_bytes: int) -> bytes:
         """Read a whole response body of at most `max_bytes`. Raises ImageError."""
@@ -282,13 +266,8 @@ class RegistrySource:
 
     # -- requests ---------------------------------------------------------------------------------------------------
 
-    @contextlib.contextmanager
-    def _get(self, url: str, headers: Mapping[str, str] | None = None) -> Iterator[urllib3.BaseHTTPResponse]:
-        answer = self.get(url, headers or {})
-        try:
-            yield answer
-        finally:
-            answer.close()
+    def _get(self, url: str, headers: Mapping[str, str] | None = None) -> contextlib.closing[urllib3.BaseHTTPResponse]:
+        return contextlib.closing(self.get(url, headers or {}))
 
     def get(self, url: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
         """GET `url`, with a token if required. Returns a 200 or 206 response, body unread. Raises ImageError."""
@@ -314,17 +293,14 @@ class RegistrySource:
             self.pause(tries, asked_s)
 
     def pause(self, tries: int, asked_s: str = "") -> None:
-        """Wait before a retry. Raises ImageError if the pull has timed out or was cancelled."""
+        """Wait before a retry. Raises ImageError if the pull has timed out."""
         pause_s = Backoff(self._options.pause_s, MAX_PAUSE_S, tries - 1).wait
         if asked_s.isdecimal():
             pause_s = max(pause_s, min(int(asked_s[:9]), MAX_PAUSE_S))
-        if self._cancelled.wait(pause_s):
-            raise Cancelled(f"{self._what}: cancelled")
+        time.sleep(pause_s)
         self.check()
 
     def check(self) -> None:
-        if self._cancelled.is_set():
-            raise Cancelled(f"{self._what}: cancelled")
         if time.monotonic() > self._deadline_s:
             raise ImageError(f"{self._what}: {self._host} takes more than {self._options.timeout_s:g} s for it")
 

@@ -19,12 +19,11 @@ from pathlib import Path
 
 import msgspec
 
+from ..inside import closed_after, remove_tree
 from .directory import NotADirectory, Parts, Tree, entries_of, follow, is_whiteout, set_xattr
 from .errors import ImageError, from_os_error
 from .unpack import IMPLIED_MODE, OPAQUE_XATTRS, WHITEOUT, Unpacked
 
-MAX_LOWER = 500
-"""Layers in one overlay (fs/overlayfs/super.c: OVL_MAX_STACK)."""
 _TRUSTED, _USER = OPAQUE_XATTRS
 
 
@@ -48,8 +47,6 @@ class RootfsPlan(msgspec.Struct, frozen=True):
         """
         if not self.layers:
             return "the image has no layers"
-        if len(self.layers) > MAX_LOWER:
-            return f"the image has {len(self.layers)} layers, overlayfs takes {MAX_LOWER}"
         sign = _USER if user_xattr else _TRUSTED
         for number, layer in enumerate(self.layers):
             if layer.unpacked.opaque and sign not in layer.unpacked.opaque_xattrs:
@@ -67,27 +64,22 @@ class RootfsPlan(msgspec.Struct, frozen=True):
     def _is_merged(self, number: int, path: str) -> bool:
         """Whether a layer below `number` also has the directory. Only then does overlayfs hide whiteouts in listings;
         otherwise they appear as names that cannot be opened."""
-        below = RootfsPlan(self.store, self.layers[:number])
-        found = _found(below, tuple(path.split("/")))
-        return found is not None and stat.S_ISDIR(found[1].st_mode)
+        found = self._below(number, path)
+        return found is not None and stat.S_ISDIR(found.st_mode)
 
     def _would_change(self, number: int, path: str) -> bool:
         """Whether the implied directory of layer `number` would hide a lower layer's symlink or directory
         attributes."""
-        for layer in reversed(self.layers[:number]):
-            parts = tuple(path.split("/"))
-            with Tree(f"{self.store}/{layer.name}/.") as tree:
-                try:
-                    found = tree.found(parts)
-                except NotADirectory:
-                    return False
-            if found is not None:
-                same = (stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid) == (IMPLIED_MODE, *_ours())
-                is_behind = stat.S_ISLNK(found.st_mode) and path not in self.layers[number].unpacked.opaque
-                return is_behind or (stat.S_ISDIR(found.st_mode) and not same)
-            if any("/".join(parts[:depth]) in layer.unpacked.opaque for depth in range(len(parts))):
-                return False
-        return False
+        if (found := self._below(number, path)) is None:
+            return False
+        same = (stat.S_IMODE(found.st_mode), found.st_uid, found.st_gid) == (IMPLIED_MODE, *_ours())
+        is_behind = stat.S_ISLNK(found.st_mode) and path not in self.layers[number].unpacked.opaque
+        return is_behind or (stat.S_ISDIR(found.st_mode) and not same)
+
+    def _below(self, number: int, path: str) -> os.stat_result | None:
+        """The lstat result of `path` in the layers below `number`; None if they lack it."""
+        found = _found(RootfsPlan(self.store, self.layers[:number]), tuple(path.split("/")))
+        return None if found is None else found[1]
 
     @property
     def lower(self) -> tuple[str, ...]:
@@ -169,34 +161,21 @@ def copy_rootfs(plan: RootfsPlan, target: str) -> None:
 
     Raises ImageError and leaves nothing behind.
     """
+    attributes: dict[Parts, tuple[os.stat_result | None, dict[str, bytes]]] = {(): (None, {})}
     try:
         Path(target).mkdir(mode=0o700)
-    except OSError as error:
-        raise from_os_error(f"root file system {target}", error) from None
-    try:
-        attributes: dict[Parts, tuple[os.stat_result | None, dict[str, bytes]]] = {(): (None, {})}
-        with Tree(target) as tree:
+        with contextlib.ExitStack() as undo, Tree(target) as tree:
+            undo.callback(remove_tree, Path(target))
             for layer in plan.layers:
                 with Tree(f"{plan.store}/{layer.name}/.") as source:
                     _Copy(source, tree, layer.unpacked, attributes).run()
             for parts in sorted(attributes, key=len, reverse=True):
                 _set_directory(tree.directory(parts), *attributes[parts])
+            undo.pop_all()
     except OSError as error:
-        _discard(target)
         raise from_os_error(f"root file system {target}", error) from None
     except NotADirectory as error:
-        _discard(target)
         raise ImageError(f"root file system: a layer has files below {str(error)!r}, which is none") from None
-    except BaseException:
-        _discard(target)
-        raise
-
-
-def _discard(target: str) -> None:
-    with contextlib.suppress(OSError):
-        with Tree(target) as tree:
-            tree.clear(())
-        Path(target).rmdir()
 
 
 def _set_directory(descriptor: int, found: os.stat_result | None, xattrs: dict[str, bytes]) -> None:
@@ -332,7 +311,7 @@ class _Copy:
             return
         first = self._first_name(found) if found.st_nlink > 1 else None
         if first is not None:
-            self._link(first, to)
+            self._target.hard_link(first, to)
             return
         there = self._target.directory(to[:-1])
         times = (found.st_mtime_ns, found.st_mtime_ns)
@@ -372,7 +351,7 @@ class _Copy:
         if found is None or stat.S_ISDIR(found.st_mode):
             text = f"{name!r} is a hard link to {original!r}, which neither its layer has before it nor one below"
             raise ImageError(f"root file system: {text}")
-        self._link(parts, (_kept(number),))
+        self._target.hard_link(parts, (_kept(number),))
 
     def _name(self, number: int, at: Parts) -> None:
         to = at
@@ -383,46 +362,18 @@ class _Copy:
             self._target.remove(to, self._gone)
         os.rename(_kept(number), to[-1], src_dir_fd=self._target.root, dst_dir_fd=self._target.directory(to[:-1]))
 
-    def _link(self, first: Parts, parts: Parts) -> None:
-        there = os.dup(self._target.directory(first[:-1]))
-        try:
-            here = self._target.directory(parts[:-1])
-            os.link(first[-1], parts[-1], src_dir_fd=there, dst_dir_fd=here, follow_symlinks=False)
-        finally:
-            os.close(there)
-
     def _file(self, name: str, here: int, there: int) -> None:
+        """Copy a regular file: by reflink, or else in the kernel."""
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
-        with contextlib.ExitStack() as opened:
-            source = os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=here)
-            opened.callback(os.close, source)
-            target = os.open(name, flags, 0o600, dir_fd=there)
-            opened.callback(os.close, target)
-            self._content(source, target)
+        with (
+            closed_after(os.open(name, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=here)) as source,
+            closed_after(os.open(name, flags, 0o600, dir_fd=there)) as target,
+        ):
+            try:
+                fcntl.ioctl(target, _FICLONE, source)
+            except OSError as error:
+                if error.errno == errno.ENOSPC:
+                    raise
+                while os.sendfile(target, source, None, _CHUNK_BYTES):
+                    pass
             _set(target, os.fstat(source), _xattrs(source))
-
-    def _content(self, source: int, target: int) -> None:
-        """Copy file content: by reflink, else in the kernel, else by reading and writing."""
-        try:
-            fcntl.ioctl(target, _FICLONE, source)
-            return
-        except OSError as error:
-            if error.errno == errno.ENOSPC:
-                raise
-        kernel = True
-        while True:
-            if kernel:
-                try:
-                    if not os.copy_file_range(source, target, _CHUNK_BYTES):
-                        return
-                    continue
-                except OSError as error:
-                    if error.errno not in (errno.EXDEV, errno.EINVAL, errno.EOPNOTSUPP, errno.ENOSYS):
-                        raise
-                    kernel = False
-            data = os.read(source, 1 << 20)
-            if not data:
-                return
-            view = memoryview(data)
-            while view:
-                view = view[os.write(target, view) :]

@@ -8,7 +8,6 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
-from collections.abc import Iterator
 from contextlib import AbstractContextManager
 from typing import IO, Protocol
 
@@ -22,7 +21,7 @@ from ...protocol.validation.image_reference import (
     is_digest,
     is_named,
 )
-from ..inside import INNER_LINKS, open_inside
+from ..inside import INNER_LINKS, closed_after, open_inside
 from ..pipeline.fetch import UNREADABLE, AnyReader, PrivateReader, read_if_regular
 from .blob import MAGIC_BYTES, Blob, Layer, UnpackLimits, checked_digest, digest_of, is_compressed, verified
 from .errors import ImageError, from_os_error
@@ -82,11 +81,8 @@ def _find(path: str, reader: AnyReader | None, sandbox: str) -> int:
     flags = os.O_PATH | os.O_CLOEXEC
     if path.startswith("/"):
         return reader.find(path) if isinstance(reader, PrivateReader) else os.open(path, flags)
-    top = os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with closed_after(os.open(sandbox, os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC)) as top:
         return open_inside(top, path, flags, INNER_LINKS)
-    finally:
-        os.close(top)
 
 
 class DirectoryFiles:
@@ -320,10 +316,8 @@ class LayoutSource:
     def _blob(self, descriptor: Descriptor) -> bytes:
         return verified(read_all(self._files, _blob_name(descriptor.digest), self._what), descriptor.digest, self._what)
 
-    @contextlib.contextmanager
-    def open(self, layer: LayerBlob) -> Iterator[Source]:
-        with self._files.open(_blob_name(layer.digest)) as file:
-            yield file
+    def open(self, layer: LayerBlob) -> AbstractContextManager[Source]:
+        return self._files.open(_blob_name(layer.digest))
 
     def close(self) -> None:
         self._files.close()
@@ -372,10 +366,8 @@ class DockerArchiveSource:
         blobs = tuple(LayerBlob(*pair) for pair in zip(config.diff_ids, image.layers, strict=True))
         return Resolved(digest_of(config_json), config, blobs)
 
-    @contextlib.contextmanager
-    def open(self, layer: LayerBlob) -> Iterator[Source]:
-        with self._files.open(layer.name) as file:
-            yield file
+    def open(self, layer: LayerBlob) -> AbstractContextManager[Source]:
+        return self._files.open(layer.name)
 
     def close(self) -> None:
         self._files.close()

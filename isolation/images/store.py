@@ -7,7 +7,6 @@
     images/HEX.json          configuration and layers; the mtime is the image's last use
     names/DIGEST.json        reference -> image
     holds/CONTAINER          the image that a container uses
-    empty/                   a second layer for single-layer read-only overlays, which need two
     staging/                 unfinished work; emptied at startup
 
 Everything under its final name is complete, because it was synced before the rename.
@@ -37,11 +36,11 @@ from ...protocol.messages.values import ContainerSpec
 from ...protocol.validation.image_reference import parse_image_reference
 from ...runtime.checksummed import Unusable, seal, unseal
 from ...runtime.store import sync_directory
-from ..inside import remove_all
+from ..inside import closed_after, remove_all
 from ..pipeline.fetch import AnyReader
 from ..pipeline.paths import directory_name
 from .blob import UnpackLimits, checked_digest
-from .errors import Cancelled, ImageError, from_os_error
+from .errors import ImageError, from_os_error
 from .manifest import ImageConfig
 from .registry import RegistryOptions, RegistrySource
 from .rootfs import RootfsPlan, StoredLayer
@@ -60,21 +59,15 @@ class ImageFacts(msgspec.Struct, frozen=True):
     held: bool
 
 
-class LayerFacts(msgspec.Struct, frozen=True):
-    diff_id: str
-    size_bytes: int
-
-
 def to_remove(
-    images: Iterable[ImageFacts], layers: Iterable[LayerFacts], max_bytes: int
+    images: Iterable[ImageFacts], sizes: Mapping[str, int], max_bytes: int
 ) -> tuple[list[str], list[str], int]:
     """The (images, layers, bytes) to remove to get down to `max_bytes`. Held images are never removed.
 
-    The least recently used image is removed first, and a layer with its last image. Unreferenced layers are always
-    removed.
+    `sizes` has the bytes of each layer. The least recently used image is removed first, and a layer with its last
+    image. Unreferenced layers are always removed.
     """
     images = list(images)
-    sizes = {layer.diff_id: layer.size_bytes for layer in layers}
     uses = Counter(diff_id for image in images for diff_id in set(image.layers))
     unused = [diff_id for diff_id in sizes if not uses[diff_id]]
     left_bytes = sum(sizes.values()) - sum(sizes[diff_id] for diff_id in unused)
@@ -104,10 +97,9 @@ def fair_level(sizes_bytes: Iterable[int], max_bytes: int) -> int:
 MAX_IMAGE_BYTES = 64 << 30
 """Maximum unpacked size of one image."""
 MAX_NAMES = 100_000
-LOCK_PAUSE_S = 0.05
-"""Delay between attempts to acquire the unpack lock."""
 _MAGIC = b"mactimg\n"
 _VERSION = 1
+_UNPACKING = "unpack.lock"
 T = TypeVar("T")
 
 
@@ -166,9 +158,9 @@ class ImageStore:
         try:
             self._root.mkdir(mode=0o700, parents=True, exist_ok=True)
             self._root.chmod(0o700)  # the store contains setuid files, so keep other users out
-            for name in ("layers", "s", "images", "names", "holds", "staging", "empty"):
+            for name in ("layers", "s", "images", "names", "holds", "staging"):
                 (self._root / name).mkdir(mode=0o700, exist_ok=True)
-            with contextlib.suppress(Cancelled), self._unpacking(None), self._locked():
+            with contextlib.suppress(BlockingIOError), self._locked(_UNPACKING, waits=False), self._locked():
                 for left in (self._root / "staging").iterdir():
                     remove_all(left)
                 for link in (self._root / "s").iterdir():
@@ -180,29 +172,11 @@ class ImageStore:
     # -- locks ------------------------------------------------------------------------------------------------------
 
     @contextlib.contextmanager
-    def _locked(self) -> Iterator[None]:
-        descriptor = os.open(self._root / "lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
+    def _locked(self, name: str = "lock", waits: bool = True) -> Iterator[None]:
+        """Hold the lock `name`. Unless it `waits`, raises BlockingIOError while another holds it."""
+        with closed_after(os.open(self._root / name, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)) as descriptor:
+            fcntl.flock(descriptor, fcntl.LOCK_EX if waits else fcntl.LOCK_EX | fcntl.LOCK_NB)
             yield
-        finally:
-            os.close(descriptor)
-
-    @contextlib.contextmanager
-    def _unpacking(self, cancelled: threading.Event | None) -> Iterator[None]:
-        """Hold the lock for unpacking and collection. Does not wait if `cancelled` is None. Raises Cancelled."""
-        descriptor = os.open(self._root / "unpack.lock", os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
-        try:
-            while True:
-                try:
-                    fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                    break
-                except BlockingIOError:
-                    if cancelled is None or cancelled.wait(LOCK_PAUSE_S):
-                        raise Cancelled("image store: another unpacking is going on") from None
-            yield
-        finally:
-            os.close(descriptor)
 
     # -- finding ----------------------------------------------------------------------------------------------------
 
@@ -247,21 +221,20 @@ class ImageStore:
 
     # -- adding -----------------------------------------------------------------------------------------------------
 
-    def add(self, source: ImageSource, reference: str, cancelled: threading.Event | None = None) -> StoredImage:
+    def add(self, source: ImageSource, reference: str) -> StoredImage:
         """Store the image from `source` as `reference`, skipping layers that are already stored.
 
         Waits for any concurrent `add`. Raises ImageError, leaving the store unchanged.
         """
-        cancelled = cancelled or threading.Event()
         try:
             found = source.resolve()
-            with self._unpacking(cancelled), self._staging() as staging:
+            with self._locked(_UNPACKING), self._staging() as staging:
                 new: dict[str, Unpacked] = {}
                 size_bytes = record_bytes = 0
                 for layer in found.layers:
                     known = self._layer(layer.diff_id)
                     if known is None and layer.diff_id not in new:
-                        new[layer.diff_id] = self._unpack(source, layer, staging, reference, cancelled)
+                        new[layer.diff_id] = self._unpack(source, layer, staging, reference)
                     unpacked = known.unpacked if known else new[layer.diff_id]
                     size_bytes += unpacked.size_bytes
                     record_bytes = checked_record_bytes(unpacked, f"image {reference!r}", record_bytes)
@@ -288,9 +261,7 @@ class ImageStore:
         finally:
             remove_all(staging)
 
-    def _unpack(
-        self, source: ImageSource, layer: LayerBlob, staging: Path, reference: str, cancelled: threading.Event
-    ) -> Unpacked:
+    def _unpack(self, source: ImageSource, layer: LayerBlob, staging: Path, reference: str) -> Unpacked:
         what = f"image {reference!r}: layer {layer.diff_id[:19]}"
         files = staging / layer.diff_id.replace(":", "-") / "fs"
         files.mkdir(parents=True, mode=0o700)
@@ -303,7 +274,7 @@ class ImageStore:
             limits=self._limits,
         )
         with source.open(layer) as stream:
-            return self._unpack_layer(stream, order, cancelled)
+            return self._unpack_layer(stream, order)
 
     def _commit(self, staging: Path, new: dict[str, Unpacked], image: StoredImage, reference: str) -> None:
         """Rename the staged files to their final names, dependencies first."""
@@ -348,13 +319,16 @@ class ImageStore:
         """Protect the image from collection until `release`, even across restarts. Returns its root file system plan,
         or None if the image is not stored."""
         with self._locked():
-            image = self.get(image_id)
-            if image is None:
+            image = self._read(self._image_path(image_id), StoredImage)
+            records = [self._layer(diff_id) for diff_id in image.layers] if image else []
+            if image is None or None in records:
                 return None
             path = self._root / "holds" / directory_name("container_id", container_id)
             path.write_text(image_id)
             os.utime(self._image_path(image_id))
-            return self._plan(image)
+            return RootfsPlan(
+                str(self._root), tuple(StoredLayer(f"s/{one.number}", one.unpacked) for one in records if one)
+            )
 
     def release(self, container_id: str) -> None:
         """Release the container's image. Call after the container and its mounts are gone."""
@@ -370,28 +344,19 @@ class ImageStore:
                     path.unlink()
         return [kept[path.name] for path in holds if path.name in kept]
 
-    def _plan(self, image: StoredImage) -> RootfsPlan:
-        layers = []
-        for diff_id in image.layers:
-            record = self._layer(diff_id)
-            if record is None:
-                raise ImageError(f"image {image.image_id}: its layer {diff_id} is not here")
-            layers.append(StoredLayer(f"s/{record.number}", record.unpacked))
-        return RootfsPlan(str(self._root), tuple(layers))
-
     # -- collecting -------------------------------------------------------------------------------------------------
 
     def collect(self, max_bytes: int) -> Collected:
         """Evict least recently used images, except held ones, until the total is at most `max_bytes`. Always removes
         unreferenced layers. Does nothing during an unpack."""
         try:
-            with self._unpacking(None), self._staging() as staging, self._locked():
+            with self._locked(_UNPACKING, waits=False), self._staging() as staging, self._locked():
                 return self._collect(max_bytes, staging)
-        except Cancelled:
+        except BlockingIOError:
             with self._locked():
-                return Collected((), 0, self._size_bytes(), busy=True)
+                return Collected((), 0, sum(self._facts()[1].values()), busy=True)
 
-    def _facts(self) -> tuple[list[ImageFacts], list[LayerFacts]]:
+    def _facts(self) -> tuple[list[ImageFacts], dict[str, int]]:
         held = {path.read_text(errors="replace") for path in (self._root / "holds").iterdir()}
         all_held = any(not self._is_here(image_id) for image_id in held)  # a damaged hold could mean any image
         images = []
@@ -402,15 +367,11 @@ class ImageStore:
                 images.append(ImageFacts(image.image_id, image.layers, used_ns, is_held))
             else:
                 path.unlink()  # outdated or damaged; recreated on demand
-        layers = []
+        layers = {}
         for folder in (self._root / "layers").iterdir():
             record = self._read(folder / "layer.json", _LayerRecord)
-            size_bytes = record.unpacked.size_bytes if record else 0
-            layers.append(LayerFacts(folder.name.replace("-", ":", 1), size_bytes))
+            layers[folder.name.replace("-", ":", 1)] = record.unpacked.size_bytes if record else 0
         return images, layers
-
-    def _size_bytes(self) -> int:
-        return sum(layer.size_bytes for layer in self._facts()[1])
 
     def _collect(self, max_bytes: int, staging: Path) -> Collected:
         images, layers = self._facts()
@@ -429,7 +390,7 @@ class ImageStore:
             if record is not None:
                 (self._root / "s" / str(record.number)).unlink(missing_ok=True)
             folder.rename(staging / folder.name)
-        left_bytes = sum(layer.size_bytes for layer in layers) - freed_bytes
+        left_bytes = sum(layers.values()) - freed_bytes
         return Collected(tuple(gone), freed_bytes, left_bytes)
 
 
@@ -439,13 +400,10 @@ def _sealed(record: msgspec.Struct) -> bytes:
 
 def _sync_file_system(path: Path) -> None:
     """Call syncfs(2) once instead of waiting for an fsync of thousands of files. Raises OSError."""
-    descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
+    with closed_after(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)) as descriptor:
         if ctypes.CDLL(None, use_errno=True).syncfs(descriptor):
             number = ctypes.get_errno()
             raise OSError(number, os.strerror(number), str(path))
-    finally:
-        os.close(descriptor)
 
 
 _TEAMS = "teams"
@@ -511,7 +469,6 @@ def provide(
     registries: RegistryOptions | None = None,
     reader: AnyReader | None = None,
     scratch: Path | None = None,
-    cancelled: threading.Event | None = None,
     sandbox: str = "",
 ) -> StoredImage:
     """Get the image named by `spec`. Host files are read with the permissions of `reader`. Compressed tarballs are
@@ -523,11 +480,11 @@ def provide(
     reference = parse_image_reference(spec.image)
     name = str(reference)
     if reference.is_on_disk:
-        return store.add(disk_source(reference, reader, str(scratch) if scratch else None, sandbox), name, cancelled)
+        return store.add(disk_source(reference, reader, str(scratch) if scratch else None, sandbox), name)
     # An image referenced by digest never changes.
     found = store.find(name) if spec.pull != "always" or reference.digest else None
     if found is not None:
         return found
     if spec.pull == "never":
         raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-    return store.add(RegistrySource(reference, registries, cancelled), name, cancelled)
+    return store.add(RegistrySource(reference, registries), name)

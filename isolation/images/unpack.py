@@ -25,7 +25,7 @@ import msgspec
 from ..pipeline.helper_process import FetchError, answer, order_of, run_in_helper
 from .blob import Blob, Layer, UnpackLimits
 from .directory import NotADirectory, Parts, Tree, cleaned, make_whiteout, set_xattr
-from .errors import FULL_ERRNOS, Cancelled, ImageError
+from .errors import FULL_ERRNOS, ImageError
 from .tar import BLOCK, CHARACTER, DIRECTORY, FILE, HARD_LINK, SYMLINK, Entry, Source, TarReader
 
 WHITEOUT = ".wh."
@@ -75,31 +75,23 @@ def checked_record_bytes(unpacked: Unpacked, what: str, before_bytes: int = 0) -
     return size_bytes
 
 
-class _Attributes(msgspec.Struct, frozen=True, gc=False):
-    mode: int
-    uid: int
-    gid: int
-    mtime_s: int
-    xattrs: tuple[tuple[str, bytes], ...] = ()
+_IMPLIED = Entry("", DIRECTORY, 0, IMPLIED_MODE)
+
+
+def _paths(found: set[Parts]) -> tuple[str, ...]:
+    return tuple(sorted("/".join(parts) for parts in found))
 
 
 class LayerUnpacker:
     """Unpacks one archive into the empty directory `path`. Root preserves ownership. Otherwise the current user owns
     all files and keeps permission to read and delete them."""
 
-    def __init__(
-        self,
-        path: str,
-        what: str,
-        limits: UnpackLimits | None = None,
-        cancelled: threading.Event | None = None,
-    ) -> None:
+    def __init__(self, path: str, what: str, limits: UnpackLimits | None = None) -> None:
         self._path = path
         self._what = what
         self._limits = limits or UnpackLimits()
-        self._cancelled = cancelled or threading.Event()
         self._is_root = os.geteuid() == 0
-        self._directories: dict[Parts, _Attributes] = {}
+        self._directories: dict[Parts, Entry] = {}
         self._implied: set[Parts] = {()}
         self._hidden: set[Parts] = set()
         self._hiding: set[Parts] = set()
@@ -135,8 +127,8 @@ class LayerUnpacker:
         unpacked = Unpacked(
             self._disk_bytes,
             self._entries,
-            tuple(sorted("/".join(parts) for parts in self._opaque)),
-            tuple(sorted("/".join(parts) for parts in self._implied)),
+            _paths(self._opaque),
+            _paths(self._implied),
             signs,
             self._skipped,
             tuple(
@@ -144,8 +136,8 @@ class LayerUnpacker:
                 for folder, links in sorted(self._lower_links.items())
                 for name, to in sorted(links.items())
             ),
-            tuple(sorted("/".join(parts) for parts in self._hiding)),
-            tuple(sorted("/".join(parts) for parts in self._only_hiding)),
+            _paths(self._hiding),
+            _paths(self._only_hiding),
         )
         checked_record_bytes(unpacked, self._what)
         return unpacked
@@ -154,8 +146,6 @@ class LayerUnpacker:
         return ImageError(f"{self._what}: entry {entry.name[:200]!r}: {text}", full)
 
     def _check(self, entry: Entry) -> None:
-        if self._cancelled.is_set():
-            raise Cancelled(f"{self._what}: cancelled")
         self._entries += 1
         if self._entries > self._limits.max_entries:
             raise ImageError(f"{self._what}: more than {self._limits.max_entries} entries, the bound for one layer")
@@ -221,9 +211,6 @@ class LayerUnpacker:
         """Drop the recorded hard link at `parts`, because another entry replaces it."""
         self._lower_links.get(parts[:-1], {}).pop(parts[-1], None)
 
-    def _attributes(self, entry: Entry) -> _Attributes:
-        return _Attributes(entry.mode, entry.uid, entry.gid, entry.mtime_s, entry.xattrs)
-
     def _make_directory(self, parts: Parts, entry: Entry) -> None:
         self._implied.discard(parts)
         if parts:
@@ -235,7 +222,7 @@ class LayerUnpacker:
                 found = None
             if found is None:
                 os.mkdir(parts[-1], 0o700, dir_fd=folder)
-        self._directories[parts] = self._attributes(entry)
+        self._directories[parts] = msgspec.structs.replace(entry, name="", link="")  # names can be long
 
     def _make(self, parts: Parts, entry: Entry, archive: TarReader) -> None:
         """Create a non-directory entry, replacing any earlier entry at the path."""
@@ -276,20 +263,13 @@ class LayerUnpacker:
         if self._tree.found(original) is None:
             original = self._lower_links.get(original[:-1], {}).get(original[-1], original)
             self._lower_links.setdefault(parts[:-1], {})[parts[-1]] = original
-            return
-        there = os.dup(self._tree.directory(original[:-1]))
-        try:
-            here = self._tree.directory(parts[:-1])
-            os.link(original[-1], parts[-1], src_dir_fd=there, dst_dir_fd=here, follow_symlinks=False)
-        finally:
-            os.close(there)
+        else:
+            self._tree.hard_link(original, parts)
 
     def _write(self, folder: int, name: str, entry: Entry, archive: TarReader) -> None:
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         with os.fdopen(os.open(name, flags, 0o600, dir_fd=folder), "wb", buffering=0) as file:
             while data := archive.read(_CHUNK_BYTES):
-                if self._cancelled.is_set():
-                    raise Cancelled(f"{self._what}: cancelled")
                 if data == _ZEROS[: len(data)]:
                     file.seek(len(data), os.SEEK_CUR)  # leave a hole, which uses no disk space
                     continue
@@ -297,9 +277,9 @@ class LayerUnpacker:
                 while view:
                     view = view[file.write(view) :]
             file.truncate()
-            self._set(file.fileno(), self._attributes(entry), 0o600)
+            self._set(file.fileno(), entry, 0o600)
 
-    def _set(self, descriptor: int, attributes: _Attributes, kept: int) -> None:
+    def _set(self, descriptor: int, attributes: Entry, kept: int) -> None:
         """Set the attributes, owner first, because chown clears setuid bits and capabilities."""
         mode = attributes.mode
         if self._is_root:
@@ -361,12 +341,12 @@ class LayerUnpacker:
             opaque.add(parts)
             if parts in self._implied:  # there is no lower directory to inherit attributes from
                 self._implied.discard(parts)
-                self._directories[parts] = _Attributes(IMPLIED_MODE, 0, 0, 0)
+                self._directories[parts] = _IMPLIED
 
     def _set_directories(self) -> None:
         """Set directory attributes, deepest first: a mode may deny us access, and later writes change the mtime."""
         for parts in self._implied:
-            self._directories[parts] = _Attributes(IMPLIED_MODE, 0, 0, 0)
+            self._directories[parts] = _IMPLIED
         for parts in sorted(self._directories, key=len, reverse=True):
             self._set(self._tree.directory(parts), self._directories[parts], 0o700)
 
@@ -387,26 +367,26 @@ class LayerOrder(msgspec.Struct, frozen=True, kw_only=True):
     limits: UnpackLimits
 
 
-Unpack = Callable[[Source, LayerOrder, threading.Event], Unpacked]
+Unpack = Callable[[Source, LayerOrder], Unpacked]
 """An unpack function. Raises ImageError, after which the directory must be discarded."""
 
 
-def unpack_here(blob: Source, order: LayerOrder, cancelled: threading.Event) -> Unpacked:
+def unpack_here(blob: Source, order: LayerOrder) -> Unpacked:
     """Unpack and verify the layer in this thread."""
     what = order.what
     plain = Layer(Blob(blob, what, order.digest, order.size_bytes), what, order.diff_id, order.limits)
-    unpacked = LayerUnpacker(order.path, what, order.limits, cancelled).run(TarReader(plain, what))
+    unpacked = LayerUnpacker(order.path, what, order.limits).run(TarReader(plain, what))
     plain.finish()
     return unpacked
 
 
-def unpack_in_helper(blob: Source, order: LayerOrder, cancelled: threading.Event) -> Unpacked:
+def unpack_in_helper(blob: Source, order: LayerOrder) -> Unpacked:
     """Unpack and verify the layer in a helper process. It keeps our privileges, because files have many owners."""
     try:
-        return msgspec.convert(run_in_helper(_PROGRAM, order, blob, order.path, cancelled, is_file=False), Unpacked)
+        return msgspec.convert(
+            run_in_helper(_PROGRAM, order, blob, order.path, threading.Event(), is_file=False), Unpacked
+        )
     except FetchError as error:
-        if cancelled.is_set():
-            raise Cancelled(f"{order.what}: cancelled") from None
         text = str(error)
         raise ImageError(text if text.startswith(order.what) else f"{order.what}: {text}", error.full) from None
 
@@ -417,7 +397,7 @@ def main() -> None:
 
     def work(blob: IO[bytes]) -> Unpacked:
         try:
-            return unpack_here(blob, order, threading.Event())
+            return unpack_here(blob, order)
         except ImageError as error:
             raise FetchError(str(error), error.full) from None
 

@@ -176,7 +176,7 @@ class Adoption:
             self._finish(container)
             return
         if container.is_due():
-            self._signal(container, family, signal.SIGKILL)
+            self.signal(container, signal.SIGKILL, family)
         self._rescan(LOOK_AGAIN_S)
 
     def _family(self, container: Container) -> dict[int, tree.Stat]:
@@ -186,15 +186,12 @@ class Adoption:
         family = tree.family_of(container.pid, container.times, container.id)
         return {pid: stat for pid, stat in family.items() if pid not in container.spared}
 
-    def signal(self, container: Container, number: int) -> None:
-        """Signal all processes of the container."""
-        self._signal(container, self._family(container), number)
-
-    def _signal(self, container: Container, family: dict[int, tree.Stat], number: int) -> None:
+    def signal(self, container: Container, number: int, family: dict[int, tree.Stat] | None = None) -> None:
+        """Signal all processes of the container. `family` has them if they were just looked for."""
         if container.cgroup and number == signal.SIGKILL:
             cgroup_members.kill_all(container.cgroup)
             return
-        for pid, stat in family.items():
+        for pid, stat in (family or self._family(container)).items():
             signal_one(container, pid, stat, number, self._say)
 
     def _finish(self, container: Container) -> None:

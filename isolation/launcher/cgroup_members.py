@@ -57,22 +57,23 @@ def kill_all(directory: str) -> str:
     """Kill all processes in the cgroup and its descendants, including concurrent forks, and lift its cpu limit.
     Returns the kernel's error; empty on success or if the cgroup is gone."""
     try:
-        _write(f"{directory}/cgroup.kill", b"1")
+        write_file(f"{directory}/cgroup.kill", b"1")
     except FileNotFoundError:
         return "" if not is_populated(directory) else "this kernel has no cgroup.kill"
     except OSError as error:
         return error.strerror or str(error)
     # The kernel frees their memory within their limit, which a task can make a hundredth of a processor.
     with contextlib.suppress(OSError):  # the cgroup is gone, or has no cpu controller
-        _write(f"{directory}/cpu.max", b"max")
+        write_file(f"{directory}/cpu.max", b"max")
         with open(f"{directory}/cpu.weight", "rb") as opened:
             if int(opened.read()) < DYING_WEIGHT:
-                _write(f"{directory}/cpu.weight", b"%d" % DYING_WEIGHT)
+                write_file(f"{directory}/cpu.weight", b"%d" % DYING_WEIGHT)
     return ""
 
 
-def _write(path: str, content: bytes) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
+def write_file(path: str, content: bytes) -> None:
+    """Write to a file of the kernel in one call. Never creates it. Raises OSError."""
+    descriptor = os.open(path, os.O_WRONLY | os.O_TRUNC | os.O_CLOEXEC)
     try:
         os.write(descriptor, content)
     finally:

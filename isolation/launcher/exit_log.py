@@ -276,10 +276,8 @@ class ExitLog:
 
     def _set_mark(self) -> None:
         """Update the high-water mark. If the write fails, the previous mark is still valid."""
-        try:
+        with contextlib.suppress(OSError):
             os.pwrite(self._mark, encode_mark(self._log, self.size_bytes, self._synced_bytes, self._boot), 0)
-        except OSError:
-            return
 
     @property
     def pending(self) -> int:

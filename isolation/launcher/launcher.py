@@ -20,8 +20,9 @@ whether more is about to happen, so no other process waits to collect a batch.
 
 from __future__ import annotations
 
-# ruff: noqa: PTH108
 import contextlib
+
+# ruff: noqa: PTH108
 import fcntl
 import gc
 import os
@@ -117,12 +118,10 @@ class Busy(Exception):
 
 def say(text: str) -> None:
     """Write one line to launcher.log, which is our standard error."""
-    try:
+    with contextlib.suppress(OSError):  # the disk is full, which the agent reports itself
         if os.fstat(2).st_size > MAX_OUTPUT_BYTES:
             os.ftruncate(2, 0)
         os.write(2, f"{time.strftime('%Y-%m-%dT%H:%M:%S')} {text}\n".encode(errors="replace"))
-    except OSError:
-        return  # the disk is full, which the agent reports itself
 
 
 class Launcher:
@@ -186,8 +185,8 @@ class Launcher:
     def _wake_holder(self) -> None:
         """Signal the running launcher. The agent could not reach it, so its socket may have been removed."""
         holder = os.pread(self._lock, 32, 0).strip()
-        with contextlib.suppress(OSError):
-            if holder.isdigit() and b"isolation.launcher" in _read_file(f"/proc/{int(holder)}/cmdline"):
+        with contextlib.suppress(OSError, ValueError), open(f"/proc/{int(holder)}/cmdline", "rb") as command:
+            if b"isolation.launcher" in command.read():
                 os.kill(int(holder), signal.SIGHUP)
 
     def _ask_to_listen(self) -> None:
@@ -229,7 +228,7 @@ class Launcher:
         while not self._is_done():
             for descriptor, _ in self._poll.poll(self._timeout_s()):
                 if descriptor == self._woken:
-                    self._drain_wakeups()
+                    os.read(self._woken, READ_BYTES)  # more than a pipe holds
                 elif descriptor == self._listener.fileno():
                     self._accept()
                 elif self._agent is not None and descriptor == self._agent.fileno():
@@ -269,13 +268,6 @@ class Launcher:
         if not self._watcher.running and self._agent is None:
             times.append(self._idle_since + self._idle_s)
         return min(max(0.0, min(times) - time.monotonic()) + 0.0005, MAX_WAIT_S) if times else None
-
-    def _drain_wakeups(self) -> None:
-        try:
-            while len(os.read(self._woken, 65536)) == 65536:
-                pass
-        except BlockingIOError:
-            return
 
     def _launch_some(self) -> None:
         if not self._queue:
@@ -475,11 +467,6 @@ class Launcher:
             chunk = known[start : start + LISTING_CHUNK]
             more = start + LISTING_CHUNK < len(known)
             self._unsent += pack({"k": "listed", "containers": [c.described() for c in chunk], "more": more})
-
-
-def _read_file(path: str) -> bytes:
-    with open(path, "rb") as file:
-        return file.read()
 
 
 def main() -> None:

@@ -11,6 +11,7 @@ stopped") applies to the children of other processes, for which callers rescan a
 # ruff: noqa: PTH115, PTH208
 from __future__ import annotations
 
+import contextlib
 import os
 import signal
 import time
@@ -68,11 +69,9 @@ def all_pids() -> list[int]:
 def children_of(pid: int) -> list[int]:
     """The children of every thread of `pid`; empty when it is gone."""
     found: list[int] = []
-    try:
+    with contextlib.suppress(OSError):  # it exited and its children were reparented; the caller's next round finds them
         for thread in os.listdir(f"/proc/{pid}/task"):
             found += map(int, _read(f"/proc/{pid}/task/{thread}/children").split())
-    except OSError:
-        pass  # it exited and its children were reparented; the caller's next round finds them
     return found
 
 
@@ -93,10 +92,8 @@ def descendants_of(pid: int) -> list[int]:
 def kill_descendants(pid: int) -> None:
     """Send SIGKILL to the present descendants of `pid`, except those that this user may not signal."""
     for descendant in descendants_of(pid):
-        try:
+        with contextlib.suppress(ProcessLookupError, PermissionError):
             os.kill(descendant, signal.SIGKILL)
-        except (ProcessLookupError, PermissionError):
-            continue
 
 
 class OwnChildren:
@@ -140,10 +137,8 @@ def places_of(pid: int) -> list[str]:
     """The paths of the process's working directory and standard streams, where readable."""
     places = []
     for link in ("cwd", "fd/1", "fd/2", "fd/0"):
-        try:
+        with contextlib.suppress(OSError):
             places.append(os.readlink(f"/proc/{pid}/{link}"))
-        except OSError:
-            continue
     return places
 
 

@@ -14,8 +14,10 @@ import os
 import resource
 import signal
 import stat
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
+
+from .cgroup_members import write_file
 
 _RESET = [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGCHLD]
 """Signals that Python or our parent may have set to be ignored, which exec would preserve."""
@@ -35,6 +37,15 @@ class SpawnError(Exception):
         super().__init__(text)
         self.reason = reason
         self.text = text
+
+
+@contextlib.contextmanager
+def step(what: str, reason: str = "spawn") -> Iterator[None]:
+    """Turn an OSError or ValueError into a SpawnError that says "cannot `what`"."""
+    try:
+        yield
+    except (OSError, ValueError) as error:
+        raise SpawnError(reason, f"cannot {what}: {_words(error)}") from None
 
 
 class Program:
@@ -163,12 +174,8 @@ def _start(program: Program, path: str) -> tuple[int, int]:
 
 def _change_directory(path: str) -> None:
     """Enter the command's working directory. Raises SpawnError."""
-    try:
+    with step(f"enter the working directory {path!r} on this host"):
         os.chdir(path)
-    except (OSError, ValueError) as error:
-        raise SpawnError(
-            "spawn", f"cannot enter the working directory {path!r} on this host: {_words(error)}"
-        ) from None
 
 
 def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
@@ -344,12 +351,8 @@ def _confine(fields: dict[str, Any], identity: tuple[int, int, str] | None) -> N
 
 def enter_cgroup(path: str) -> None:
     """Move this process into the cgroup, before any of the command's code runs. Raises SpawnError."""
-    try:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CLOEXEC)
-        os.write(descriptor, b"0")
-        os.close(descriptor)
-    except OSError as error:
-        raise SpawnError("spawn", f"cannot enter the cgroup by {path}: {_words(error)}") from None
+    with step(f"enter the cgroup by {path}"):
+        write_file(path, b"0")
 
 
 def _limit(program: Program) -> None:

@@ -136,14 +136,14 @@ class Watcher:
         container.fed = program.input
         self._log.add(container.intent())
         if self.flush():
-            self._launch_one(container_id, program)
+            self._launch_one(container, program)
             return
         self._log.drop_after(mark)
         text = "no space left on the agent's disk for the launcher's log"
         self.events.append({"k": "failed", "id": container_id, "reason": "full", "text": text})
 
-    def _launch_one(self, container_id: str, program: Program) -> None:
-        before = tree.boot_ticks()
+    def _launch_one(self, container: Container, program: Program) -> None:
+        container_id, before = container.id, tree.boot_ticks()
         try:
             if len(self.containers) >= MAX_CONTAINERS:
                 raise SpawnError("spawn", f"the launcher holds {MAX_CONTAINERS} containers, its bound")
@@ -151,11 +151,9 @@ class Watcher:
         except SpawnError as error:
             self._fail(container_id, error)
             return
-        container = Container(container_id, program.cwd, program.cgroup_directory)
         if container.cgroup:
             self._cgroups[cgroup_members.key_of(container.cgroup)] = container
-        container.pid, container.started_s = pid, time.monotonic()
-        container.input, container.fed = pipe, program.input
+        container.pid, container.started_s, container.input = pid, time.monotonic(), pipe
         container.times = (before, tree.boot_ticks() + 1)
         self.containers[container_id] = container
         self._mains[pid] = container

@@ -17,7 +17,6 @@ would fill the table, lead to the address's next container, or lead a client to 
 
 from __future__ import annotations
 
-import asyncio
 import ipaddress
 import itertools
 import re
@@ -48,7 +47,7 @@ from ...protocol.validation.network import (
     published_error,
 )
 from ..outlet import Outlet
-from ..pipeline.isolator import Action, BaseIsolator, Contribution, IsolatorContext, IsolatorError, Limitation
+from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError, Limitation, Warnings
 from ..pipeline.records import ContainerRecords
 from ..pipeline.threads import Threads
 from .commands import Connection, NetworkError, NetworkHost
@@ -99,10 +98,8 @@ class NetworkIsolator(BaseIsolator):
         self._last = FIRST - 1
         #: Whether our nftables table may exist.
         self._has_rules = False
-        self._watch: IsolatorContext | None = None
-        self._notes: deque[tuple[str, str, dict[str, str]]] = deque(maxlen=MAX_NOTES)
-        self._threads: Threads | None = None
-        self._closed = False
+        self._notes: deque[tuple[str, dict[str, str]]] = deque(maxlen=MAX_NOTES)
+        self._threads = Threads(1, "network")
         #: The ports that executors should have, as far as the thread has not published them yet. Only on the loop.
         self._wanted: dict[ContainerId, ranges.Ranges] = {}
         self._is_publishing = False
@@ -125,9 +122,7 @@ class NetworkIsolator(BaseIsolator):
             watch.log("no_bridge_network", text=described(missing))
 
     def close(self) -> None:
-        self._closed = True
-        if self._threads is not None:
-            self._threads.close()
+        self._threads.close()
 
     def slow(self, launch: LaunchContainer) -> bool:
         return _is_ours(launch)
@@ -295,7 +290,13 @@ class NetworkIsolator(BaseIsolator):
                 self._host.detach(self._plan, int(number, 16))
 
     def started(self, container_id: ContainerId, pid: int) -> None:
-        self._log_notes()
+        while self._notes:
+            event, fields = self._notes.popleft()
+            self._watch.log(event, "info", **fields)
+
+    def _note(self, event: str, **fields: str) -> None:
+        """Queue a log line on a thread, for `started` on the loop."""
+        self._notes.append((event, fields))
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         """Publish the ports of an executor's present tasks, on a thread. A failure terminates the executor."""
@@ -305,7 +306,6 @@ class NetworkIsolator(BaseIsolator):
 
     def _publish_soon(self) -> None:
         if self._wanted and not self._is_publishing:
-            self._threads = self._threads or Threads(asyncio.get_running_loop(), 1, "network", lambda: self._closed)
             wanted, self._wanted, self._is_publishing = self._wanted, {}, True
             self._threads.run(lambda: self._publish(wanted), self._on_published)
 
@@ -327,7 +327,6 @@ class NetworkIsolator(BaseIsolator):
         return {}
 
     def _on_published(self, errors: dict[ContainerId, str]) -> None:
-        assert self._watch is not None
         for container_id, text in errors.items():
             self._watch.limit(container_id, Limitation("update", text))
         self._is_publishing = False
@@ -391,10 +390,9 @@ class NetworkIsolator(BaseIsolator):
                     self._create_bridge(plan)
                 self._apply(plan)
         except (NetworkError, OSError) as error:
-            if self._watch is not None:
-                self._watch.log("network_not_restored", level="warning", text=str(error))
+            self._watch.log("network_not_restored", level="warning", text=str(error))
 
-    def restore_rules(self) -> list[Action]:
+    def restore_rules(self) -> Warnings:
         """Write the table again if it has lost its rules, for example in a firewall's reload. Returns the log line
         for that. Blocks. Raises NetworkError."""
         if not self._has_rules or self._host.has_rules(self._plan):
@@ -404,23 +402,11 @@ class NetworkIsolator(BaseIsolator):
             if not (endpoints and self._has_rules) or self._host.has_rules(self._plan):  # it has changed meanwhile
                 return []
             self._apply(self._plan_of(endpoints[0]))
-        return [
-            lambda watch: watch.log("network_restored", "warning", text="another program deleted the agent's rules")
-        ]
+        return [("network_restored", "another program deleted the agent's rules")]
 
     def _plan_of(self, endpoint: Endpoint) -> Plan:
         """The plan at the time of the container's launch; the agent's subnet may have changed since."""
         return msgspec.structs.replace(self._plan, subnet=endpoint.subnet)
-
-    # -- logging ------------------------------------------------------------------------------------------------------
-
-    def _note(self, event: str, **fields: str) -> None:
-        self._notes.append((event, "info", fields))
-
-    def _log_notes(self) -> None:
-        while self._notes and self._watch is not None:
-            event, level, fields = self._notes.popleft()
-            self._watch.log(event, level, **fields)
 
 
 def _records_in(work_dir: Path) -> ContainerRecords[Endpoint]:
@@ -457,7 +443,7 @@ class ConnectionSweeper:
         self._swept_changes = 0
         self._next_s = 0.0
 
-    def sweep(self) -> list[Action]:
+    def sweep(self) -> Warnings:
         """Delete stale entries, if containers have changed. Blocks. Raises NetworkError."""
         changes, started_s = self._network.changes, self._now_s()
         if changes == self._swept_changes or started_s < self._next_s or not self._host.has_conntrack():

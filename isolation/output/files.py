@@ -23,7 +23,7 @@ import msgspec
 
 from ...protocol.validation.output_limit import MAX_FILES
 from ..confinement.syscalls import COLLAPSE_RANGE, KEEP_SIZE, PUNCH_HOLE, fallocate
-from ..inside import open_inside
+from ..inside import closed_after, open_inside
 
 STREAMS = ("stdout", "stderr")
 MAX_LAYOUT_BYTES = 16 * 1024
@@ -84,11 +84,8 @@ def open_sandbox(path: str) -> int:
 
 def written_bytes(path: str, name: str) -> int:
     """The total length of the stream `name` in the sandbox at `path`, including discarded bytes. Raises OSError."""
-    sandbox = open_sandbox(path)
-    try:
+    with closed_after(open_sandbox(path)) as sandbox:
         return OutputFiles(sandbox, name).read(0, 0).size_bytes
-    finally:
-        os.close(sandbox)
 
 
 class OutputFiles:
@@ -207,14 +204,11 @@ class OutputFiles:
     @contextlib.contextmanager
     def _opened(self, name: str, flags: int) -> Iterator[int]:
         """Open `name`. Raises OSError unless it is a regular file with a single link."""
-        descriptor = open_inside(self._sandbox, name, flags)
-        try:
+        with closed_after(open_inside(self._sandbox, name, flags)) as descriptor:
             found = os.fstat(descriptor)
             if not stat.S_ISREG(found.st_mode) or found.st_nlink > 1:
                 raise OSError(errno.EINVAL, "is not a regular file with one name", name)
             yield descriptor
-        finally:
-            os.close(descriptor)
 
     # -- rotation -----------------------------------------------------------------------------------------------------
 
@@ -286,8 +280,7 @@ class OutputFiles:
     def _copy(self, live: int, found: os.stat_result, begin: int, end: int) -> Piece:
         part = int.from_bytes(os.urandom(4), "big") or 1
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
-        new = os.open(self._part(part), flags, 0o600, dir_fd=self._sandbox)
-        try:
+        with closed_after(os.open(self._part(part), flags, 0o600, dir_fd=self._sandbox)) as new:
             # Holes stay holes: a task makes them for free, and root's writes can be exempt from the sandbox's quota.
             for at, stop in _data_ranges(live, begin, end):
                 os.lseek(new, at - begin, os.SEEK_SET)
@@ -299,8 +292,6 @@ class OutputFiles:
             os.fchmod(new, stat.S_IMODE(found.st_mode))
             os.fdatasync(new)  # soon it is the only copy
             return Piece(os.fstat(new).st_ino, end - begin, part)
-        finally:
-            os.close(new)
 
     def _settle(self, layout: Layout) -> None:
         """Rename the pieces to their final names and remove stale files. Repeated after a crash."""
@@ -326,12 +317,11 @@ class OutputFiles:
         """Write the layout atomically, even across a power failure."""
         new = f"{self._record}.new"
         self._remove(new)
-        descriptor = os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644, dir_fd=self._sandbox)
-        try:
+        with closed_after(
+            os.open(new, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644, dir_fd=self._sandbox)
+        ) as descriptor:
             os.write(descriptor, msgspec.json.encode(layout))
             os.fdatasync(descriptor)
-        finally:
-            os.close(descriptor)
         os.rename(new, self._record, src_dir_fd=self._sandbox, dst_dir_fd=self._sandbox)
 
     def _remove(self, name: str) -> None:

@@ -18,6 +18,8 @@ from collections.abc import Callable
 from itertools import count
 from pathlib import Path
 
+import msgspec
+
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
@@ -43,19 +45,18 @@ THREADS = 2
 NOTHING: tuple[int, ...] = (0,) * len(STREAMS)
 
 
-class _Watched:
+class _Watched(msgspec.Struct, eq=False):
     """A watched container. Details are computed at the first check, because most containers exit before it."""
 
-    def __init__(self, asked: tuple[FrameworkId, OutputLimit, Resources], now_s: float) -> None:
-        self.asked = asked
-        self.sandbox = ""
-        self.limit: OutputLimit | None = None
-        self.ended_s: float | None = None
-        self.looked_s = now_s
-        #: The output rate in bytes per second.
-        self.pace = 0.0
-        #: Stream sizes at the last check.
-        self.sizes = NOTHING
+    asked: tuple[FrameworkId, OutputLimit, Resources]
+    looked_s: float
+    sandbox: str = ""
+    limit: OutputLimit | None = None
+    ended_s: float | None = None
+    pace: float = 0.0
+    """The output rate in bytes per second."""
+    sizes: tuple[int, ...] = NOTHING
+    """Stream sizes at the last check."""
 
 
 class OutputWatch:
@@ -157,9 +158,6 @@ class OutputWatch:
     def _rotate(self, container_id: ContainerId, watched: _Watched) -> None:
         limit = self._limit_of(watched)
 
-        def work() -> str | CannotCut:
-            return _rotated(watched.sandbox, limit)
-
         def then(problem: str | CannotCut) -> None:
             if isinstance(problem, CannotCut):
                 self._give_up(problem)
@@ -173,7 +171,7 @@ class OutputWatch:
             watched.sizes, watched.looked_s = NOTHING, now_s
             self._look_at(container_id, now_s + (LOOK_MOST_S if problem else _pause_s(limit.file_bytes, watched.pace)))
 
-        self._schedule.on_thread(work, then)
+        self._schedule.on_thread(lambda: _rotated(watched.sandbox, limit), then)
 
     def _give_up(self, error: CannotCut) -> None:
         """Disable rotation for all containers, since their sandboxes share one file system."""

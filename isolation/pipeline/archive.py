@@ -1,4 +1,4 @@
-"""Unpacks a task's archive into its sandbox, in bounded memory.
+"""Unpacks a task's archive into its sandbox, in bounded memory. Only the helper process imports this.
 
 Archives are untrusted: nothing is written through a symlink, outside the sandbox or beyond the limits. Symlinks are
 created last and must resolve inside the sandbox. Devices and pipes are rejected.
@@ -15,12 +15,16 @@ import zipfile
 import zlib
 from typing import IO, cast
 
+import msgspec
+
 from ..images.directory import Parts
 from ..images.errors import ImageError
 from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, Source, TarReader
-from .fetch_target import ZIP_ENDINGS, Target, relative_parts
-from .helper_process import FetchError
+from .fetch_target import ZIP_ENDINGS, ArchiveOrder, Target, relative_parts
+from .helper_process import FetchError, answer, order_of
 
+MAX_MEMORY_BYTES = 256 << 20
+"""Data memory limit of the helper. A zip with 200,000 members needs 115 MiB, `xz -9` needs 65 MiB."""
 MAX_LINK_BYTES = 4_096
 _REST_BYTES = 64 << 20
 """Maximum bytes read after the end of a compressed archive to reach its checksum."""
@@ -100,3 +104,15 @@ def _unzip(source: IO[bytes], target: Target, below: Parts, max_members: int) ->
 def _check_count(count: int, max_members: int) -> None:
     if count > max_members:
         raise FetchError(f"more than {max_members} members, the bound for one archive")
+
+
+def main() -> None:
+    """Entry point of the helper process."""
+    order = msgspec.convert(order_of(), ArchiveOrder)
+
+    def work(archive: IO[bytes]) -> int:
+        with Target(".", order.max_bytes, lambda: None, entry_bytes=order.entry_bytes) as target:
+            unpack(order.name, archive, target, order.below, order.max_members)
+            return order.max_bytes - target.left_bytes
+
+    answer(work, MAX_MEMORY_BYTES, order.user)

@@ -100,13 +100,16 @@ def environment_of(
 
     The command cannot set reserved variables. Raises CommandError naming a variable that cannot be set.
     """
-    container = launch.command.container
-    in_image = container is not None and bool(container.image)  # if so, the host need not know the user
-    result = dict(_inherited("" if in_image else launch.command.user))
-    result.update(defaults)
-    for name, value in launch.command.env.items():
-        if name not in environment.RESERVED:
-            result[name] = value
+    user = "" if launch.command.image else launch.command.user  # the host need not know an image's user
+    return launch_environment(launch, sandbox, extra, {**_inherited(user), **defaults})
+
+
+def launch_environment(
+    launch: LaunchContainer, sandbox: str, extra: Mapping[str, str], defaults: Mapping[str, str] = _NONE
+) -> dict[str, str]:
+    """As `environment_of`, but inherit nothing from the agent."""
+    result = dict(defaults)
+    result.update((name, value) for name, value in launch.command.env.items() if name not in environment.RESERVED)
     if launch.command.secret_uses:
         result.update(secret_variables(launch))
     result.update(launch.env)

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 import threading
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -35,19 +34,11 @@ MAX_STUCK = 10_000
 class Cleaner:
     """Cleans up containers in order, on one thread. The containerizer's number of containers bounds the queue."""
 
-    def __init__(
-        self,
-        isolation: Isolation,
-        outlet: Outlet,
-        loop: asyncio.AbstractEventLoop,
-        repeat_us: int,
-        closed: Callable[[], bool],
-    ) -> None:
+    def __init__(self, isolation: Isolation, outlet: Outlet, repeat_us: int) -> None:
         self._isolation = isolation
         self._outlet = outlet
         self._repeat_us = repeat_us
-        self._closed = closed
-        self._threads = Threads(loop, 1, "isolators", closed)
+        self._threads = Threads(1, "isolators")
         #: No duplicates: a second cleanup could destroy a new container that reuses the id.
         self._unclean: dict[ContainerId, None] = {}
         self._stuck: dict[ContainerId, None] = {}
@@ -61,7 +52,7 @@ class Cleaner:
         self._unclean[container_id] = None
 
     def _clean(self) -> None:
-        if self._closed() or not self._unclean:
+        if self._threads.is_closed or not self._unclean:
             return
         unclean, self._unclean = self._unclean, {}
         self._threads.run(partial(self._work, list(unclean)), self._on_cleaned)
@@ -234,9 +225,7 @@ class ContainerTable:
         container = self.containers.get(container_id)
         if container is None and self._recovered:
             # The launcher missed our `forget`, or another client launched this container.
-            container = Container(None)
-            container.orphan = True
-            self.containers[container_id] = container
+            container = self.containers[container_id] = Container(None, orphan=True)
             if not entry["ended"]:
                 self.client.kill(container_id, 0)
         elif container is None:

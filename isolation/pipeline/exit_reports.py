@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping
 from itertools import islice
 from typing import Any, TypeVar
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
@@ -43,17 +43,7 @@ def recovered_of(container_id: ContainerId, pid: int, exited: ContainerExited | 
     """The recovery entry for a container. `exited` is None if it is running."""
     if exited is None:
         return RecoveredContainer(container_id, running=True, pid=pid)
-    return RecoveredContainer(
-        container_id,
-        running=False,
-        pid=pid,
-        exit_status=exited.exit_status,
-        signal=exited.signal,
-        killed=exited.killed,
-        text=exited.text,
-        limitation=exited.limitation,
-        statistics=exited.statistics,
-    )
+    return RecoveredContainer(running=False, pid=pid, **asdict(exited))
 
 
 def with_cause(exited: ContainerExited, ending: Ending, limited: Limitation | None) -> ContainerExited:

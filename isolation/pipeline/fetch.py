@@ -1,6 +1,6 @@
 """The fetcher: copies, downloads or unpacks files into a task's sandbox before the task starts.
 
-An agent thread copies files; a process running as the task's user unpacks archives (archive_process.py). Nothing is
+An agent thread copies files; a process running as the task's user unpacks archives (fetch_target.py). Nothing is
 written through a symlink, outside the sandbox or beyond the limits.
 
 A download goes to a file without a name, and the cache keeps that file open. So no task can find or change an entry,
@@ -24,13 +24,13 @@ from urllib.parse import unquote, urlsplit
 from weakref import WeakValueDictionary
 
 from ...protocol.container_settings import ContainerSettings
+from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Uri
 from ...protocol.validation.uris import public_name
 from ..images.errors import FULL_ERRNOS
 from ..inside import open_through
 from ..outlet import Outlet
-from .archive_process import ArchiveOrder, unpack_in_helper
-from .fetch_target import TAR_ENDINGS, ZIP_ENDINGS, Target, is_archive, relative_parts
+from .fetch_target import TAR_ENDINGS, ZIP_ENDINGS, ArchiveOrder, Target, is_archive, relative_parts, unpack_in_helper
 from .helper_process import FetchError, run_in_helper
 
 MAX_ENTRIES = 128
@@ -247,6 +247,11 @@ class Sources(NamedTuple):
     outlet: Callable[[], Outlet | None] = lambda: None
     """Returns the network from which downloads connect; None for the host's. Not called for a cached file."""
 
+    def of(self, launch: LaunchContainer) -> Sources:
+        """Return these sources with the rules for the launch's privacy and connections."""
+        as_user = bool(launch.team_name)
+        return self._replace(private=launch.private, connects_as_user=as_user, avoids_loopback=launch.avoids_loopback)
+
     def check_readable(self, descriptor: int, reader: Reader | None) -> None:
         """Raise FetchError unless the task may have this open file of the host."""
         if self.private and _is_of_a_process(descriptor):
@@ -354,6 +359,8 @@ def fetch(
             raise FetchError("cancelled")
 
     ids, reader = (None, None) if owner is None else (owner[:2], owner[2])
+    user = None if owner is None else (*owner[:2], sorted(owner[2].groups))
+    access = user if sources.connects_as_user else None, sources.avoids_loopback, sources.outlet
     max_bytes = min(MAX_BYTES, disk_bytes or MAX_BYTES)
     with Target(sandbox, max_bytes, check, ids, ENTRY_BYTES if sources.is_of_a_team else 0) as target:
         target.give_top()
@@ -362,8 +369,6 @@ def fetch(
             try:
                 if uri.is_download:
                     name = Path(unquote(urlsplit(uri.path).path)).name
-                    user = _user_of(owner) if sources.connects_as_user else None
-                    access = user, sources.avoids_loopback, sources.outlet
                     source = sources.downloads.open(
                         uri, Path(sandbox), target.left_bytes, cancelled, principal, *access
                     )
@@ -372,7 +377,7 @@ def fetch(
                 with source:
                     if uri.data is None and not uri.is_download:
                         sources.check_readable(source.fileno(), reader)
-                    _store(uri, name, source, sandbox, target, owner, cancelled)
+                    _store(uri, name, source, sandbox, target, user, cancelled)
             except FetchError as error:
                 text = str(error)
                 text = text if text.startswith("uri ") else f"uri {public_name(uri)!r}: {text}"
@@ -381,21 +386,6 @@ def fetch(
                 full = error.errno in FULL_ERRNOS
                 where = " on the agent's host" if uri.data is None and isinstance(error, FileNotFoundError) else ""
                 raise FetchError(f"uri {public_name(uri)!r}: {error.strerror or error}{where}", full) from None
-
-
-def _user_of(owner: tuple[int, int, Reader] | None) -> User:
-    return None if owner is None else (*owner[:2], sorted(owner[2].groups))
-
-
-def _opened(path: Path, reader: PrivateReader | None) -> Opened:
-    """Open a file on this host."""
-    try:
-        file = read_if_regular(os.open(path, os.O_PATH | os.O_CLOEXEC) if reader is None else reader.find(str(path)))
-    except PermissionError:
-        raise FetchError(UNREADABLE) from None
-    if file is None:
-        raise FetchError("not a regular file")
-    return file
 
 
 def read_if_regular(handle: int) -> Opened | None:
@@ -409,30 +399,25 @@ def read_if_regular(handle: int) -> Opened | None:
         os.close(handle)
 
 
-def _carried(data: bytes) -> Opened:
-    """Wrap data sent with the task in an in-memory file."""
-    file = os.fdopen(os.memfd_create("uri", os.MFD_CLOEXEC), "w+b")
-    file.write(data)
-    file.seek(0)
-    return file
-
-
 def _open_local(uri: Uri, reader: PrivateReader | None) -> tuple[str, Opened]:
     """The name and the content of a file that needs no download."""
     if uri.data is not None:
-        return Path(uri.path).name, _carried(uri.data)
+        carried = os.fdopen(os.memfd_create("uri", os.MFD_CLOEXEC), "w+b")
+        carried.write(uri.data)
+        carried.seek(0)
+        return Path(uri.path).name, carried
     path = source_of(uri)
-    return path.name, _opened(path, reader)
+    try:
+        file = read_if_regular(os.open(path, os.O_PATH | os.O_CLOEXEC) if reader is None else reader.find(str(path)))
+    except PermissionError:
+        raise FetchError(UNREADABLE) from None
+    if file is None:
+        raise FetchError("not a regular file")
+    return path.name, file
 
 
 def _store(
-    uri: Uri,
-    name: str,
-    source: Opened,
-    sandbox: str,
-    target: Target,
-    owner: tuple[int, int, Reader] | None,
-    cancelled: threading.Event,
+    uri: Uri, name: str, source: Opened, sandbox: str, target: Target, user: User, cancelled: threading.Event
 ) -> None:
     if not uri.is_download:  # a download is verified before it is cached
         verify(source, uri.sha256)
@@ -454,7 +439,7 @@ def _store(
         max_bytes=target.left_bytes,
         max_members=MAX_MEMBERS,
         entry_bytes=target.entry_bytes,
-        user=_user_of(owner),
+        user=user,
     )
     os.lseek(source.fileno(), 0, os.SEEK_SET)  # the helper shares the descriptor's position, not the buffer's
     target.left_bytes -= unpack_in_helper(source, order, sandbox, cancelled)

@@ -1,4 +1,7 @@
-"""Writes fetched files into a sandbox. Uses descriptors, never follows symlinks, and counts all bytes."""
+"""Writes fetched files into a sandbox. Uses descriptors, never follows symlinks, and counts all bytes.
+
+Archives are unpacked in a helper process that has only the permissions of the task's user.
+"""
 
 from __future__ import annotations
 
@@ -6,12 +9,16 @@ import contextlib
 import errno
 import os
 import stat
+import threading
 from collections.abc import Callable
+from typing import IO
+
+import msgspec
 
 from ..images.directory import NotADirectory, Parts, Tree
 from ..images.tar import Source
 from ..inside import INNER_LINKS, open_inside
-from .helper_process import FetchError
+from .helper_process import FetchError, run_in_helper
 
 TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz")
 ZIP_ENDINGS = (".zip",)
@@ -125,11 +132,8 @@ class Target:
             found = None
         if found is None or not stat.S_ISREG(found.st_mode) or original == parts:
             raise FetchError(text)
-        there = os.dup(self.directory(original[:-1]))
-        try:
-            os.link(original[-1], parts[-1], src_dir_fd=there, dst_dir_fd=self._place(parts), follow_symlinks=False)
-        finally:
-            os.close(there)
+        self._place(parts)
+        self._tree.hard_link(original, parts)
 
     def link_later(self, parts: Parts, to: str) -> None:
         """Queue a symlink. Symlinks are created last, so that nothing is written through them."""
@@ -160,3 +164,24 @@ class Target:
 def is_archive(name: str) -> bool:
     """Whether archive.py can unpack the file, judging by its name."""
     return name.endswith(TAR_ENDINGS + ZIP_ENDINGS)
+
+
+_PROGRAM = "from mesos_actor.isolation.pipeline.archive import main; main()"
+
+
+class ArchiveOrder(msgspec.Struct, frozen=True, kw_only=True):
+    """A request to unpack the archive `name` into the sandbox subdirectory `below`."""
+
+    name: str
+    below: Parts
+    max_bytes: int
+    max_members: int
+    user: tuple[int, int, list[int]] | None
+    """The (uid, gid, groups) to run as; None: the agent's."""
+    entry_bytes: int = 0
+
+
+def unpack_in_helper(archive: IO[bytes], order: ArchiveOrder, sandbox: str, cancelled: threading.Event) -> int:
+    """Unpack the open file `archive`. Blocks; ends the process when `cancelled` is set. Returns how many bytes were
+    written. Raises FetchError, OSError when no process can be started."""
+    return int(run_in_helper(_PROGRAM, order, archive, sandbox, cancelled, is_file=True))

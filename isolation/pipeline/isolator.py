@@ -170,16 +170,13 @@ class _ContextKeeper(BaseIsolator):
     name = "exec"
 
     def __init__(self, work_dir: Path) -> None:
-        self._contexts = ExecContexts(work_dir)
-
-    def keep(self, container_id: ContainerId, added: Contribution) -> None:
-        self._contexts.write(container_id, context_of(added))
+        self.contexts = ExecContexts(work_dir)
 
     def cleanup(self, container_id: ContainerId) -> None:
-        self._contexts.remove(container_id)
+        self.contexts.remove(container_id)
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
-        return self._contexts.others(kept)
+        return self.contexts.others(kept)
 
 
 class Isolation:
@@ -217,7 +214,7 @@ class Isolation:
             try:
                 merged = _merged(merged, isolator.prepare(launch, sandbox), isolator.name)
                 if isinstance(isolator, _ContextKeeper):
-                    isolator.keep(launch.container_id, merged)
+                    isolator.contexts.write(launch.container_id, context_of(merged))
                 if cancelled is not None and cancelled.is_set():
                     raise IsolatorError("fetch", "cancelled")
             except Exception as error:
@@ -330,52 +327,46 @@ def _merged(before: Contribution, added: Contribution, name: str) -> Contributio
 
 INTERVAL_S = 2.0
 
-Action = Callable[[IsolatorContext], None]
-"""What a repair leaves for the loop's thread: a log line, or the termination of a container."""
+Warnings = list[tuple[str, str]]
+"""The events and texts of log lines."""
 
 
 class PeriodicIsolator(BaseIsolator):
-    """Calls `repair` every `interval_s`, and runs the actions that it returns. A MesosActorError or OSError is
+    """Calls `repair` every `interval_s`, and logs the warnings that it returns. A MesosActorError or OSError is
     logged as `failure_event`, unless the previous call raised the same."""
 
     name = "periodic"
 
-    def __init__(
-        self, repair: Callable[[], Sequence[Action]], failure_event: str, interval_s: float = INTERVAL_S
-    ) -> None:
+    def __init__(self, repair: Callable[[], Warnings], failure_event: str, interval_s: float = INTERVAL_S) -> None:
         self._repair = repair
         self._failure_event = failure_event
         self._interval_s = interval_s
-        self._threads: Threads | None = None
-        self._closed = False
+        self._threads = Threads(1, self.name)
         self._error = ""
 
     def start(self, watch: IsolatorContext) -> None:
         self._watch = watch
         self._loop = asyncio.get_running_loop()
-        self._threads = Threads(self._loop, 1, self.name, lambda: self._closed)
         self._loop.call_later(self._interval_s, self._on_timer)
 
     def close(self) -> None:
-        self._closed = True
-        if self._threads is not None:
-            self._threads.close()
+        self._threads.close()
 
     def _on_timer(self) -> None:
-        if self._threads is not None and not self._closed:
+        if not self._threads.is_closed:
             self._threads.run(self._try, self._on_tried)
 
-    def _try(self) -> tuple[Sequence[Action], str]:
+    def _try(self) -> tuple[Warnings, str]:
         try:
             return self._repair(), ""
         except (MesosActorError, OSError) as error:
-            return (), str(error)
+            return [], str(error)
 
-    def _on_tried(self, result: tuple[Sequence[Action], str]) -> None:
-        actions, error = result
+    def _on_tried(self, result: tuple[Warnings, str]) -> None:
+        warnings, error = result
         if error and error != self._error:
             self._watch.log(self._failure_event, level="warning", text=error)
         self._error = error
-        for action in actions:
-            action(self._watch)
+        for event, text in warnings:
+            self._watch.log(event, "warning", text=text)
         self._loop.call_later(self._interval_s, self._on_timer)

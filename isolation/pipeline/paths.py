@@ -17,6 +17,8 @@ _DIGEST_CHARACTERS = 16
 _GET_FLAGS, _SET_FLAGS, _TOP_DIRECTORY = 0x80086601, 0x40086602, 0x20000
 """FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_TOPDIR_FL of ioctl_iflags(2)."""
 _FLAGS = struct.Struct("I")
+SANDBOX_INSIDE = "/mnt/mesos/sandbox"
+"""Where a container with an image sees its sandbox. (Mesos: --sandbox_directory)"""
 LONG_NAME = 50
 """Ids up to this many characters are never shortened (255 bytes, minus the digest, at 4 bytes per character)."""
 

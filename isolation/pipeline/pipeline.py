@@ -9,7 +9,6 @@ launcher/supervision.py defines that tree, and launcher/launcher.py describes wh
 
 from __future__ import annotations
 
-import asyncio
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -23,7 +22,6 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
     ContainerExited,
     ContainerStarted,
-    ContainerUsage,
     FileData,
     ForgetContainer,
     KillContainer,
@@ -43,7 +41,7 @@ from .isolator import BaseIsolator, Contribution, Isolation, IsolatorError, Limi
 from .paths import make_sandboxes
 from .preparation import Preparation, Sandbox, queue_of
 from .threads import Threads
-from .usage import measure
+from .usage import Measurements
 
 MAX_CONTAINERS = 100_000
 """Maximum tracked containers. Further launches fail. (Equals AgentSettings.max_tasks.)"""
@@ -52,8 +50,6 @@ MAX_PREPARING = 1_000
 """Maximum containers being prepared on threads. Further launches fail."""
 
 PREPARE_THREADS = 4
-MAX_MEASUREMENTS_WAITING = 4
-"""Maximum pending MeasureContainers requests. Further ones get an empty reply."""
 
 
 NO_FRAMEWORK = FrameworkId("")
@@ -83,8 +79,6 @@ class ProcessContainerizer:
         self._table = ContainerTable(self._work_dir / "launcher", self._isolation, launcher_idle_s)
         self._client, self._containers = self._table.client, self._table.containers
         self._preparing: dict[Container, str] = {}
-        self._measuring = 0
-        self._closed = False
 
     # -- the port ---------------------------------------------------------------------------------------------------
 
@@ -94,9 +88,9 @@ class ProcessContainerizer:
         self._outlet = outlet
         self._reporter = ExitReporter(outlet, self._table.exits, self._exit_repeat_us)
         self._reporter.hold_back(True)
-        loop = asyncio.get_running_loop()
-        self._threads = Threads(loop, PREPARE_THREADS, "containerizer", lambda: self._closed)
-        self._cleaner = Cleaner(self._isolation, outlet, loop, self._exit_repeat_us, lambda: self._closed)
+        self._threads = Threads(PREPARE_THREADS, "containerizer")
+        self._measurements = Measurements(self._threads, self._reporter.send, self._isolation.usage)
+        self._cleaner = Cleaner(self._isolation, outlet, self._exit_repeat_us)
         make_sandboxes(self._work_dir)
         self._isolation.start(self)
         self._table.start(outlet, self._reporter, self._cleaner)
@@ -112,7 +106,6 @@ class ProcessContainerizer:
     def close(self) -> None:
         """Disconnect from the launcher, which keeps running while it has running containers."""
         self.on_flush()
-        self._closed = True
         self._reporter.close()
         for container in self._containers.values():
             if container.preparing:
@@ -142,18 +135,15 @@ class ProcessContainerizer:
             self._reporter.send(failed)
         elif known is not None:
             known.launch = known.launch or message
-            self._report_state(container_id, known)
+            if known.pid:
+                self._reporter.send(ContainerStarted(container_id, known.pid))
+            if known.exit is not None:
+                self._reporter.send(known.exit)
         elif len(self._containers) >= MAX_CONTAINERS:
             self._table.fail(container_id, "spawn", f"this agent holds {MAX_CONTAINERS} containers, its bound")
         else:
             self._table.add(message)
             self._prepare(message)
-
-    def _report_state(self, container_id: ContainerId, container: Container) -> None:
-        if container.pid:
-            self._reporter.send(ContainerStarted(container_id, container.pid))
-        if container.exit is not None:
-            self._reporter.send(container.exit)
 
     def _prepare(self, message: LaunchContainer) -> None:
         """Prepare and launch the container. Preparation runs on a thread if it may block."""
@@ -284,29 +274,11 @@ class ProcessContainerizer:
     # -- measuring -----------------------------------------------------------------------------------------------------
 
     def _on_measure(self, message: MeasureContainers) -> None:
-        if self._measuring >= MAX_MEASUREMENTS_WAITING:
-            self._reporter.send(ContainerUsage((), message.operation_id))
-            return
-        pids = {
-            container_id: container.pid
-            for container_id in message.container_ids
-            if (container := self._containers.get(container_id)) is not None and container.exit is None
-        }
-        now_us = self._outlet.now_us()
-        self._measuring += 1
+        self._measurements.answer(message, self._pid_of, self._outlet.now_us())
 
-        def work() -> ContainerUsage:
-            try:
-                usages = tuple(self._isolation.usage(usage) for usage in measure(pids, now_us))
-            except OSError:
-                usages = ()  # the measurement failed; the next one may succeed
-            return ContainerUsage(usages, message.operation_id)
-
-        self._threads.run(work, self._on_measured)
-
-    def _on_measured(self, usage: ContainerUsage) -> None:
-        self._measuring -= 1
-        self._reporter.send(usage)
+    def _pid_of(self, container_id: ContainerId) -> int:
+        container = self._containers.get(container_id)
+        return 0 if container is None or container.exit else container.pid
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,

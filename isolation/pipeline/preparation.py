@@ -21,6 +21,7 @@ import msgspec
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
+from ..images.errors import FULL_ERRNOS
 from ..privacy.plan import with_privacy
 from .command import CommandError, Owner, argv_of, directory_of, environment_of, host_identity, limits_of, owner_of
 from .fetch import Sources, fetch
@@ -29,8 +30,6 @@ from .isolator import Contribution, Isolation, IsolatorError, context_of
 from .paths import make_sandbox, sandbox_of
 from .records import ExecContexts
 from .volumes import link_volumes, make_group_volumes
-
-_FULL = (28, 122)  # ENOSPC, EDQUOT
 
 
 def queue_of(launch: LaunchContainer) -> str:
@@ -69,9 +68,7 @@ class Preparation:
         """Create the container's directory with the correct owner. Raises IsolatorError."""
         try:
             path = sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
-            container = launch.command.container
-            in_image = container is not None and bool(container.image)  # if so, the user is resolved in the image
-            owner = None if in_image else owner_of(launch.command.user)
+            owner = None if launch.command.image else owner_of(launch.command.user)  # an image resolves its own user
             make_sandbox(path)
             if owner is not None:
                 os.chown(path, owner.user_id, owner.group_id)
@@ -80,7 +77,7 @@ class Preparation:
         except CommandError as error:
             raise IsolatorError("spawn", str(error)) from None
         except OSError as error:
-            reason = "full" if error.errno in _FULL else "host" if error.errno == errno.ENOENT else "sandbox"
+            reason = "full" if error.errno in FULL_ERRNOS else "host" if error.errno == errno.ENOENT else "sandbox"
             text = f"cannot make the sandbox: {error.strerror}: {error.filename}"
             raise IsolatorError(reason, text) from None
         return Sandbox(path, owner)
@@ -133,13 +130,8 @@ class Preparation:
         if (reader := host_identity(launch)) is not None:
             rights = (reader.user_id, min(reader.groups), reader)
         with contextlib.ExitStack() as stack:
-            sources = self._sources._replace(
-                private=launch.private,
-                is_of_a_team=launch.is_of_a_team,
-                connects_as_user=bool(launch.team_name),
-                avoids_loopback=launch.avoids_loopback,
-                outlet=functools.cache(lambda: stack.enter_context(self._isolation.outlet(launch))),
-            )
+            outlet = functools.cache(lambda: stack.enter_context(self._isolation.outlet(launch)))
+            sources = self._sources.of(launch)._replace(is_of_a_team=launch.is_of_a_team, outlet=outlet)
             fetch(uris, sandbox.path, cancelled, rights, launch.resources.disk_bytes(), sources, launch.principal)
 
     def fields(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> dict[str, Any]:

@@ -15,7 +15,7 @@ import errno
 import hashlib
 import os
 import time
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any, Generic, TypeVar
 
@@ -82,6 +82,7 @@ class ExecContexts:
         return self._directory / directory_name("container_id", container_id)
 
 
+K = TypeVar("K", int, str)
 R = TypeVar("R", bound=msgspec.Struct)
 
 MAX_RECORD_BYTES = 1 << 20
@@ -95,6 +96,41 @@ _REPAIR = "remove it when its container has ended, as each has after a restart o
 
 def _host_started_s() -> float:
     return time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+class Pool(Generic[K]):
+    """Tracks the exclusive owners of a host's `units`, such as processors or GPUs. Pure: its user persists them as
+    `Assigned`, and `recover` restores them."""
+
+    def __init__(self, units: Iterable[K]) -> None:
+        self._units: list[K] = sorted(units)
+        #: Only the assigned units, so that a launch without any costs nothing.
+        self._owners: dict[K, str] = {}
+
+    def units_of(self, owner: str) -> tuple[K, ...]:
+        """The units of `owner`, sorted."""
+        return tuple(sorted(unit for unit, other in self._owners.items() if other == owner))
+
+    @property
+    def unassigned(self) -> tuple[K, ...]:
+        """The units without an owner, sorted."""
+        return tuple(unit for unit in self._units if unit not in self._owners)
+
+    def release(self, owner: str) -> bool:
+        """Release the units of `owner`. Returns whether it had any."""
+        held = self.units_of(owner)
+        for unit in held:
+            del self._owners[unit]
+        return bool(held)
+
+    def recover(self, assigned: Mapping[str, Iterable[K]]) -> dict[str, tuple[K, ...]]:
+        """Restore the assignments (owner -> units) after a restart. Returns, by owner, the units that were not
+        restored because they are no longer usable or are also recorded for another owner."""
+        lost: dict[str, tuple[K, ...]] = {}
+        for owner, units in assigned.items():
+            if gone := [one for one in units if one not in self._units or self._owners.setdefault(one, owner) != owner]:
+                lost[owner] = tuple(gone)
+        return lost
 
 
 class Assigned(msgspec.Struct, frozen=True):

@@ -15,20 +15,21 @@ T = TypeVar("T")
 class Threads:
     """A lazily created thread pool. Call `run` and `close` on the loop's thread, and `on_loop` on any thread.
 
-    Callers must bound the queued work. Once `closed` is set, results are discarded.
+    Callers must bound the queued work. `loop` defaults to the one that runs at the first call of `run`.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, count: int, name: str, closed: Callable[[], bool]) -> None:
+    def __init__(self, count: int, name: str, loop: asyncio.AbstractEventLoop | None = None) -> None:
         self._loop = loop
         self._count = count
         self._name = name
-        self._closed = closed
+        self.is_closed = False
         self._pools: dict[str, ThreadPoolExecutor] = {}
         self._unfinished: Counter[str] = Counter()
 
     def run(self, work: Callable[[], T], then: Callable[[T], None] | None = None, queue: str = "") -> None:
         """Call `work` on a thread, then `then` with its result on the loop, unless the pool is closed by then. `work`
         must not raise: the exception would be lost. A named `queue` has threads of its own while it has work."""
+        self._loop = self._loop or asyncio.get_running_loop()
         if queue not in self._pools:
             self._pools[queue] = ThreadPoolExecutor(self._count, thread_name_prefix=self._name)
 
@@ -56,10 +57,11 @@ class Threads:
         """Schedule `call` on the loop; it is skipped after `close`. Returns False if the loop is already closed."""
 
         def unless_closed() -> None:
-            if not self._closed():
+            if not self.is_closed:
                 call()
 
-        if not self._closed():
+        if not self.is_closed:
+            assert self._loop is not None
             try:
                 self._loop.call_soon_threadsafe(unless_closed)
             except RuntimeError:
@@ -67,6 +69,7 @@ class Threads:
         return True
 
     def close(self, *, wait: bool = False) -> None:
-        """Cancel queued work. With `wait`, block until running work finishes."""
+        """Cancel queued work and discard all results. With `wait`, block until running work finishes."""
+        self.is_closed = True
         for pool in self._pools.values():
             pool.shutdown(wait=wait, cancel_futures=True)

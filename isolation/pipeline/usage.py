@@ -3,13 +3,51 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from ...protocol.ids import ContainerId
-from ...protocol.messages.containers import Usage
+from ...protocol.messages.containers import ContainerUsage, MeasureContainers, Usage
+from .threads import Threads
 
 MAX_PROCESSES = 20_000
 """Maximum processes read per measurement. Beyond this, usage is underreported."""
+
+
+MAX_WAITING = 4
+"""Maximum pending MeasureContainers requests. Further ones get an empty reply."""
+
+
+class Measurements:
+    """Answers MeasureContainers on `threads`. `refine` adds what else is known about a container's usage."""
+
+    def __init__(
+        self,
+        threads: Threads,
+        send: Callable[[ContainerUsage], None],
+        refine: Callable[[Usage], Usage] = lambda one: one,
+    ) -> None:
+        self._threads, self._send, self._refine = threads, send, refine
+        self._waiting = 0
+
+    def answer(self, request: MeasureContainers, pid_of: Callable[[ContainerId], int], now_us: int) -> None:
+        """Send the usage later. `pid_of` returns a container's main process; 0 if it does not run."""
+        if self._waiting >= MAX_WAITING:
+            self._send(ContainerUsage((), request.operation_id))
+            return
+        pids = {container_id: pid_of(container_id) for container_id in request.container_ids}
+
+        def work() -> tuple[Usage, ...]:
+            try:
+                return tuple(map(self._refine, measure(pids, now_us)))
+            except OSError:
+                return ()  # the next measurement may succeed
+
+        def then(usages: tuple[Usage, ...]) -> None:
+            self._waiting -= 1
+            self._send(ContainerUsage(usages, request.operation_id))
+
+        self._waiting += 1
+        self._threads.run(work, then)
 
 
 def measure(pids: Mapping[ContainerId, int], now_us: int) -> tuple[Usage, ...]:

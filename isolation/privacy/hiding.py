@@ -16,7 +16,7 @@ from typing import Any
 
 from ..confinement import syscalls as linux_calls
 from ..inside import make_inside, open_inside
-from ..launcher.spawn import SpawnError
+from ..launcher.spawn import SpawnError, step
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
@@ -103,7 +103,7 @@ def enter_landlock_domain(*, required: bool) -> None:
             fix = "give the task another Unix user, or start the agent with --confine-all"
             raise SpawnError("spawn", f"a task of root needs Landlock (Linux 5.19) to hide other processes; {fix}")
         return
-    try:
+    with step("enter a Landlock domain"):
         handled = struct.pack("3Q", 0, 0, _SCOPE_SIGNAL) if version >= _ABI_SCOPES else struct.pack("Q", _ACCESS_REFER)
         ruleset = linux_calls.syscall(_CREATE_RULESET, ctypes.create_string_buffer(handled), len(handled), 0)
         if version < _ABI_SCOPES:  # a ruleset must handle something, which this rule allows again
@@ -111,5 +111,3 @@ def enter_landlock_domain(*, required: bool) -> None:
             linux_calls.syscall(_ADD_RULE, ruleset, _RULE_PATH_BENEATH, ctypes.create_string_buffer(rule), 0)
         linux_calls.syscall(_RESTRICT_SELF, ruleset, 0)
         os.close(ruleset)
-    except OSError as error:
-        raise SpawnError("spawn", f"cannot enter a Landlock domain: {error.strerror}") from None

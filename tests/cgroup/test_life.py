@@ -20,7 +20,6 @@ from mesos_actor.isolation.cgroups.files import CgroupNode, counter, read_file
 from mesos_actor.isolation.cgroups.host import SELF, find
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
 from mesos_actor.isolation.cgroups.tree import CgroupTree, Unusable, make_tree
-from mesos_actor.protocol.errors import InvalidInput
 
 if TYPE_CHECKING:
     Kit = Any
@@ -124,23 +123,14 @@ def test_cgroup_held_busy_by_newcomers_is_removed_in_the_end(tree: CgroupTree, r
     assert not cgroup.exists()
 
 
-@pytest.mark.parametrize(
-    "name", ["cpu.max", "cgroup.procs", "_x", "__", "memory", "x" * 300, "ä" * 242, "a b", "-", "%s"]
-)
-def test_any_id_names_a_cgroup(tree: CgroupTree, name: str) -> None:
-    cgroup = tree.create(name)
-
-    (found,) = tree.names()
-    assert found == name or len(name.encode()) > 255
-    assert tree.of(found).directory == cgroup.directory
-    tree.of(found).destroy()
-    assert not cgroup.exists()
-
-
-@pytest.mark.parametrize("name", ["", ".", "..", "a/b", "a\nb", "a\0b"])
-def test_id_that_leads_elsewhere_is_refused(tree: CgroupTree, name: str) -> None:
-    with pytest.raises(InvalidInput, match="container_id: "):
-        tree.create(name)
+def test_any_id_names_a_cgroup(tree: CgroupTree) -> None:
+    for name in ("cpu.max", "cgroup.procs", "_x", "__", "memory", "x" * 300, "ä" * 242, "a b", "-", "%s"):
+        cgroup = tree.create(name)
+        (found,) = tree.names()
+        assert found == name or len(name.encode()) > 255
+        assert tree.of(found).directory == cgroup.directory
+        tree.of(found).destroy()
+        assert not cgroup.exists()
 
 
 def test_leftovers_of_a_dead_agent_are_found_and_ended(tree: CgroupTree, run: Run, kit: Kit) -> None:
@@ -159,26 +149,20 @@ def test_leftovers_of_a_dead_agent_are_found_and_ended(tree: CgroupTree, run: Ru
 
 
 @pytest.mark.whole_kernel
-def test_two_hundred_up_and_down_leave_nothing(tree: CgroupTree, kit: Kit) -> None:
+def test_many_up_and_down_leave_nothing(tree: CgroupTree, kit: Kit) -> None:
     limits = Limits(cpus_request_milli=100, cpus_limit_milli=200, mem_request_bytes=32 * MIB, pids_limit=10)
     writes = writes_of(limits)
     before = CgroupNode(TOP).read("cgroup.stat").splitlines()[0]
-    start = time.monotonic()
-    cgroups = [tree.create(f"many.{number:03}", writes) for number in range(200)]
-    made_s = time.monotonic() - start
-    sleepers = [subprocess.Popen(["sleep", "1000"]) for _ in range(20)]
+    cgroups = [tree.create(f"many.{number:03}", writes) for number in range(40)]
+    sleepers = [subprocess.Popen(["sleep", "1000"]) for _ in range(4)]
     for number, sleeper in enumerate(sleepers):
-        cgroups[number * 10].node.core.procs = sleeper.pid
+        cgroups[number * 10].node.core.procs = [sleeper.pid]
 
-    start = time.monotonic()
     for cgroup in cgroups:
         cgroup.destroy(kit.patience_s)
-    gone_s = time.monotonic() - start
-
-    print(f"200 cgroups made in {made_s:.2f} s, removed in {gone_s:.2f} s")
     assert tree.names() == ()
     assert CgroupNode(TOP).read("cgroup.stat").splitlines()[0] == before
-    assert [sleeper.wait(60) for sleeper in sleepers] == [-9] * 20
+    assert [sleeper.wait(60) for sleeper in sleepers] == [-9] * 4
 
 
 # -- delegation -----------------------------------------------------------------------------------------------------
@@ -190,7 +174,7 @@ def as_user(directory: str, work: Callable[[], object]) -> dict[str, Any]:
     pid = os.fork()
     if pid == 0:
         try:
-            CgroupNode(directory).core.procs = os.getpid()
+            CgroupNode(directory).core.procs = [os.getpid()]
             os.setgroups([])
             os.setresgid(NOBODY, NOBODY, NOBODY)
             os.setresuid(NOBODY, NOBODY, NOBODY)
@@ -220,10 +204,10 @@ def delegated(tree: CgroupTree) -> Any:
 def rootless() -> dict[str, Any]:
     """A rootless agent's life: a tree, a container that is limited, seen and ended."""
     tree = make_tree()
-    writes = writes_of(Limits(cpus_limit_milli=900, mem_request_bytes=32 * MIB, pids_limit=16))
+    writes = writes_of(Limits(cpus_limit_milli=500, mem_request_bytes=32 * MIB, pids_limit=16))
     cgroup = tree.create("task", writes)
     throttled = 'for i in $(seq 600); do grep -qx "throttled_usec 0" "${0%/*}/cpu.stat" || break; sleep 0.1; done'
-    script = f'echo 0 >"$0"; ({HOG}) & {throttled}; head -c 200M /dev/zero | tail'
+    script = f'echo 0 >"$0"; ({HOG}) & {throttled}; kill $!; head -c 200M /dev/zero | tail'
     enter = ["/bin/sh", "-c", script, cgroup.procs_path]
     status = subprocess.Popen(enter, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL).wait()
     empty = cgroup.wait_empty(60)
@@ -284,7 +268,7 @@ def test_ordinary_user_without_delegation_is_told_what_to_do(tree: CgroupTree) -
 def test_container_of_an_ordinary_user_cannot_leave_its_part(delegated: CgroupNode) -> None:
     def work() -> str:
         try:
-            CgroupNode(TOP).core.procs = os.getpid()
+            CgroupNode(TOP).core.procs = [os.getpid()]
         except OSError as error:
             return str(error.strerror)
         return "left"

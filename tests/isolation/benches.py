@@ -191,7 +191,9 @@ class RealBench:
             client._closed = True
             client._hang_up()
             os.close(client._descriptor)
-        setattr(self.port, "_closed", True)  # noqa: B010 - what the dead process would have done is not done
+        if isinstance(self.port, ProcessContainerizer):  # what the dead process would have done is not done
+            self.port._threads.close()
+            self.port._cleaner.close()
 
     def sandbox(self, container_id: str) -> Path:
         return self.work_dir / "sandboxes" / FRAMEWORK / container_id

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.isolation import composing, containerizers
+from mesos_actor.isolation import composing
+from mesos_actor.isolation import composing as containerizers
 from mesos_actor.isolation.composing import ComposingContainerizer
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.docker import engine as docker_engine

@@ -34,7 +34,7 @@ class FileDatabase:
         self._is_closed = False
         self._deadline_s = 0.0
         loop = asyncio.get_running_loop()
-        self._threads = {reading: Threads(loop, 1, "history", lambda: self._is_closed) for reading in (False, True)}
+        self._threads = {reading: Threads(1, "history", loop) for reading in (False, True)}
         self._connections: dict[bool, sqlite3.Connection] = {}
 
     def connect(self, reading: bool) -> sqlite3.Connection:

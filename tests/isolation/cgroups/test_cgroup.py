@@ -83,7 +83,7 @@ def test_each_format_is_read(cgroup: Cgroup) -> None:
 
 def test_each_format_is_written(cgroup: Cgroup) -> None:
     node = cgroup.node
-    node.core.procs = 4_711
+    node.core.procs = [4_711]
 
     assert node.read("cgroup.procs").startswith("4711")
 

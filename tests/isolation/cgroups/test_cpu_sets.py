@@ -332,9 +332,9 @@ class Pool(RuleBasedStateMachine):
     @invariant()
     def everything_is_somebodys_or_shared(self) -> None:
         held = [number for numbers in self.model.values() for number in numbers]
-        assert sorted([*held, *self.pool.shared]) == list(range(8))
+        assert sorted([*held, *self.pool.unassigned]) == list(range(8))
         assert self.pool.is_whole == (not held)
-        assert {name: self.pool.held(name) for name in self.model} == self.model
+        assert {name: self.pool.units_of(name) for name in self.model} == self.model
 
 
 TestPool = Pool.TestCase
@@ -352,14 +352,14 @@ def test_refusal_counts_the_processors_and_names_no_container() -> None:
         pool.assign("b", 2, keep=1)
     with pytest.raises(NotEnoughProcessors, match=r"^1 processors wanted, 0 of 0 can be had$"):
         ProcessorPool(()).assign("a", 1)
-    assert (pool.held("a"), pool.shared) == ((0, 1), (2, 3))
+    assert (pool.units_of("a"), pool.unassigned) == ((0, 1), (2, 3))
 
 
 def test_processor_that_is_gone_or_anothers_is_lost() -> None:
     pool = ProcessorPool(TWO_NODES[:2])
 
     assert pool.recover({"a": (0, 5), "b": (0, 1)}) == {"a": (5,), "b": (0,)}
-    assert (pool.held("a"), pool.held("b")) == ((0,), (1,))
+    assert (pool.units_of("a"), pool.units_of("b")) == ((0,), (1,))
 
 
 @given(st.sets(st.integers(0, 600), min_size=1))

@@ -137,7 +137,7 @@ def test_whole_ones_are_given_and_taken_back() -> None:
     assert addresses(pool.assign("a", 3)) == [0, 1, 3]
     pool.release("a")
     pool.release("a")
-    assert (pool.free, pool.held("a"), addresses(pool.held("b"))) == (3, (), [2])
+    assert (len(pool.unassigned), pool.held("a"), addresses(pool.held("b"))) == (3, (), [2])
 
 
 def test_too_many_change_nothing() -> None:
@@ -157,7 +157,7 @@ def test_recovery_keeps_what_is_still_there() -> None:
     zero, one, gone = "0000:00:00.0", "0000:01:00.0", "0000:ff:00.0"
 
     assert pool.recover({"a": [one, gone], "b": [one, zero]}) == {"a": (gone,), "b": (one,)}
-    assert (addresses(pool.held("a")), addresses(pool.held("b")), pool.free) == ([1], [0], 0)
+    assert (addresses(pool.held("a")), addresses(pool.held("b")), len(pool.unassigned)) == ([1], [0], 0)
 
 
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 5)), max_size=20))
@@ -168,9 +168,9 @@ def test_no_gpu_has_two_owners_and_none_is_lost(steps: list[tuple[str, int]]) ->
         try:
             assert len(pool.assign(name, count)) == count
         except NotEnoughGpus:
-            assert count - len(pool.held(name)) > pool.free
+            assert count - len(pool.held(name)) > len(pool.unassigned)
         held = [gpu.address for other in "abc" for gpu in pool.held(other)]
-        assert len(held) == len(set(held)) == 4 - pool.free
+        assert len(held) == len(set(held)) == 4 - len(pool.unassigned)
         assert {other: pool.held(other) for other in before} == before
 
 

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Generator
 from typing import IO, Any
 
-from mesos_actor.isolation.docker.engine import EngineError
+from mesos_actor.isolation.docker.engine import Engine, EngineError
 from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
 
 TERM, KILL = 15, 9
@@ -30,7 +30,7 @@ class PretendedContainer:
         self.ended.set()
 
 
-class PretendedEngine:
+class PretendedEngine(Engine):
     """One for all threads. `away`: it cannot be reached. Programs: those of the conformance suite, by their name; each
     is the process `pid`."""
 

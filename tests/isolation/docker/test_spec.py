@@ -138,7 +138,7 @@ def test_everything_at_once() -> None:
     env = {"A": "1", "MESOS_SANDBOX": "no"}
     command = Command(("serve", "-x"), env=env, user="1000:5", container=spec, rlimits=(RLimit("core", 0, -1),))
 
-    assert parameters(command, "cpus:0.5;mem:64;pids:20", init=True) == {
+    assert parameters(command, "cpus:0.5;mem:64;pids:20") == {
         "Image": "app:1",
         "Cmd": ["serve", "-x"],
         "User": "1000:5",
@@ -158,7 +158,6 @@ def test_everything_at_once() -> None:
             ],
             "ReadonlyRootfs": True,
             "RestartPolicy": {"Name": "no"},
-            "Init": True,
             "CpuShares": 512,
             "Memory": 64 << 20,
             "MemorySwap": 64 << 20,

@@ -9,7 +9,6 @@ import json
 import os
 import stat
 import tarfile
-import threading
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -50,7 +49,7 @@ def archive(*members: tuple[tarfile.TarInfo, bytes], form: int = tarfile.PAX_FOR
 def unpack(data: bytes, path: Path, **options: Any) -> Unpacked:
     limits = UnpackLimits(**options)
     path.mkdir(exist_ok=True)
-    return LayerUnpacker(str(path), WHAT, limits, threading.Event()).run(TarReader(io.BytesIO(data), WHAT))
+    return LayerUnpacker(str(path), WHAT, limits).run(TarReader(io.BytesIO(data), WHAT))
 
 
 def sha(data: bytes) -> str:

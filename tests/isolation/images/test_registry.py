@@ -13,7 +13,7 @@ from urllib.parse import parse_qs, urlsplit
 
 import pytest
 
-from mesos_actor.isolation.images.errors import Cancelled, ImageError
+from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.manifest import decoded
 from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, credentials_of
 from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
@@ -119,10 +119,10 @@ Pull = Callable[..., StoredImage]
 
 @pytest.fixture
 def pull(registry: Registry, store: ImageStore) -> Pull:
-    def pulling(tag: str = ":v1", cancelled: threading.Event | None = None, **options: Any) -> StoredImage:
+    def pulling(tag: str = ":v1", **options: Any) -> StoredImage:
         reference = parse_image_reference(f"{registry.host}/team/app{tag}")
-        source = RegistrySource(reference, RegistryOptions(**{"pause_s": 0.001, **options}), cancelled)
-        return store.add(source, str(reference), cancelled)
+        source = RegistrySource(reference, RegistryOptions(**{"pause_s": 0.001, **options}))
+        return store.add(source, str(reference))
 
     return pulling
 
@@ -318,10 +318,6 @@ def test_contents_that_are_not_as_promised(pull: Pull, registry: Registry) -> No
 def test_pull_has_an_end(pull: Pull, registry: Registry) -> None:
     with pytest.raises(ImageError, match="takes more than 0 s for it"):
         pull(timeout_s=0.0)
-    cancelled = threading.Event()
-    cancelled.set()
-    with pytest.raises(Cancelled):
-        pull(cancelled=cancelled)
     assert registry.requests == []
 
 

@@ -17,7 +17,7 @@ import zstandard
 
 from mesos_actor.isolation.confinement.plan import MAX_OPTION_BYTES
 from mesos_actor.isolation.images.blob import Blob, UnpackLimits
-from mesos_actor.isolation.images.errors import Cancelled, ImageError
+from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.manifest import ImageConfig
 from mesos_actor.isolation.images.rootfs import copy_rootfs
 from mesos_actor.isolation.images.source import LayerBlob, Resolved, disk_source
@@ -25,7 +25,6 @@ from mesos_actor.isolation.images.store import (
     ImageCaches,
     ImageFacts,
     ImageStore,
-    LayerFacts,
     StoredImage,
     fair_level,
     to_remove,
@@ -82,7 +81,7 @@ def names(root: Path) -> dict[str, int]:
     return {path.name: sum(1 for _ in path.iterdir()) for path in root.iterdir() if path.is_dir()}
 
 
-EMPTY = {"layers": 0, "s": 0, "images": 0, "names": 0, "holds": 0, "staging": 0, "empty": 0}
+EMPTY = {"layers": 0, "s": 0, "images": 0, "names": 0, "holds": 0, "staging": 0}
 
 
 def test_image_is_found_by_its_name_and_its_layers_are_shared(store: ImageStore, tmp_path: Path) -> None:
@@ -332,10 +331,6 @@ def test_one_unpacking_at_a_time(store: ImageStore) -> None:
     assert slow.entered.wait(10)
 
     assert store.collect(0).busy
-    cancelled = threading.Event()
-    cancelled.set()
-    with pytest.raises(Cancelled):
-        store.add(MemorySource(OTHER), "x", cancelled)
     threads.append(threading.Thread(target=lambda: found.append(store.add(second, "b"))))
     threads[1].start()
     slow.go_on.set()
@@ -356,7 +351,7 @@ def test_images_of_both_kinds_of_files(store: ImageStore, tmp_path: Path) -> Non
 
 
 def test_what_goes_first() -> None:
-    layers = [LayerFacts("base", 10), LayerFacts("a", 5), LayerFacts("b", 5), LayerFacts("orphan", 100)]
+    layers = {"base": 10, "a": 5, "b": 5, "orphan": 100}
     images = [ImageFacts("A", ("base", "a"), 2, False), ImageFacts("B", ("base", "b"), 1, False)]
 
     assert to_remove(images, layers, 1_000) == ([], ["orphan"], 100)

@@ -8,16 +8,15 @@ import os
 import stat
 import subprocess
 import tarfile
-import threading
 from pathlib import Path
 
 import pytest
 
 from mesos_actor.isolation.images.blob import UnpackLimits
 from mesos_actor.isolation.images.directory import is_whiteout
-from mesos_actor.isolation.images.errors import Cancelled, ImageError
+from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.tar import TarReader
-from mesos_actor.isolation.images.unpack import LayerOrder, LayerUnpacker, unpack_here, unpack_in_helper
+from mesos_actor.isolation.images.unpack import LayerOrder, unpack_here, unpack_in_helper
 from tests.isolation.images.image_files import WHAT, archive, link, member, sha, tree_of, unpack
 
 # A process of its own unpacks a layer to the same as a thread of ours, and fails in the same words.
@@ -39,8 +38,8 @@ def order(path: Path, blob: bytes, layer: bytes = LAYER, **limits: int) -> Layer
 
 def test_both_unpack_the_same(tmp_path: Path) -> None:
     blob = gzip.compress(LAYER)
-    here = unpack_here(io.BytesIO(blob), order(tmp_path / "here", blob), threading.Event())
-    apart = unpack_in_helper(io.BytesIO(blob), order(tmp_path / "apart", blob), threading.Event())
+    here = unpack_here(io.BytesIO(blob), order(tmp_path / "here", blob))
+    apart = unpack_in_helper(io.BytesIO(blob), order(tmp_path / "apart", blob))
 
     assert apart == here
     assert tree_of(tmp_path / "apart") == tree_of(tmp_path / "here")
@@ -52,19 +51,11 @@ def test_both_refuse_the_same_in_the_same_words(tmp_path: Path) -> None:
         # More than a pipe holds: what is read no further must not hold up whoever passes it on.
         big = archive(member("f", os.urandom(1 << 20) if number else bytes(1 << 20)))
         with pytest.raises(ImageError) as caught:
-            unpack_layer(io.BytesIO(big), order(tmp_path / str(number), big, big, max_bytes=10), threading.Event())
+            unpack_layer(io.BytesIO(big), order(tmp_path / str(number), big, big, max_bytes=10))
         told.append(str(caught.value))
 
     assert told[0] == told[1]
     assert "more than 10 bytes" in told[0]
-
-
-def test_what_is_not_wanted_any_more_ends(tmp_path: Path) -> None:
-    cancelled = threading.Event()
-    cancelled.set()
-
-    with pytest.raises(Cancelled):
-        unpack_in_helper(io.BytesIO(LAYER), order(tmp_path / "x", LAYER), cancelled)
 
 
 @pytest.fixture
@@ -314,15 +305,6 @@ def test_device_nodes_are_left_out_and_counted(root: Path) -> None:
 
     assert unpack(archive(member("dev/"), null, disk, hiding, member("x", b"")), root).skipped == {"device nodes": 3}
     assert sorted(tree_of(root)) == ["dev", "x"]
-
-
-def test_cancelled_unpacking_stops(root: Path) -> None:
-    cancelled = threading.Event()
-    cancelled.set()
-    root.mkdir()
-
-    with pytest.raises(Cancelled):
-        LayerUnpacker(str(root), WHAT, cancelled=cancelled).run(TarReader(io.BytesIO(archive(member("x", b""))), WHAT))
 
 
 @pytest.mark.parametrize(

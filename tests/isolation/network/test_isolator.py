@@ -6,7 +6,6 @@ import os
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -406,13 +405,9 @@ class Tracking(PretendedNetwork):
     def is_local(self, address: str) -> bool:
         return address == HOST
 
-    def sweep(self, after_s: float = 60) -> list[str]:
-        """Returns the terminated containers."""
+    def sweep(self, after_s: float = 60) -> list[tuple[str, str]]:
         self.now_s += after_s
-        watch = Mock()
-        for action in self.sweeper.sweep():
-            action(watch)
-        return [call.args[0] for call in watch.limit.call_args_list]
+        return self.sweeper.sweep()
 
 
 def opened(number: int, count: int = 1, is_closed: bool = False) -> list[Connection]:

@@ -9,6 +9,7 @@ import io
 import os
 import select
 import socket
+import ssl
 import stat
 import subprocess
 import tempfile
@@ -28,7 +29,7 @@ from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.features.mesos_api.conversion.translation import uri_of
 from mesos_actor.isolation.images.errors import ImageError
 from mesos_actor.isolation.images.source import open_regular
-from mesos_actor.isolation.pipeline import archive_process, download_process
+from mesos_actor.isolation.pipeline import download_process, fetch_target
 from mesos_actor.isolation.pipeline import helper_process as apart
 from mesos_actor.isolation.pipeline.fetch import Downloads, Reader, Sources, fetch
 from mesos_actor.isolation.pipeline.helper_process import FetchError
@@ -42,6 +43,7 @@ from tests.isolation.images.image_files import archive, link, member
 
 OK = b"200 OK\r\n\r\n"
 NEVER = threading.Event()
+NO_TLS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # the default one reads all certificates of the host
 
 
 class Server(TCPServer):
@@ -72,6 +74,18 @@ def server(monkeypatch: pytest.MonkeyPatch) -> Iterator[Server]:
         running.shutdown()
 
 
+@pytest.fixture
+def on_a_thread(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Download in this process, for tests that are about the cache and not about the helper."""
+
+    def run(program: str, order: dict[str, Any], file: Any, *_: object, is_file: bool) -> None:
+        download_process.download(order["url"], file, order["max_bytes"], order["stall_s"], NO_TLS)
+        file.flush()
+
+    monkeypatch.setattr(f"{Downloads.__module__}.run_in_helper", run)
+
+
+@pytest.mark.usefixtures("on_a_thread")
 def test_the_cache_shares_downloads_and_evicts_the_least_recently_used(server: Server, tmp_path: Path) -> None:
     downloads = Downloads(ContainerSettings(fetcher_cache_bytes=10))
 
@@ -85,6 +99,7 @@ def test_the_cache_shares_downloads_and_evicts_the_least_recently_used(server: S
     downloads.shrink(0)
 
 
+@pytest.mark.usefixtures("on_a_thread")
 def test_a_principal_that_fills_the_cache_evicts_its_own_files(server: Server, tmp_path: Path) -> None:
     downloads = Downloads(ContainerSettings(fetcher_cache_bytes=1_000))
     with patch("mesos_actor.isolation.pipeline.fetch.MAX_ENTRIES", 2):
@@ -95,6 +110,7 @@ def test_a_principal_that_fills_the_cache_evicts_its_own_files(server: Server, t
     downloads.shrink(0)
 
 
+@pytest.mark.usefixtures("on_a_thread")
 def test_the_small_quota_of_a_sandbox_does_not_empty_the_cache(server: Server, tmp_path: Path) -> None:
     """With project quotas, a sandbox reports its quota as the size of the file system."""
     downloads = Downloads(ContainerSettings(fetcher_cache_bytes=1_000))
@@ -105,6 +121,7 @@ def test_the_small_quota_of_a_sandbox_does_not_empty_the_cache(server: Server, t
     downloads.shrink(0)
 
 
+@pytest.mark.usefixtures("on_a_thread")
 def test_a_lowered_limit_evicts_even_if_no_new_file_is_cached(server: Server, tmp_path: Path) -> None:
     downloads = Downloads()
     for limit_bytes in (10, 10, 1):
@@ -113,6 +130,7 @@ def test_a_lowered_limit_evicts_even_if_no_new_file_is_cached(server: Server, tm
     assert server.paths == ["/a", "/a"]
 
 
+@pytest.mark.usefixtures("on_a_thread")
 def test_wrong_content_is_not_cached_and_a_query_is_not_shown(server: Server, tmp_path: Path) -> None:
     server.responses.append(OK + b"right")
     uri = parse_uri(f"{server.url}/a%20b?token=secret#sha256={hashlib.sha256(b'right').hexdigest()}")
@@ -202,6 +220,7 @@ def test_a_confined_task_gets_nothing_of_the_agents_process(tmp_path: Path) -> N
                 fetch([parse_uri(path)], str(tmp_path), NEVER, sources=Sources(shared_roots=()))
 
 
+@pytest.mark.usefixtures("on_a_thread")
 def test_principals_share_no_cached_file(server: Server, tmp_path: Path) -> None:
     server.responses.append(OK + b"newer")
     sources = Sources(Downloads(ContainerSettings()))
@@ -228,6 +247,7 @@ def test_a_download_counts_for_its_sandbox_from_its_start_until_it_is_closed(
     assert (file.closed, downloads.size_bytes(tmp_path)) == (True, 0)
 
 
+@pytest.mark.usefixtures("on_a_thread")
 def test_a_cached_file_needs_no_network(server: Server, tmp_path: Path) -> None:
     sources = Sources(Downloads(ContainerSettings()), outlet=(outlet := Mock(return_value=None)))
     for _ in range(2):
@@ -407,17 +427,17 @@ def test_memory_time_and_the_end_of_the_process_are_told(
     path = tmp_path / "a.tar"
     path.write_bytes(archive(member("f", b"x")))
     uri = Uri(str(path), extract=True)
-    monkeypatch.setattr(archive_process, "_PROGRAM", "import time; time.sleep(600)")
+    monkeypatch.setattr(fetch_target, "_PROGRAM", "import time; time.sleep(600)")
     monkeypatch.setattr(apart, "MAX_SECONDS", 0)
     with pytest.raises(FetchError, match="takes more than 0 s"):
         get(sandbox, uri)
     monkeypatch.setattr(apart, "MAX_SECONDS", 60)
-    monkeypatch.setattr(archive_process, "_PROGRAM", "raise SystemExit('no such thing')")
+    monkeypatch.setattr(fetch_target, "_PROGRAM", "raise SystemExit('no such thing')")
     with pytest.raises(FetchError, match="ended with status 1: no such thing"):
         get(sandbox, uri)
-    program = "from mesos_actor.isolation.pipeline import archive, archive_process; "
-    program += "archive.unpack = lambda *_: bytes(1 << 29); archive_process.main()"
-    monkeypatch.setattr(archive_process, "_PROGRAM", program)
+    program = "from mesos_actor.isolation.pipeline import archive; "
+    program += "archive.unpack = lambda *_: bytes(1 << 29); archive.main()"
+    monkeypatch.setattr(fetch_target, "_PROGRAM", program)
     with pytest.raises(FetchError, match="more than 256 MiB of memory"):
         get(sandbox, uri)
 
@@ -452,7 +472,7 @@ def test_a_special_file_is_refused_without_being_opened(sandbox: Path) -> None:
         assert libc.inotify_add_watch(events.fileno(), bytes(fifo), in_open) > 0
         os.close(os.open(fifo, os.O_PATH))
         if select.select([events], [], [], 0)[0]:
-            pytest.skip("this kernel reports O_PATH as an open")
+            pytest.skip("not applicable: this kernel reports O_PATH as an open")
 
         with pytest.raises(FetchError, match="not a regular file"):
             fetch([Uri(str(fifo))], str(sandbox), threading.Event())

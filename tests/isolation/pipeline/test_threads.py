@@ -11,7 +11,7 @@ from mesos_actor.isolation.pipeline.threads import Threads
 def test_a_result_comes_back_onto_the_loop() -> None:
     async def main() -> tuple[int, int]:
         done: asyncio.Future[tuple[int, int]] = asyncio.get_running_loop().create_future()
-        threads = Threads(asyncio.get_running_loop(), 1, "t", lambda: False)
+        threads = Threads(1, "t")
         threads.run(threading.get_ident, lambda worker: done.set_result((worker, threading.get_ident())))
         found = await done
         threads.close(wait=True)
@@ -27,10 +27,8 @@ def test_nothing_comes_back_after_the_close() -> None:
 
     async def main() -> list[str]:
         heard: list[str] = []
-        closed = threading.Event()
-        threads = Threads(asyncio.get_running_loop(), 1, "t", closed.is_set)
+        threads = Threads(1, "t", asyncio.get_running_loop())
         assert threads.on_loop(lambda: heard.append("on its way"))
-        closed.set()
         threads.run(lambda: "late", heard.append)
         threads.close(wait=True)
         await asyncio.sleep(0)
@@ -41,7 +39,7 @@ def test_nothing_comes_back_after_the_close() -> None:
 
 def test_a_thread_learns_that_the_loop_has_ended() -> None:
     loop = asyncio.new_event_loop()
-    threads = Threads(loop, 1, "t", lambda: False)
+    threads = Threads(1, "t", loop)
     loop.close()
 
     assert not threads.on_loop(lambda: None)
@@ -50,7 +48,7 @@ def test_a_thread_learns_that_the_loop_has_ended() -> None:
 def test_a_blocked_queue_delays_no_other() -> None:
     async def main() -> bool:
         released, done = threading.Event(), asyncio.Future[bool]()
-        threads = Threads(asyncio.get_running_loop(), 1, "t", lambda: False)
+        threads = Threads(1, "t")
         threads.run(lambda: released.wait(120), done.set_result, "slow")
         threads.run(released.set, None, "other")
         await done

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import pwd
@@ -95,7 +96,8 @@ def bench(monkeypatch: pytest.MonkeyPatch) -> Iterator[Bench]:
             if not thread.daemon:  # `close` does not wait for a running cleanup, which writes in the directory
                 thread.join()
         if launcher:
-            os.kill(launcher, signal.SIGKILL)
+            with contextlib.suppress(ProcessLookupError):  # it ends by itself once nothing runs
+                os.kill(launcher, signal.SIGKILL)
         shutil.rmtree((made.work_dir / "secrets").resolve(), ignore_errors=True)
 
 

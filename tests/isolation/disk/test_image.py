@@ -18,7 +18,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 @pytest.mark.parametrize(("files", "text"), [(["state.sqlite3"], "would hide its files"), ([], "give a smaller size")])
 def test_an_image_needs_an_empty_directory_and_free_space(tmp_path: Path, files: list[str], text: str) -> None:
     if not why_no_quotas(tmp_path):
-        pytest.skip("this file system has project quotas")
+        pytest.skip("not applicable: this file system has project quotas")
     for name in files:
         (tmp_path / name).touch()
 

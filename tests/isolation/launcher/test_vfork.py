@@ -22,7 +22,7 @@ RESET = (signal.SIGPIPE, signal.SIGHUP, signal.SIGTERM)
 def cgroup(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Iterator[str]:
     """A directory to be named as the cgroup. Any kernel does for all but the cgroup, so the clone goes without."""
     if platform.machine() != "x86_64":
-        pytest.skip("on x86-64 only")
+        pytest.skip("not applicable: on x86-64 only")
     monkeypatch.setattr(vfork, "_FLAGS", vfork._FLAGS & ~vfork._CLONE_INTO_CGROUP)
     monkeypatch.chdir(tmp_path)
     yield str(tmp_path)
@@ -139,6 +139,6 @@ def test_directory_that_is_no_cgroup_is_left_to_the_fork(tmp_path: Path) -> None
 
 def test_cgroup_that_is_gone_is_refused(tmp_path: Path) -> None:
     if platform.machine() != "x86_64":
-        pytest.skip("on x86-64 only")
+        pytest.skip("not applicable: on x86-64 only")
     with pytest.raises(vfork.CgroupRefused, match="No such file"):
         vfork.start("/bin/true", ["true"], {}, f"{tmp_path}/none", (), {}, RESET)

@@ -1,4 +1,4 @@
-"""The linux containerizer on a real kernel: all that every containerizer promises, then what only cgroups can."""
+"""The linux containerizer on a real kernel: the common promises in which cgroups take part, then what only they can."""
 
 from __future__ import annotations
 
@@ -33,7 +33,17 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, HugePages, RLimit, TaskLimits
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench, launch
-from tests.isolation.conformance import *  # noqa: F403 - the tests themselves
+from tests.isolation.conformance import (  # noqa: F401 - the tests themselves
+    test_container_that_nobody_asks_for_is_killed,
+    test_exit_status_is_told,
+    test_kill_ends_it_by_term,
+    test_kill_of_one_that_ignores_term_ends_it_after_the_grace,
+    test_port_of_the_host_that_is_not_its_own_is_not_published,
+    test_restarted_agent_finds_its_containers,
+    test_standard_input_arrives_once_and_in_order,
+    test_update_of_a_running_container_is_silent,
+    test_usage_tells_of_running_containers_only,
+)
 
 if TYPE_CHECKING:
     Kit = Any

@@ -1,40 +1,31 @@
-"""Tasks that fill their disk, on a real kernel: looked at, and counted by the project quotas of an ext4."""
+"""Tasks that fill their disk, on a real kernel: counted by the project quotas of an ext4."""
 
 from __future__ import annotations
 
+import os
 import subprocess
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
 from mesos_actor.isolation.disk.image import mount_image
-from mesos_actor.isolation.disk.isolator import DiskIsolator
 from mesos_actor.isolation.disk.limit import FIRST_PROJECT
 from mesos_actor.isolation.disk.quota import UNIT_BYTES, ProjectQuotas, why_no_quotas
 from mesos_actor.isolation.disk.volumes import VolumesPort
 from mesos_actor.isolation.linux import LinuxContainerizer
 from mesos_actor.isolation.pipeline.volumes import directory_of
 from mesos_actor.protocol.container_settings import ContainerSettings
-from mesos_actor.protocol.ids import ContainerId, OperationId
+from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
     ContainersRecovered,
-    ContainerStarted,
-    ContainerUsage,
-    ForgetContainer,
     KillContainer,
-    LaunchContainer,
-    MeasureContainers,
     RecoverContainers,
-    Usage,
 )
 from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory
-from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.resources.bundle import Resources
-from tests.isolation.benches import FRAMEWORK, RealBench
+from tests.isolation.disk.test_real_tasks import DiskBench
 
 pytestmark = pytest.mark.cgroup
 
@@ -42,56 +33,17 @@ MIB = 1 << 20
 HOG, NEIGHBOUR, HOLDER = ContainerId("hog.1"), ContainerId("neighbour.2"), ContainerId("holder.3")
 
 
-class DiskBench(RealBench):
-    def __init__(self, work_dir: Path) -> None:
-        def make(path: Path) -> LinuxContainerizer:
-            settings = ContainerSettings(disk_watch_interval_ms=500)
-            config = ContainerizerConfig(work_dir=path, executor_environment=lambda _: {}, settings=settings)
-            return LinuxContainerizer(config, launcher_idle_s=5, exit_repeat_us=10**9)
-
-        super().__init__(work_dir, make)
-
-    def drop_agent(self) -> None:
-        disk = self._disk()
-        super().drop_agent()
-        disk.close()
-
-    def _disk(self) -> DiskIsolator:
-        port: Any = self.port
-        (found,) = (one for one in port._isolation._isolators if isinstance(one, DiskIsolator))
-        return found
-
-    def shell(self, container_id: ContainerId, disk_mib: int, script: str) -> None:
-        resources = Resources.of(cpus=0.1, mem=64, disk=disk_mib)
-        self.send(LaunchContainer(container_id, FRAMEWORK, Command((script,), shell=True), resources))
-        self.expect(ContainerStarted, container_id)
-
-    def usage(self, container_id: ContainerId) -> Usage:
-        self.send(MeasureContainers((container_id,), OperationId("m")))
-        (usage,) = self.expect(ContainerUsage).usages
-        return usage
-
-    def forget(self, *container_ids: ContainerId) -> None:
-        """And wait until its isolators have."""
-        self.send(*(ForgetContainer(container_id) for container_id in container_ids))
-        disk = self._disk()
-        self.until(lambda: not set(container_ids) & set(disk._tracked), "taken back")
-        with disk._lock:  # a cleanup holds it until the container's quota is removed too
-            pass
-
-
 @pytest.fixture
-def make_bench(_only_in_the_machine: None) -> Iterator[Callable[[Path], DiskBench]]:
-    made: list[DiskBench] = []
+def bench(ext4: Path) -> Iterator[DiskBench]:
+    def make(path: Path) -> LinuxContainerizer:
+        settings = ContainerSettings(disk_watch_interval_ms=500)
+        config = ContainerizerConfig(work_dir=path, executor_environment=lambda _: {}, settings=settings)
+        return LinuxContainerizer(config, launcher_idle_s=5, exit_repeat_us=10**9)
 
-    def make(work_dir: Path) -> DiskBench:
-        made.append(DiskBench(work_dir))
-        return made[-1]
-
-    yield make
-    for bench in made:
-        print("launcher:", (bench.work_dir / "launcher" / "launcher.log").read_text())  # shown when the test fails
-        bench.close()
+    made = DiskBench(ext4 / "agent", make)
+    yield made
+    print("launcher:", (made.work_dir / "launcher" / "launcher.log").read_text())  # shown when the test fails
+    made.close()
 
 
 @pytest.fixture
@@ -105,45 +57,14 @@ def ext4(_only_in_the_machine: None, tmp_path: Path) -> Iterator[Path]:
         file.truncate(96 * MIB)
     quota = ["-O", "project,quota", "-E", "quotatype=prjquota"]
     subprocess.run(["mkfs.ext4", "-q", "-i16384", *quota, str(memory / "disk")], check=True)
-    for module in ("loop", "ext4", "quota_v2", "quota_tree"):
-        subprocess.run(["modprobe", module], check=False)
+    subprocess.run(["modprobe", "-a", "loop", "ext4", "quota_v2", "quota_tree"], check=False)
     subprocess.run(["mount", "-o", "loop,prjquota", str(memory / "disk"), str(place)], check=True)
     yield place
     for path in (place, memory):
         subprocess.run(["umount", "-l", str(path)], check=True)
 
 
-def test_task_that_fills_its_disk_is_ended_and_its_neighbour_is_not(
-    make_bench: Callable[[Path], DiskBench], tmp_path: Path, kit: Any
-) -> None:
-    bench = make_bench(tmp_path / "agent")
-    assert [event for event, _ in bench.inbox.logged if event.startswith("disk")] == ["disk_not_counted"]
-    bench.shell(NEIGHBOUR, 4, "head -c 1M /dev/zero >mine; sleep 1000")
-    (tmp_path / "big").write_bytes(bytes(6 * MIB))  # it is moved in whole: one that grows is seen when it is too big
-    bench.shell(HOG, 4, f"mkdir -p a/b; mv '{tmp_path}/big' a/b/big; sleep 1000")
-
-    exited = bench.expect(ContainerExited, HOG)
-    assert (exited.limitation, exited.signal) == ("disk", 9)
-    assert "disk limit of 4 MiB exceeded, in use " in exited.text
-    assert "biggest directory 'a/b' with 6 MiB" in exited.text
-    kit.until(lambda: bench.usage(NEIGHBOUR).disk_bytes >= MIB, "a scan after the neighbour has written")
-    usage = bench.usage(NEIGHBOUR)
-    assert (MIB <= usage.disk_bytes < 2 * MIB, usage.disk_limit_bytes) == (True, 4 * MIB)
-
-    bench.restart_agent()
-    bench.send(RecoverContainers((NEIGHBOUR, HOG)))
-    recovered = {one.container_id: one for one in bench.expect(ContainersRecovered).containers}
-    assert (recovered[NEIGHBOUR].running, recovered[HOG].limitation) == (True, "disk")
-    bench.send(KillContainer(NEIGHBOUR, 0))
-    assert bench.expect(ContainerExited, NEIGHBOUR).limitation == ""
-    bench.forget(NEIGHBOUR, HOG)
-    assert list((bench.work_dir / "disk").iterdir()) == []
-
-
-def test_project_quota_stops_a_hog_and_sees_what_is_deleted(
-    ext4: Path, make_bench: Callable[[Path], DiskBench]
-) -> None:
-    bench = make_bench(ext4 / "agent")
+def test_project_quota_stops_a_hog_and_sees_what_is_deleted(ext4: Path, bench: DiskBench) -> None:
     assert [event for event, _ in bench.inbox.logged if event.startswith("disk")] == []
     bench.shell(HOLDER, 4, "until [ -e go ]; do sleep 0.1; done; exec 3>x; rm x; head -c 6M /dev/zero >&3; sleep 1000")
     bench.shell(NEIGHBOUR, 4, "head -c 1M /dev/zero >mine; sync; sleep 1000")
@@ -204,3 +125,42 @@ def test_a_disk_image_has_project_quotas_and_is_mounted_again_after_a_reboot(tmp
 
     assert ((tmp_path / "state").exists(), why_no_quotas(tmp_path)) == (True, "")
     subprocess.run(["umount", str(tmp_path)], check=True)
+
+
+def test_project_quota_counts_and_refuses(ext4: Path) -> None:
+    quotas = ProjectQuotas(str(ext4))
+    try:
+        for name, project in (("one", 4_000), ("two", 4_001)):
+            (ext4 / name).mkdir()
+            descriptor = os.open(ext4 / name, os.O_RDONLY)
+            quotas.assign(descriptor, project)
+            os.close(descriptor)
+        quotas.set_limit(4_000, 4 * MIB)
+        (ext4 / "one" / "sub").mkdir()
+        (ext4 / "one" / "sub" / "a").write_bytes(b"x" * (2 * MIB))
+        os.sync()
+        assert 2 * MIB <= quotas.used_bytes(4_000) < 3 * MIB
+
+        refused = subprocess.run(  # without the capability by which root passes every quota
+            [
+                *("setpriv", "--inh-caps=-sys_resource", "--bounding-set=-sys_resource"),
+                *("dd", "if=/dev/zero", f"of={ext4}/one/b", "bs=1M", "count=3"),
+            ],
+            capture_output=True,
+            text=True,
+        )
+        assert "Disk quota exceeded" in refused.stderr
+        (ext4 / "two" / "c").write_bytes(b"z" * (6 * MIB))
+        os.sync()
+        assert quotas.used_bytes(4_001) >= 6 * MIB
+        quotas.set_limit(4_000, 0)
+        (ext4 / "one" / "b").write_bytes(b"y" * (3 * MIB))
+        held = (ext4 / "one" / "open").open("wb")
+        held.write(b"w" * MIB)
+        held.flush()
+        (ext4 / "one" / "open").unlink()
+        os.sync()
+        assert quotas.used_bytes(4_000) >= 6 * MIB
+        held.close()
+    finally:
+        quotas.close()

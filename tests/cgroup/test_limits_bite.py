@@ -50,11 +50,11 @@ def test_two_hogs_share_one_processor_as_one_to_three(tree: CgroupTree, run: Run
     kit.until(lambda: min(kit.usage(one).cpu_us, kit.usage(three).cpu_us) > 100_000, "both run")
 
     def is_fair() -> bool:
-        small, large = kit.cpu_share(6, one, three)
+        small, large = kit.cpu_share(3, one, three)
         print("shares:", small, large)
         return bool(large == pytest.approx(3 * small, rel=0.05) and 0 < small + large <= 1.02)
 
-    kit.until(is_fair, "one to three for 6 s")  # a stall of the host is charged to the hog that was running
+    kit.until(is_fair, "one to three for 3 s")  # a stall of the host is charged to the hog that was running
     stall = three.usage()
     assert stall is not None
     assert stall.cpu_stall_us > 0

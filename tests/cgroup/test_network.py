@@ -142,9 +142,9 @@ class NetworkBench(RealBench):
         return {str(path) for place in places for path in place.iterdir() if path.name.startswith(self.prefix)}
 
     def left(self) -> list[str]:
-        """All that there is of ours on this host."""
+        """What there is of ours on this host. The rules are asked for last, because that starts a program."""
         found = [*self.links(), *map(str, (self.work_dir / "networks").iterdir())]
-        return found + [line for line in do("nft list tables").splitlines() if "mesos_actor" in line]
+        return found or [line for line in do("nft list tables").splitlines() if "mesos_actor" in line]
 
 
 @pytest.fixture(scope="module")
@@ -158,7 +158,8 @@ def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NetworkBench]:
 def bench(_only_in_the_machine: None, request: pytest.FixtureRequest) -> Iterator[NetworkBench]:
     made: NetworkBench = request.getfixturevalue("machine")
     yield made
-    print("launcher:", (made.work_dir / "launcher" / "launcher.log").read_text(), do("nft list ruleset"), do("ip addr"))
+    if request.session.testsfailed:
+        print("launcher:", (made.work_dir / "launcher/launcher.log").read_text(), do("nft list ruleset"), do("ip addr"))
     shutil.rmtree(made.work_dir / "sandboxes", ignore_errors=True)
 
 
@@ -201,7 +202,7 @@ def test_containers_reach_each_other_and_are_reached_by_their_ports_alone(bench:
         assert (question, client_socket.recvfrom(100)) == (b"question", (b"answer", (HOST, 31_001)))
 
     bench.end(server)
-    bench.until(lambda: bench.left() == [], f"nothing is left: {bench.left()}")
+    bench.until(lambda: bench.left() == [], lambda: f"nothing is left: {bench.left()}")
     assert fetched(HOST, 31_000) == "ConnectionRefusedError"
 
 
@@ -230,7 +231,7 @@ def test_network_survives_its_agent_and_leftovers_go(bench: NetworkBench) -> Non
     refused = bench.run("true", PortMapping(32_000, 8080))
     assert "'host_port' 32000 is not among the 'ports' resources" in bench.expect(ContainerFailed, refused).text
     bench.end(kept, another)
-    bench.until(lambda: bench.left() == [], f"nothing is left: {bench.left()}")
+    bench.until(lambda: bench.left() == [], lambda: f"nothing is left: {bench.left()}")
 
 
 def test_teams_reach_only_their_own_containers_and_published_ports(bench: NetworkBench, tmp_path: Path) -> None:

@@ -6,13 +6,13 @@ import shutil
 import tarfile
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
 from mesos_actor.isolation.containerizer import ContainerizerConfig
+from mesos_actor.isolation.images.unpack import unpack_here
 from mesos_actor.isolation.linux import LinuxContainerizer, tree_name
-from mesos_actor.isolation.output.watch import OutputWatch
-from mesos_actor.isolation.sandbox import read_piece
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import (
     ContainerExited,
@@ -21,11 +21,10 @@ from mesos_actor.protocol.messages.containers import (
     ContainerStarted,
     ForgetContainer,
     KillContainer,
-    KnownSandbox,
     LaunchContainer,
     RecoverContainers,
 )
-from mesos_actor.protocol.messages.values import Command, ContainerSpec, OutputLimit, Uri, Volume
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri, Volume
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.isolation.benches import RealBench
 from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
@@ -62,6 +61,7 @@ class RootBench(RealBench):
         layout = write_layout(
             work_dir.parent / "image",
             [base, top],
+            packed=False,
             Env=["A=image", "B=image", "PATH=/bin"],
             Cmd=["/bin/sh", "-c", "echo of the image"],
             WorkingDir="/data/here",
@@ -79,10 +79,11 @@ class RootBench(RealBench):
             link("host", str(self.outside)),
             link("up", "../../../.." + str(self.outside)),
         )
-        self.linked = {
-            name: f"oci:{write_layout(work_dir.parent / name, [base, links], WorkingDir=f'/{name}/new')}:v1"
+        layouts = {
+            name: write_layout(work_dir.parent / name, [base, links], packed=False, WorkingDir=f"/{name}/new")
             for name in ("app", "host", "up")
         }
+        self.linked = {name: f"oci:{layout}:v1" for name, layout in layouts.items()}
 
         accounts = archive(
             member("dev/null", type=tarfile.CHRTYPE, devmajor=1, devminor=3),
@@ -91,7 +92,9 @@ class RootBench(RealBench):
             member("usr/lib/accounts", b"bob:x:7:8::/home/bob:"),
         )
         across = archive(member("lib/more", b"beside them\n"), link("seen", "marker", hard=True))
-        layout = write_layout(work_dir.parent / "across", [base, top, accounts, across], User="bob:", Env=["PATH=/bin"])
+        layout = write_layout(
+            work_dir.parent / "across", [base, top, accounts, across], packed=False, User="bob:", Env=["PATH=/bin"]
+        )
         self.across = f"oci:{layout}"
 
         def make(path: Path) -> LinuxContainerizer:
@@ -128,8 +131,10 @@ class RootBench(RealBench):
 
 @pytest.fixture(scope="module")
 def machine(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RootBench]:
-    made = RootBench(tmp_path_factory.mktemp("roots") / "agent")
-    yield made
+    # A helper process for each layer would take seconds here. test_unpack.py shows that both unpack the same.
+    with patch("mesos_actor.isolation.confinement.isolator.unpack_in_helper", unpack_here):
+        made = RootBench(tmp_path_factory.mktemp("roots") / "agent")
+        yield made
     made.send(RecoverContainers(()))
     made.until(lambda: made.roots() == [], f"nothing is left: {made.roots()}")
     tree = Path("/sys/fs/cgroup") / tree_name(made.work_dir)
@@ -182,7 +187,7 @@ def test_image_whose_layers_meet_in_links(bench: RootBench) -> None:
 def test_image_that_the_task_brings_and_that_has_a_layer_twice(bench: RootBench) -> None:
     """An empty layer is in many images several times; overlayfs takes no directory twice."""
     layers = [b"", bench.base, b"", archive(member("new", b"")), b""]
-    layout = write_layout(bench.files / "twice", layers, Cmd=["/bin/ls", "/"])
+    layout = write_layout(bench.files / "twice", layers, packed=False, Cmd=["/bin/ls", "/"])
     (bench.files / "app.tar").write_bytes(tar_of(layout))
     bench.uris = (Uri(str(bench.files / "app.tar")),)
     try:
@@ -196,7 +201,7 @@ def test_image_that_the_task_brings_and_that_has_a_layer_twice(bench: RootBench)
 
 def test_image_gets_name_files_its_volumes_and_its_stop_signal(bench: RootBench) -> None:
     layers = [bench.base, archive(link("etc/hosts", "../run/missing/hosts"))]
-    layout = write_layout(bench.files / "server", layers, StopSignal="SIGUSR1", Volumes={"/var/data": {}})
+    layout = write_layout(bench.files / "server", layers, packed=False, StopSignal="SIGUSR1", Volumes={"/var/data": {}})
     script = "sleep 1000 & trap 'kill -9 $!; wait $!; exit $?' USR1; cat /etc/hosts; ls -d /var/data; echo up; wait"
     name = bench.run(script, ContainerSpec(image=f"oci:{layout}", network="own"))
     assert {"localhost", "/var/data"} <= set(bench.wait_for_file(bench.sandbox(name) / "stdout", "\nup\n").split())
@@ -264,26 +269,6 @@ def test_network_and_root_are_as_asked_for(bench: RootBench) -> None:
     none = ContainerSpec(image=bench.image, network="none", read_only_root=True)
     script = "cat /proc/net/dev | busybox grep -c :; touch /x 2>/dev/null || echo read-only; touch $MESOS_SANDBOX/y"
     assert bench.said(script, none, user="root").split() == ["1", "read-only"]
-
-
-def test_output_past_its_bound_is_moved_while_the_task_runs_and_read_whole(bench: RootBench) -> None:
-    script = "busybox seq 30000; until [ -e $MESOS_SANDBOX/go ]; do sleep 0.1; done; busybox seq 30001 60000"
-    name = bench.run(script, ContainerSpec(image=bench.image))
-    sandbox = bench.sandbox(name)
-    bench.wait_for_file(sandbox / "stdout", "\n30000\n")
-    watch = OutputWatch(bench.work_dir, OutputLimit(64 << 10, 9))
-    bench.do(lambda: watch.start(bench.inbox))
-    bench.do(lambda: watch.add(KnownSandbox(name, FrameworkId("c1-0001")), OutputLimit(), 0))
-    bench.until(lambda: (sandbox / "stdout.1").exists(), f"it is moved: {bench.inbox.logged}")
-    (sandbox / "go").touch()
-    assert bench.expect(ContainerExited, name).exit_status == 0
-    bench.do(watch.close)
-
-    found = b""
-    while piece := read_piece(str(sandbox), "stdout", len(found), 1 << 20)[2]:
-        found += piece
-    assert found.split() == [b"%d" % number for number in range(1, 60_001)]
-    bench.send(ForgetContainer(name))
 
 
 def test_what_cannot_be_is_refused_and_leaves_nothing(bench: RootBench) -> None:

@@ -1,7 +1,7 @@
 """What every containerizer promises: one suite for all of them.
 
-A test module imports everything from here and gives a fixture `bench`: test_conformance.py for `fake` and `process`,
-tests/cgroup/test_containers.py for `linux`.
+A test module imports everything from here and gives a fixture `bench`: test_conformance.py for `fake` and `process`.
+`linux` is `process` with isolators, so tests/cgroup/test_containers.py runs only the tests in which these take part.
 """
 
 from __future__ import annotations

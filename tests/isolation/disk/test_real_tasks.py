@@ -1,0 +1,105 @@
+"""A real task that fills its sandbox is found by the scan."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from mesos_actor.isolation.disk.isolator import DiskIsolator
+from mesos_actor.isolation.disk.quota import QuotaError
+from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.protocol.ids import ContainerId, OperationId
+from mesos_actor.protocol.messages.containers import (
+    ContainerExited,
+    ContainersRecovered,
+    ContainerStarted,
+    ContainerUsage,
+    ForgetContainer,
+    KillContainer,
+    LaunchContainer,
+    MeasureContainers,
+    RecoverContainers,
+    Usage,
+)
+from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.benches import DEADLINE_S, FRAMEWORK, RealBench
+
+pytestmark = pytest.mark.cluster
+
+MIB = 1 << 20
+HOG, NEIGHBOUR = ContainerId("hog.1"), ContainerId("neighbour.2")
+
+
+class DiskBench(RealBench):
+    """For a containerizer that has a DiskIsolator."""
+
+    def drop_agent(self) -> None:
+        disk = self._disk()
+        super().drop_agent()
+        disk.close()
+
+    def _disk(self) -> DiskIsolator:
+        port: Any = self.port
+        (found,) = (one for one in port._isolation._isolators if isinstance(one, DiskIsolator))
+        return found
+
+    def shell(self, container_id: ContainerId, disk_mib: int, script: str) -> None:
+        resources = Resources.of(cpus=0.1, mem=64, disk=disk_mib)
+        self.send(LaunchContainer(container_id, FRAMEWORK, Command((script,), shell=True), resources))
+        self.expect(ContainerStarted, container_id)
+
+    def usage(self, container_id: ContainerId) -> Usage:
+        self.send(MeasureContainers((container_id,), OperationId("m")))
+        (usage,) = self.expect(ContainerUsage).usages
+        return usage
+
+    def forget(self, *container_ids: ContainerId) -> None:
+        """And wait until its isolators have."""
+        self.send(*(ForgetContainer(container_id) for container_id in container_ids))
+        disk = self._disk()
+        self.until(lambda: not set(container_ids) & set(disk._tracked), "taken back")
+        with disk._lock:  # a cleanup holds it until the container's quota is removed too
+            pass
+
+
+@pytest.fixture
+def bench(work_dir: Path) -> Iterator[DiskBench]:
+    def make(path: Path) -> ProcessContainerizer:
+        disk = DiskIsolator(path, 0.05, open_quotas=Mock(side_effect=QuotaError("none")))
+        return ProcessContainerizer(path, launcher_idle_s=5, exit_repeat_us=10**9, isolators=[disk])
+
+    made = DiskBench(work_dir, make)
+    yield made
+    made.close()
+
+
+def test_task_that_fills_its_disk_is_ended_and_its_neighbour_is_not(bench: DiskBench, tmp_path: Path) -> None:
+    assert [event for event, _ in bench.inbox.logged if event.startswith("disk")] == ["disk_not_counted"]
+    bench.shell(NEIGHBOUR, 4, "head -c 1M /dev/zero >mine; sleep 1000")
+    (tmp_path / "big").write_bytes(bytes(6 * MIB))  # it is moved in whole: one that grows is seen when it is too big
+    bench.shell(HOG, 4, f"mkdir -p a/b; mv '{tmp_path}/big' a/b/big; sleep 1000")
+
+    exited = bench.expect(ContainerExited, HOG)
+    assert (exited.limitation, exited.signal) == ("disk", 9)
+    assert "disk limit of 4 MiB exceeded, in use " in exited.text
+    assert "biggest directory 'a/b' with 6 MiB" in exited.text
+    deadline_s = time.monotonic() + DEADLINE_S
+    while bench.usage(NEIGHBOUR).disk_bytes < MIB:
+        assert time.monotonic() < deadline_s, "no scan after the neighbour has written"
+    usage = bench.usage(NEIGHBOUR)
+    assert (MIB <= usage.disk_bytes < 2 * MIB, usage.disk_limit_bytes) == (True, 4 * MIB)
+
+    bench.restart_agent()
+    bench.send(RecoverContainers((NEIGHBOUR, HOG)))
+    recovered = {one.container_id: one for one in bench.expect(ContainersRecovered).containers}
+    assert (recovered[NEIGHBOUR].running, recovered[HOG].limitation) == (True, "disk")
+    bench.send(KillContainer(NEIGHBOUR, 0))
+    assert bench.expect(ContainerExited, NEIGHBOUR).limitation == ""
+    bench.forget(NEIGHBOUR, HOG)
+    assert list((bench.work_dir / "disk").iterdir()) == []

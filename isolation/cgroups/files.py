@@ -177,8 +177,8 @@ class Files(Controller):
         with open(self.filepath(filename), "rb", buffering=0) as file:
             return file.read().decode(errors="replace").strip()
 
-    def set_property(self, filename: bytes, value: object) -> None:
-        write_file(os.fsdecode(self.filepath(filename)), str(value).encode())
+    def set_property(self, filename: bytes, value: object) -> int:
+        return write_file(os.fsdecode(self.filepath(filename)), str(value).encode())
 
 
 class CoreFiles(Files):

@@ -118,7 +118,7 @@ def divert(pool: urllib3.PoolManager, connect: Connect) -> None:
 
 def _use(pool: urllib3.PoolManager, plain: type[HTTPConnection]) -> None:
     plain.response_class = _Response
-    tls = type("Tls", (plain, HTTPSConnection), {})
+    tls = type("Tls", cast("tuple[type, ...]", (plain, HTTPSConnection)), {})
     pool.pool_classes_by_scheme = {
         "http": type("Pool", (urllib3.HTTPConnectionPool,), {"ConnectionCls": plain}),
         "https": type("TlsPool", (urllib3.HTTPSConnectionPool,), {"ConnectionCls": tls}),

@@ -71,11 +71,11 @@ def kill_all(directory: str) -> str:
     return ""
 
 
-def write_file(path: str, content: bytes) -> None:
-    """Write to a file of the kernel in one call. Never creates it. Raises OSError."""
+def write_file(path: str, content: bytes) -> int:
+    """Write to a file of the kernel in one call, and return the bytes written. Never creates it. Raises OSError."""
     descriptor = os.open(path, os.O_WRONLY | os.O_TRUNC | os.O_CLOEXEC)
     try:
-        os.write(descriptor, content)
+        return os.write(descriptor, content)
     finally:
         os.close(descriptor)
 

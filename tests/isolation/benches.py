@@ -8,7 +8,6 @@ import heapq
 import os
 import random
 import select
-import shutil
 import signal
 import subprocess
 import time
@@ -20,7 +19,7 @@ from mesos_actor.isolation.launcher.adoption import REAPED_WITHIN_S, wait_status
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import ContainersRecovered, LaunchContainer, RecoverContainers
+from mesos_actor.protocol.messages.containers import LaunchContainer, RecoverContainers
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.ports import Batching, Port, TimerHandle
 from mesos_actor.protocol.resources.bundle import Resources
@@ -202,17 +201,6 @@ class RealBench:
     def wait_for_file(self, path: Path, content: str = "") -> str:
         self.until(lambda: path.exists() and content in path.read_text() and bool(path.read_text()), str(path))
         return path.read_text()
-
-    def reset(self) -> None:
-        """Remove all containers, and start a new agent, which keeps the launcher."""
-        self.restart_agent()
-        self.send(RecoverContainers(()))
-        self.expect(ContainersRecovered)
-        port: Any = self.port
-        self.until(lambda: not port._containers, "the orphans' end")
-        self.do(lambda: port._table.flush(at_once=True))
-        self.restart_agent()
-        shutil.rmtree(self.work_dir / "sandboxes" / FRAMEWORK, ignore_errors=True)
 
     def close(self) -> None:
         """Kill whatever still runs, let the launcher end, and wait for its end."""

@@ -25,14 +25,6 @@ def real(work_dir: Path) -> Iterator[RealBench]:
         bench.close()
 
 
-@pytest.fixture(scope="module")
-def shared_real(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealBench]:
-    """One for all tests of a module: the start of a launcher costs more than most of them."""
-    bench = RealBench(tmp_path_factory.mktemp("shared") / "agent")
-    yield bench
-    bench.close()
-
-
 @pytest.fixture
 def fake() -> FakeBench:
     return FakeBench()
@@ -43,9 +35,7 @@ def bench(request: pytest.FixtureRequest) -> Iterator[Bench]:
     if request.param == "fake":
         yield request.getfixturevalue("fake")
     else:
-        shared: RealBench = request.getfixturevalue("shared_real")
-        yield shared
-        shared.reset()
+        yield request.getfixturevalue("real")
 
 
 @pytest.fixture

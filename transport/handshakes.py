@@ -6,6 +6,8 @@ When descriptors run short, the oldest are closed: a legitimate peer identifies 
 
 from __future__ import annotations
 
+from itertools import islice
+
 
 class Handshakes:
     """The silent connections of a process whose descriptor limit is `limit`."""
@@ -15,7 +17,8 @@ class Handshakes:
         #: descriptor -> the number of its connection, oldest first
         self._silent: dict[int, int] = {}
         self._number = 0
-        self._surplus = 0
+        self._limit = self._room = limit
+        """How many silent connections fit, as last seen. Closing them frees low descriptors, which show no shortage."""
 
     def __len__(self) -> int:
         return len(self._silent)
@@ -24,11 +27,13 @@ class Handshakes:
         """Record a new connection, and return whether some should be closed. The kernel assigns the lowest free
         descriptor, so a high one shows how many the whole process has open."""
         self._silent.pop(descriptor, None)
+        if not self._silent:
+            self._room = self._limit
         self._number += 1
         self._silent[descriptor] = self._number
         if descriptor >= self._short:
-            self._surplus += 2
-        return self._surplus > 0
+            self._room = max(0, min(self._room, len(self._silent) - 2))
+        return len(self._silent) > self._room
 
     def remove(self, descriptor: int) -> None:
         """Stop tracking a connection that has sent a frame or has closed."""
@@ -37,7 +42,6 @@ class Handshakes:
     def clear(self) -> None:
         """Stop tracking all connections."""
         self._silent.clear()
-        self._surplus = 0
 
     def numbers(self) -> dict[int, int]:
         """Descriptor -> the number of its connection, oldest first."""
@@ -49,6 +53,4 @@ class Handshakes:
 
     def surplus(self) -> list[tuple[int, int]]:
         """The connections to close now, oldest first, as `(descriptor, number)`."""
-        found = list(self._silent.items())[: self._surplus]
-        self._surplus = 0
-        return found
+        return list(islice(self._silent.items(), max(0, len(self._silent) - self._room)))

@@ -250,15 +250,24 @@ class Listener:
 
         `is_still()` returns whether the connection still owns the descriptor, according to the events so far.
         """
-        with contextlib.suppress(OSError):  # closed already, or there is no descriptor left for the copy
-            held = standard_socket.socket(fileno=reserved(lambda: os.dup(descriptor)))
-            # ZeroMQ reports a disconnect before closing the descriptor, so the events reveal a wrong duplicate.
+        try:
+            held = standard_socket.socket(fileno=os.dup(descriptor))
+        except OSError:  # closed already, or no descriptor is left for the copy
+            # Not from the reserve, which waiting connections would take while the limit is lifted. So no notice.
             self.monitor.drain()
-            if is_still():
-                self._hung_up.add(held)
-                self._loop.call_later(after_s, self._end, held)
-            else:
-                held.close()
+            with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+                if is_still():
+                    borrowed = standard_socket.socket(fileno=descriptor)
+                    stack.callback(borrowed.detach)
+                    borrowed.shutdown(standard_socket.SHUT_RDWR)
+            return
+        # ZeroMQ reports a disconnect before closing the descriptor, so the events reveal a wrong duplicate.
+        self.monitor.drain()
+        if is_still():
+            self._hung_up.add(held)
+            self._loop.call_later(after_s, self._end, held)
+        else:
+            held.close()
 
     def _end(self, held: standard_socket.socket) -> None:
         self._hung_up.discard(held)

@@ -21,7 +21,25 @@ def test_the_oldest_silent_ones_go_when_few_are_left() -> None:
     assert handshakes.accepted(112)
     surplus = handshakes.surplus()
     assert [descriptor for descriptor, _ in surplus] == [11, 12]
+    handshakes.remove(11)
+    handshakes.remove(12)
     assert handshakes.surplus() == []
+
+
+def test_a_shortage_lasts_although_the_freed_descriptors_are_low_ones() -> None:
+    """Otherwise the table fills up again unnoticed, and then nothing is accepted until the handshakes time out."""
+    handshakes = Handshakes(128)
+    for descriptor in range(10, 113):
+        handshakes.accepted(descriptor)
+    for _ in range(1_000):
+        (oldest, _number), *_ = surplus = handshakes.surplus()
+        for descriptor, _number in surplus:
+            handshakes.remove(descriptor)
+        assert handshakes.accepted(oldest)
+
+    for descriptor in handshakes.numbers():
+        handshakes.remove(descriptor)
+    assert not any(handshakes.accepted(descriptor) for descriptor in range(10, 112))
 
 
 def test_a_descriptor_that_is_another_connections_by_now_is_not_taken_for_the_old_one() -> None:

@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 10_100,
-    "actors": 28_000,
-    "transport": 4_600,
-    "runtime": 4_800,
-    "raft": 6_000,
-    "isolation": 28_000,
-    "features": 35_500,
-    "simulation": 13_800,
-    "apps": 13_600,
+    "protocol": 9_700,
+    "actors": 23_900,
+    "transport": 4_060,
+    "runtime": 4_500,
+    "raft": 5_880,
+    "isolation": 22_540,
+    "features": 32_680,
+    "simulation": 12_220,
+    "apps": 12_260,
 }
 """The most lines of Python in each source folder. Raising one needs a reason in docs/design.md."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

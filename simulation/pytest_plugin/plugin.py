@@ -50,10 +50,10 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line("markers", MARK)
-    if config.getoption("--sim-runs") < 1:
-        raise pytest.UsageError(f"--sim-runs {config.getoption('--sim-runs')}: must be at least 1")
-    if config.getoption("--sim-replay") is not None:
-        config.stash[_REPLAY] = _read(config.getoption("--sim-replay"))
+    if config.option.sim_runs < 1:
+        raise pytest.UsageError(f"--sim-runs {config.option.sim_runs}: must be at least 1")
+    if config.option.sim_replay is not None:
+        config.stash[_REPLAY] = _read(config.option.sim_replay)
 
 
 _REPLAY: pytest.StashKey[Replay] = pytest.StashKey()
@@ -87,7 +87,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    runs, first = metafunc.config.getoption("--sim-runs"), metafunc.config.getoption("--sim-seed")
+    runs, first = metafunc.config.option.sim_runs, metafunc.config.option.sim_seed
     seeds: Sequence[int] = range(first, first + runs) if runs > 1 else ()
     replay = metafunc.config.stash.get(_REPLAY, None)
     if replay is not None and f"seed{replay.seed}" in replay.test.partition("[")[2]:
@@ -140,10 +140,10 @@ def _story(item: pytest.Item, error: BaseException) -> list[tuple[str, str]]:
     from .reporting import Failure
 
     failure = Failure(item, recording, error)
-    sections = _attempt("simulation", lambda: failure.text(item.config.getoption("--sim-trace")))
-    if item.config.getoption("--sim-mermaid"):
+    sections = _attempt("simulation", lambda: failure.text(item.config.option.sim_trace))
+    if item.config.option.sim_mermaid:
         sections += _attempt("sequence diagram", failure.mermaid)
-    if (picture := item.config.getoption("--sim-svg")) is not None:
+    if (picture := item.config.option.sim_svg) is not None:
         sections += _attempt("picture", lambda: f"{picture}: {picture.write_text(failure.svg())} characters")
     return sections
 
@@ -174,7 +174,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
     from .. import recording
 
     replay = item.config.stash.get(_REPLAY, None)
-    seed = replay.seed if replay is not None else item.config.getoption("--sim-seed")
+    seed = replay.seed if replay is not None else item.config.option.sim_seed
     faults = None if replay is None else replay.faults
     work = () if replay is None else replay.work
     current = recording.current = item.stash[_RECORDING] = recording.Recording(item.nodeid, seed, faults, work)
@@ -208,7 +208,7 @@ def cluster(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[LocalClu
     one that is named. `spawn`, `until` and `run` work as in `sim`, in real time."""
     from .local_cluster import LocalCluster
 
-    masters = request.config.getoption("--cluster-masters")
+    masters = request.config.option.cluster_masters
     with LocalCluster(tmp_path, masters=masters) as local:
         request.node.stash[_REAL] = local
         yield local

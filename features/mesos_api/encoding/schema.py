@@ -81,7 +81,7 @@ def definition(name: str) -> Message | Enum:
 
 
 def _field(field: Any) -> Field:
-    is_map = field.message_type is not None and field.message_type.GetOptions().map_entry
+    is_map = bool(field.message_type) and field.message_type.GetOptions().map_entry
     value = field.message_type.fields_by_name["value"] if is_map else field
     target = value.message_type or value.enum_type
     default = field.default_value if field.has_default_value else None

@@ -1,5 +1,6 @@
 """A scheduler on avmesos: `avmesos_scheduler.py MASTER COMMAND`. Prints the states that its task went through."""
 
+import getpass
 import json
 import os
 import sys
@@ -7,7 +8,7 @@ import sys
 from avmesos.client import MesosClient
 
 master, command = sys.argv[1:]
-client = MesosClient(mesos_urls=[f"http://{master}"], frameworkName="avmesos", frameworkUser="root")
+client = MesosClient(mesos_urls=[f"http://{master}"], frameworkName="avmesos", frameworkUser=getpass.getuser())
 states = []
 
 

@@ -10,7 +10,7 @@ import sys
 from pathlib import Path
 
 import mesos_actor
-from tests.cluster.real_cluster import LIMIT_S, Cluster
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 from tests.features.user_actors.samples import Ledger, Point
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -53,9 +53,11 @@ def test_actors_survive_their_process_program_and_master(cluster: Cluster) -> No
     with mesos_actor.Cluster(cluster.masters, key_dir=cluster.key_dir, timeout_s=LIMIT_S) as second:
         assert second.lookup("kept").ask("append", 300).result(LIMIT_S) == 300
         assert [one.name for one in second.actors() if one.state == "running"] == ["kept"]
-    assert [(row["name"], row["restarts"]) for row in cluster.json("actors", "list") if row["hostname"]] == [
-        ("kept", 1)
-    ]
+
+    def placed() -> list[tuple[str, int]]:
+        return [(row["name"], row["restarts"]) for row in cluster.json("actors", "list") if row["hostname"]]
+
+    until(lambda: placed() == [("kept", 1)], "only the detached actor is left")
     assert cluster.ok("actors", "stop", "kept").startswith("kept: stops")
     assert "Locate" not in cluster.ok("audit")
 

@@ -73,6 +73,7 @@ def test_an_avmesos_scheduler_launches_and_is_told(clients: str, master: str) ->
     assert states == ["accepted", "TASK_STARTING", "TASK_RUNNING", "TASK_FINISHED"]
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root, as which that library runs every task")
 def test_task_processing_runs_a_command(clients: str, master: str) -> None:
     assert run(clients, "task_processing_run.py", master, "true") == ["finished", True]
 

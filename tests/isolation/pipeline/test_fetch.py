@@ -378,6 +378,7 @@ def test_an_archive_is_unpacked_by_a_process_of_its_own_with_the_rights_of_the_t
     path.write_bytes(archive(member("d", mode=0o700), member("d/tool", b"#!", mode=0o755), link("d/link", "tool")))
     uris = [Uri("/etc/hostname", output_file="d/here"), Uri(str(path), extract=True, output_file="below")]
     nobody = (65_534, 65_534) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
+    owner = (*nobody, Reader(nobody[0], [nobody[1]])) if os.geteuid() == 0 else None
     started: list[int] = []
     popen = subprocess.Popen
 
@@ -387,13 +388,14 @@ def test_an_archive_is_unpacked_by_a_process_of_its_own_with_the_rights_of_the_t
         return process
 
     monkeypatch.setattr(subprocess, "Popen", start)
-    fetch(uris, str(sandbox), threading.Event(), (nobody[0], nobody[1], Reader(nobody[0], [nobody[1]])))
+    fetch(uris, str(sandbox), threading.Event(), owner)
 
     assert len(started) == 1
     assert (sandbox / "below/d/link").read_bytes() == b"#!"
     assert {(path.lstat().st_uid, path.lstat().st_gid) for path in (sandbox, *sandbox.rglob("*"))} == {nobody}
 
 
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root to change the user")
 def test_a_file_that_its_user_may_not_read_is_no_archive_for_him(sandbox: Path, tmp_path: Path) -> None:
     path = tmp_path / "a.tar"
     path.write_bytes(archive(member("f", b"x")))
@@ -462,7 +464,7 @@ def test_reader_has_the_rights_of_its_user_only(tmp_path: Path, source: Path) ->
     assert not may(nobody, source)
     assert may(Reader(os.getuid(), [os.getgid()]), source)
     assert may(nobody, Path("/etc/passwd"))
-    assert not may(nobody, Path("/etc/shadow"))
+    assert os.geteuid() != 0 or not may(nobody, Path("/etc/shadow"))  # only root can open it
 
 
 def test_a_special_file_is_refused_without_being_opened(sandbox: Path) -> None:

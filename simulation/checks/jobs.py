@@ -179,6 +179,8 @@ class NoCopyEndedTooSoon(ClusterInvariant):
         #: Tasks whose checks do not pass. They serve nobody, so they count neither as copies nor as replacements.
         self._unready: set[TaskKey] = set()
         self._judged: set[TaskKey] = set()
+        #: The updates that drivers have accepted. They ignore one whose predecessor is missing, until it is sent again.
+        self._accepted = {""}
         sim.world.listen(Kill, self._told)
 
     def look(self, event: Event) -> None:
@@ -187,6 +189,9 @@ class NoCopyEndedTooSoon(ClusterInvariant):
             return
         task_id, state = message.status.task_id, message.status.state
         copy, _, generation = task_id.rpartition(".")
+        is_early = message.status.after_update_id not in self._accepted
+        if not is_early:
+            self._accepted.add(message.status.update_id)
         if state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
             self._away.add((message.framework_id, task_id))
         elif generation.isdecimal():
@@ -195,7 +200,8 @@ class NoCopyEndedTooSoon(ClusterInvariant):
                 self._unready.add((message.framework_id, task_id))
             elif state is TaskState.RUNNING:
                 service = self._service_on(event.host)
-                if service is None or task_id not in service.state.leaving:  # else its kill waits only for the disk
+                is_leaving = service is not None and task_id in service.state.leaving  # its kill waits for the disk
+                if not (is_early or is_leaving):
                     self._unready.discard((message.framework_id, task_id))
                 ran.setdefault(int(generation), True)
             elif state in TERMINAL and int(generation) in ran:

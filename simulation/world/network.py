@@ -318,7 +318,8 @@ class Network:
         link.open, link.hosts = True, frozenset({one.host, other.host})
         waiting, link.waiting = link.waiting, []
         for source, batch in waiting:
-            self.transmit(source, other.node if source is one else one.node, batch)
+            if not source.closed:  # what a process had queued ends with it
+                self.transmit(source, other.node if source is one else one.node, batch)
 
     def _give_up(self, pair: tuple[Node, Node], link: Link) -> None:
         if not link.open and not link.ending:

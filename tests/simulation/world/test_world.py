@@ -216,6 +216,21 @@ def test_what_waits_for_a_host_that_starts_in_time_arrives() -> None:
     assert sender(client).lost == []
 
 
+@pytest.mark.parametrize("node", ["tcp://a:1", "tcp://z:1"])
+def test_what_waits_for_a_link_ends_with_its_process(node: str) -> None:
+    world, counts = World(), [3, 0]
+    server = world.add_host("server", node=SERVER).spawn("echo", Echo)
+    peer = world.add_host("peer", node=Node(node))
+    peer.spawn("sender", lambda: Sender(server.address("echo"), counts.pop(0))).start()
+    world.run(SECOND_US)
+    peer.crash()
+    peer.start()
+    server.start()
+    world.run(SECOND_US)
+
+    assert world.network.counts["delivered"] == 0
+
+
 def test_a_cut_swallows_and_after_a_silence_ends_the_link_for_both() -> None:
     world = World()
     client, server = pair(world)

@@ -6,16 +6,16 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES = ["README.md", "CHANGELOG.md", "benchmarks/README.md", "docs/*.md", "docs/*/*.md", "examples/*/README.md"]
+PAGES = ["*.md", "benchmarks/README.md", "docs/*.md", "docs/*/*.md", "examples/*/README.md"]
 SECTIONS = {
     "Start": "docs/tutorial docs/operations/installing docs/operations/production docs/from-mesos",
     "Use": "docs/run docs/commands docs/callables docs/actors docs/placement docs/discovery "
     "docs/volumes docs/terminal examples/*/README",
     "Integrations": "docs/integrations docs/integrations/*",
-    "Operate": "docs/operations docs/operations/* docs/page docs/teams docs/threat-model docs/quotas docs/metrics",
+    "Operate": "docs/operations docs/operations/* docs/page docs/teams SECURITY docs/quotas docs/metrics",
     "Write frameworks": "docs/frameworks docs/testing docs/resources docs/http docs/agent-api",
-    "Internals": "docs/design docs/allocator docs/registry docs/contributing benchmarks/README",
-    "Reference": "docs/cli docs/settings docs/messages docs/parity docs/* CHANGELOG",
+    "Internals": "docs/design docs/allocator docs/registry CONTRIBUTING benchmarks/README",
+    "Reference": "docs/reference/* docs/parity docs/* CHANGELOG",
 }
 """The navigation. A page appears under the first pattern that matches it."""
 
@@ -23,6 +23,7 @@ project = "mesos-actor"
 extensions = ["myst_parser"]
 root_doc = "README"
 include_patterns = PAGES
+exclude_patterns = ["docs/dev"]
 myst_heading_anchors = 4
 html_theme = "furo"
 html_title = project

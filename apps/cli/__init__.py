@@ -13,7 +13,7 @@ GC_AFTER = 100_000
 
 
 def main() -> None:
-    """The entry point. Exits with a status from docs/cli.md. Lost output is reported in one line, and changes the
+    """The entry point. Exits with a status of `Exit`. Lost output is reported in one line, and changes the
     status only for commands whose sole job is to print."""
     gc.set_threshold(GC_AFTER)
     prepare()

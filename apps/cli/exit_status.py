@@ -1,4 +1,4 @@
-"""The exit statuses of all commands, in one table; docs/cli.md is made from it."""
+"""The exit statuses of all commands, in one table; docs/reference/cli.md is made from it."""
 
 from __future__ import annotations
 

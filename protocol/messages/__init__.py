@@ -40,7 +40,7 @@ MODULES = (
     *(scheduler, agents, executors, containers, registry, raft, clients, hosts, quotas, access, events, operations),
     *(watching, history, jobs, lane, records, http, checks, exec_sessions, reload, values),
 )
-"""The modules that declare them, in the order of docs/messages.md."""
+"""The modules that declare them, in the order of docs/dev/messages.md."""
 
 
 def _declared(root: type[Message] | type[Record]) -> dict[str, type]:

@@ -39,7 +39,7 @@ def test_every_link_leads_to_a_file_and_a_heading() -> None:
 
 
 def test_every_path_in_the_guide_for_contributors_exists() -> None:
-    text = (ROOT / "docs" / "contributing.md").read_text()
+    text = (ROOT / "CONTRIBUTING.md").read_text()
     missing = {path for path in re.findall(r"`(\w+/[\w/.]*)`", text) if not (ROOT / path).exists()}
 
     assert missing == {"isolation/openmp.py"}  # the reader creates it

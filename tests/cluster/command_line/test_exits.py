@@ -1,4 +1,4 @@
-"""The table of exit statuses in docs/cli.md, walked through with a real cluster."""
+"""The table of exit statuses in docs/reference/cli.md, walked through with a real cluster."""
 
 from __future__ import annotations
 

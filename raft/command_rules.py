@@ -106,6 +106,8 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
 # -- jobs --------------------------------------------------------------------------------------------------------------
 
 
+MAX_KEPT_SUBMISSION_BYTES = 4 << 10
+"""Less than a chunk, so a first chunk of this size is a whole submission."""
 ADMISSION_PERCENT = 75
 """The part of a principal's space that new jobs may fill. The rest is for the state of its running jobs."""
 
@@ -167,7 +169,10 @@ def job_with_chunk(job: Job, command: AppendToJob) -> Job | str:
 
 
 def job_after_removal(job: Job | None, outcome: str) -> Job | None:
-    """Return the job of a removed framework. Only an unfinished batch keeps its log, for `submit --again`."""
+    """Return the job of a removed framework. Only an unfinished batch keeps its log, for `submit --again`. A finished
+    one keeps its submission, for `show`, if that is small."""
     if job is None or (job.kind == "batch" and outcome != "finished"):
         return job
+    if job.kind == "batch" and job.chunks and len(job.chunks[0]) <= MAX_KEPT_SUBMISSION_BYTES:
+        return replace(job, chunks=job.chunks[:1])
     return replace(job, chunks=())

@@ -138,6 +138,6 @@ def teardown(
 ) -> None:
     """End a framework: its tasks are killed and it may not come back."""
     framework = framework_id_of(cluster, framework)
-    message = Teardown(framework_id=FrameworkId(framework), operation_id=new_id(), outcome="failed: torn down")
+    message = Teardown(framework_id=FrameworkId(framework), operation_id=new_id(), outcome="cancelled")
     cluster.order(message)
     print(f"{framework} is torn down")

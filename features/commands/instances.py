@@ -217,7 +217,7 @@ class InstanceScheduler(CommandScheduler):
             self._leave()
         elif value == INTERRUPT:
             self.interrupted = True
-            self._give_up("failed: interrupted")
+            self._give_up("cancelled: interrupted")
             self.set_timer(LEAVE, LEAVE_S)
             self._after_event()
 

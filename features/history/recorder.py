@@ -129,9 +129,11 @@ class Recorder:
         if not self._enabled:
             self._replies.refuse(ctx, sender, message, "invalid", OFF)
             return
-        roles = None if access.sees_all(ctx.principal) else access.grant(ctx.principal).roles
+        own = access.grant(ctx.principal).roles
+        roles = None if access.sees_all(ctx.principal) else own
+        command_roles = roles if access.has(ctx.principal, "exec") else own
         agents = tuple(self._cluster.agents) if message.table != "usage" else ()
-        ctx.send(HISTORY, ReadHistory(sender, message, ctx.principal, roles, agents))
+        ctx.send(HISTORY, ReadHistory(sender, message, ctx.principal, roles, agents, command_roles))
 
     @handles(HistoryRead, sender=Sender.PORT)
     def on_read(self, ctx: Context, _sender: Address, message: HistoryRead) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Iterator
 
 from msgspec.structs import replace
@@ -9,7 +10,7 @@ from msgspec.structs import replace
 from ...actors.agent_parts.launches import TaskOutcome
 from ...actors.agent_parts.workload import TaskRun
 from ...protocol.messages.history import DAY_US, LaunchOrigin, TaskHistory, UsageHistory
-from ...protocol.messages.values import FrameworkInfo, Status
+from ...protocol.messages.values import Command, FrameworkInfo, Status
 from ...protocol.task_state import TaskState
 
 MAX_MESSAGE_CHARS = 200
@@ -67,7 +68,13 @@ def task_row(
         next((at_us for at_us, state, _, _ in stream.history if state == TaskState.KILLING), 0),
         now_us if stream.terminal else 0,
         now_us,
+        "" if command is None else _line(command)[:MAX_MESSAGE_CHARS],
     )
+
+
+def _line(command: Command) -> str:
+    words = (word[:MAX_MESSAGE_CHARS] for word in command.argv[:MAX_MESSAGE_CHARS])
+    return " ".join(words) if command.shell else shlex.join(words)
 
 
 def days_of(from_us: int, to_us: int) -> Iterator[tuple[int, int]]:

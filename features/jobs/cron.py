@@ -22,11 +22,10 @@ from .batch.scheduler import Batch
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
 from .specs.jobs import batch_spec
+from .summary import CANCELLED, CRON_LABEL
 
 SCHEDULED_TIME = "MESOS_ACTOR_SCHEDULED_TIME"
 """The environment variable that holds the time of a run, in ISO 8601."""
-CRON_LABEL = "mesos-actor/cron"
-"""The label of a run's batch that holds the id of its cron job."""
 MAX_ACTIVE_RUNS = 20
 """Concurrent runs of one cron job. Further runs are skipped."""
 POLL_INTERVAL_S = 2.0
@@ -165,7 +164,7 @@ class Cron(Framework):
         operation_id = OperationId(f"replace-{run.number}")
         if operation_id not in self._orders:
             self._orders[operation_id] = run
-            outcome = f"failed: replaced by run {run.replaced_by}"
+            outcome = f"{CANCELLED}: replaced by run {run.replaced_by}"
             self._driving().order(Teardown(FrameworkId(run.framework_id), operation_id, outcome))
 
     def on_operation(self, result: OperationResult) -> None:
@@ -278,4 +277,5 @@ class Cron(Framework):
             "next": "" if suspended else text(self.schedule.next_s(self.cursor.handled_s)),
             "problem": self.problem,
             "runs": runs,
+            "spec": msgspec.to_builtins(self.spec),
         }

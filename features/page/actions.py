@@ -131,7 +131,7 @@ def order_of(action: Action) -> Order:
         case "kill":
             return KillByOperator(_UNSET, TaskId(action.task or ""), framework_id)
         case "teardown":
-            return Teardown(framework_id, _UNSET, "failed: torn down")
+            return Teardown(framework_id, _UNSET, "cancelled")
         case _:
             names = {"cancel": ("task",), "scale": ("instances",)}.get(action.do, ())
             fields = {name: getattr(action, name) for name in names}

@@ -74,6 +74,8 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     ended_us: int = 0
     seen_us: int = 0
     """When the agent wrote this row."""
+    command: Id[str] = ""
+    """The beginning of its command line. Only those who may read its job's definition get it."""
 
 
 class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):
@@ -200,6 +202,8 @@ class ReadHistory(Message, frozen=True):
     """The client sees the rows of its principal and of these roles; None: all rows."""
     agents: Many[str]
     """The agents that the leader expects to report. Unended tasks of other agents are LOST."""
+    command_roles: Many[str] | None = ()
+    """Like `roles`, for the tasks' commands."""
 
 
 class HistoryRead(Message, frozen=True):

@@ -9,12 +9,13 @@ from ...features.commands.runs import JobRun
 from ...features.jobs.batch.order import INDEX, Kept
 from ...features.jobs.batch.scheduler import Batch
 from ...features.jobs.batch.state import LOST
-from ...features.jobs.cron import CRON_LABEL, SCHEDULED_TIME
+from ...features.jobs.cron import SCHEDULED_TIME
 from ...features.jobs.hosting.log import JobLog
 from ...features.jobs.hosting.submission import read_state
 from ...features.jobs.service.scheduler import Service
 from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
 from ...features.jobs.specs.jobs import START_FIRST, BatchSpec
+from ...features.jobs.summary import CRON_LABEL
 from ...protocol.ids import AgentId, ContainerId, FrameworkId
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message

@@ -230,6 +230,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
     info = framework.info
     row: Row = {
         "framework_id": framework.framework_id,
+        "number": id_number(framework.framework_id),
         "name": info.name,
         "user": info.user,
         "principal": info.principal,

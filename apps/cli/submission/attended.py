@@ -148,7 +148,7 @@ class Foreground(InstanceScheduler):
             self.output.write(task_id, stream, chunk.data)
             if self.output.unread and not self.abort:
                 self.post(INTERRUPT)
-                self.abort = "failed: interrupted"
+                self.abort = "cancelled: interrupted"
         elif self._writers.get(name) == task_id:
             self._save(name, chunk.data, "ab")
 

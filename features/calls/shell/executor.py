@@ -118,7 +118,7 @@ class ClusterExecutor(Executor):
             worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
         framework.roles = (role,)
-        framework.name = name
+        framework.name, framework.labels = name, {"mesos-actor/kind": "calls"}
         framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled
         framework.info()  # raises if the role is invalid
         schedule = partial(_schedule, dialer, masters=addresses, key_dir=key_dir, insecure=insecure, log=log)

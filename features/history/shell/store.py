@@ -255,6 +255,7 @@ def answer(db: sqlite3.Connection, request: ReadHistory, now_us: int) -> tuple[t
         "since_us": min(query.since_us, MAX_INTEGER),
         "until_us": min(query.until_us or MAX_INTEGER, MAX_INTEGER),
     }
+    values["viewer"] = request.principal
     where = " AND ".join(_conditions(request, values))
     if groups := _groups(query):
         values["offset"] = _cursor(query.after or "[0]", tuple[int])[0]
@@ -262,7 +263,8 @@ def answer(db: sqlite3.Connection, request: ReadHistory, now_us: int) -> tuple[t
         following = [values["offset"] + limit]
     else:
         values["time_us"], values["key"] = _cursor(query.after or f'[{MAX_INTEGER}, ""]', tuple[int, str])
-        rows = _objects(db, *(_tasks if query.table == "tasks" else _frameworks)(where), values)
+        may_read = _is_own(request.command_roles, "command_roles", values)
+        rows = _objects(db, *(_tasks(where, may_read) if query.table == "tasks" else _frameworks(where)), values)
         following = _position(json.loads(rows[-1])) if rows else []
     return rows, json.dumps(following) if len(rows) == limit else ""
 
@@ -295,13 +297,18 @@ def _has_role(parameter: str) -> str:
     return f"(instr(role, ' ') = 0 AND EXISTS (SELECT 1 FROM json_each(:{parameter}) WHERE {below}))"
 
 
+def _is_own(roles: Sequence[str] | None, parameter: str, values: dict[str, Any]) -> str:
+    """Return the condition that a row is the viewer's or of one of `roles` (None: all); add `parameter` to `values`."""
+    if roles is None:
+        return "true"
+    values[parameter] = json.dumps([one for one in roles if one != "*"])
+    return f"(principal = :viewer OR {_has_role(parameter)})"
+
+
 def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
     """Return the conditions of the period, the visibility and the filters; add their parameters to `values`."""
     query = request.query
-    found = [PERIODS[query.table]]
-    if request.roles is not None:
-        values |= {"viewer": request.principal, "roles": json.dumps([one for one in request.roles if one != "*"])}
-        found.append(f"(principal = :viewer OR {_has_role('roles')})")
+    found = [PERIODS[query.table], _is_own(request.roles, "roles", values)]
     for name, wanted in query.match.items():
         column, parameter = _dimension(query.table, name), f"match_{name}"
         if (count := wanted.count(",") + 1) > MAX_FILTER_VALUES:
@@ -313,8 +320,9 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
     return found
 
 
-def _tasks(where: str) -> tuple[dict[str, str], str]:
+def _tasks(where: str, may_read: str) -> tuple[dict[str, str], str]:
     columns = {**{name: name for name in TASKS.columns}, "state": _STATE, "elapsed_us": _ELAPSED_US}
+    columns["command"] = f"(CASE WHEN {may_read} THEN command ELSE '' END)"
     page = "(launched_us, run_id) < (:time_us, :key) ORDER BY launched_us DESC, run_id DESC LIMIT :limit"
     return columns, f"FROM tasks WHERE {where} AND {page}"
 

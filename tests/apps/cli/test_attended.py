@@ -231,7 +231,7 @@ def test_an_interrupt_kills_first_and_leaves_at_the_second(times: int) -> None:
     for _ in range(times):
         bench.interrupt()
 
-    assert (bench.status(), bench.run.outcome, bench.run.left) == (Exit.INTERRUPTED, "failed: interrupted", [])
+    assert (bench.status(), bench.run.outcome, bench.run.left) == (Exit.INTERRUPTED, "cancelled: interrupted", [])
     assert bench.running() == times - 1
 
 

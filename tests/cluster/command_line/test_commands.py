@@ -105,7 +105,7 @@ def test_teardown_ends_a_framework_and_its_tasks(shared: Cluster) -> None:
 
     until(lambda: not is_alive(pid), "the task has ended")
     scheduler.ended()
-    assert shared.framework(framework_id)["outcome"] == "failed: torn down"
+    assert shared.framework(framework_id)["outcome"] == "cancelled"
     assert shared.cli("wait", framework_id).status == 1
 
 

@@ -46,7 +46,7 @@ def outage(sim: SimCluster, lasts_s: float) -> None:
     [
         ("skip", ["finished", "skipped: run 1 was still active", ""]),
         ("allow", ["finished", "finished", ""]),
-        ("replace", ["failed: replaced by run 2", "failed: replaced by run 3", ""]),
+        ("replace", ["cancelled: replaced by run 2", "cancelled: replaced by run 3", ""]),
     ],
 )
 def test_overlap_policy(overlap: str, expected: list[str]) -> None:

@@ -65,7 +65,7 @@ def test_every_action_has_its_effect_and_its_audit_line(has_own_process: bool) -
     assert act(sim, page, "restart", shop) == 200 and tasks(shop) - before
     assert act(sim, page, "retry", shop) == 200
     assert act(sim, page, "cancel", batch, task=min(tasks(batch))) == 200 and len(tasks(batch)) == 1
-    assert act(sim, page, "teardown", batch) == 200 and outcome(sim, batch) == "failed: torn down"
+    assert act(sim, page, "teardown", batch) == 200 and outcome(sim, batch) == "cancelled"
     assert act(sim, page, "suspend", cron) == 200 and instruct(sim, cron)["state"] == "suspended"
     assert act(sim, page, "resume", cron) == 200 and instruct(sim, cron)["state"] == "active"
     assert act(sim, page, "trigger", cron) == 200 and instruct(sim, cron)["runs"]

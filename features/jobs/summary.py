@@ -1,0 +1,58 @@
+"""A job as its user sees it: its kind, state and counts, from its row of the query `frameworks`; and its tasks' names.
+
+To a user, every framework is a job, whoever runs its scheduler. Importing this module is cheap.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Literal, get_args
+
+Row = Mapping[str, Any]
+
+JobState = Literal["waiting", "running", "finished", "failed", "cancelled"]
+JOB_STATES: tuple[JobState, ...] = get_args(JobState)
+CANCELLED = "cancelled"
+"""The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
+CRON_LABEL = "mesos-actor/cron"
+"""The label of a batch that holds the id of the cron job whose run it is."""
+_TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")
+
+
+def kind_of(job: Row) -> str:
+    """Return `batch`, `service`, `cron`, `actors`, `commands` or `calls`; `scheduler` for a user's own framework."""
+    return str(job["labels"].get("mesos-actor/kind", "scheduler"))
+
+
+def has_ended(job: Row) -> bool:
+    """Whether the job is finished, failed or cancelled."""
+    return bool(job["state"] == "removed")
+
+
+def state_of(job: Row) -> JobState:
+    """Return the job's state. It waits while none of its tasks is launched; a cron job, between its runs."""
+    if has_ended(job):
+        return state_of_outcome(job["outcome"])
+    return (
+        "running" if job["tasks"] or (kind_of(job) == "cron" and job.get("progress", {}).get("running")) else "waiting"
+    )
+
+
+def state_of_outcome(outcome: str) -> JobState:
+    """Return the state of a job that has ended. A teardown through Mesos' API gives no outcome."""
+    if outcome == "finished":
+        return "finished"
+    return "cancelled" if outcome in ("", "removed") or outcome.startswith(CANCELLED) else "failed"
+
+
+def count_waiting(progress: Mapping[str, int]) -> int:
+    """Return how many instances or copies have not started, given the `progress` of a batch's or a service's row."""
+    return max(0, progress["wanted"] - sum(progress[name] for name in ("running", "done", "failed", "skipped")))
+
+
+def instance_of(task_id: str) -> str:
+    """Return the name that all attempts of an instance or a copy share: `web.0` for `web.0.3`, and `web.0:log` for
+    its sidecar `web.0.3:log`. Any other id is returned as it is."""
+    found = _TASK_ID.fullmatch(task_id)
+    return found["instance"] + (found["sidecar"] or "") if found else task_id

@@ -34,6 +34,7 @@ from ..protocol.messages.values import Status, Task
 from ..protocol.senders import Sender
 from ..protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
 from .actor import SECOND_US, Context, handles
+from .callback_names import check_callbacks
 from .callbacks import CallbackActor, CallbackHost, Callbacks
 
 REGISTRATION_BACKOFF_US = SECOND_US
@@ -71,6 +72,7 @@ class Executor(Callbacks):
     tasks: Mapping[TaskId, Task]
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
+        check_callbacks(cls, Executor)
         author = super().__new__(cls, *args, **kwargs)
         author.agent_id, author.framework_id, author.executor_id = AgentId(""), FrameworkId(""), ExecutorId("")
         author.data, author.tasks = b"", {}

@@ -51,6 +51,7 @@ from ..protocol.priorities import PRIORITY_LABEL, REVOCABLE_LABEL, priority_erro
 from ..protocol.resources.bundle import Resources
 from ..protocol.resources.operations import ResourceOperation
 from ..protocol.task_state import TaskState
+from .callback_names import check_callbacks
 from .callbacks import Callbacks
 
 DEFAULT_REFUSE_S = 5.0
@@ -107,6 +108,7 @@ class Framework(Callbacks):
     """A scheduler. Attributes configure its subscription; set them on the class or the instance before the run.
 
     A callback that raises ends the run with that exception, and none of that callback's actions take effect.
+    Creating an instance raises LocalError if a callback is misspelt or `async def`.
     """
 
     name: str = ""
@@ -140,6 +142,7 @@ class Framework(Callbacks):
     kept: Mapping[str, bytes]
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
+        check_callbacks(cls, Framework)
         author = super().__new__(cls, *args, **kwargs)
         author.framework_id, author.connected = FrameworkId(""), False
         author.tasks, author.kept = {}, {}

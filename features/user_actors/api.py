@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import random
 from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator
-from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
 
 import msgspec
 
@@ -140,6 +140,11 @@ class Ref(Generic[A]):
     def __repr__(self) -> str:
         return f"Ref({self.name!r})"
 
+    if not TYPE_CHECKING:  # type checkers would take every attribute for valid
+
+        def __getattr__(self, name):
+            raise _no_attribute("Ref", name, f"ref.ask({name!r}, ...).result(), or ref.tell({name!r}, ...)")
+
 
 class Group(Generic[A]):
     """The references of a group's members, in the order of their spawning. It can be sent and persisted."""
@@ -185,6 +190,15 @@ class Group(Generic[A]):
 
     def __repr__(self) -> str:
         return f"Group({[member.name for member in self.members]})"
+
+    if not TYPE_CHECKING:
+
+        def __getattr__(self, name):
+            raise _no_attribute("Group", name, f"group.ask_all(TheClass.{name}, ...), or group[0].ask({name!r}, ...)")
+
+
+def _no_attribute(kind: str, name: str, call: str) -> AttributeError:
+    return AttributeError(f"{kind} has no attribute {name!r}; to call an actor's method, write {call}")
 
 
 class DeadLetter(msgspec.Struct, frozen=True):

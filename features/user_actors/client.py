@@ -60,7 +60,7 @@ class Client:
         self.send, self.hang_up, self.log = dialer.send, dialer.hang_up, dialer.log
         self._identity = identity
         self._host = host
-        self._is_ticking = self._is_beating = False
+        self._is_ticking = self._is_beating = self._has_pointed_to_output = False
 
     def submit(self, calls: deque[Call]) -> None:
         """Send the calls in `calls`, to which another thread may append."""
@@ -82,6 +82,9 @@ class Client:
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             self.log(f"an actor's frame is malformed: {error}")
         else:
+            if reply.has_printed and not self._has_pointed_to_output:
+                self._has_pointed_to_output = True
+                self.log(f"an actor has printed something; see: mesos-actor logs {reply.task_id}")
             self.caller.on_reply(reply, len(frame), self._host.now_s)
             self._flush()
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import abc
+import difflib
+import inspect
 import random
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
@@ -10,6 +12,7 @@ from typing import Any, NoReturn, Protocol, Self, TypedDict, TypeVar, Unpack
 
 import msgspec
 
+from ...actors.callback_names import check_callbacks
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 from ...protocol.resources.bundle import Resources
 from . import frames
@@ -215,6 +218,9 @@ class BaseCluster(abc.ABC):
     ) -> list[Ref[A]]:
         if not (isinstance(kind, type) and issubclass(kind, Actor)):  # pyright: ignore[reportUnnecessaryIsInstance]
             raise InvalidInput(f"spawn: {kind!r} is not a subclass of mesos_actor.Actor; give the class itself")
+        check_callbacks(kind, Actor, may_be_async=True)
+        if unknown := sorted(set(options) - set(SpawnOptions.__annotations__)):
+            raise InvalidInput(f"{unknown[0]}: is no option of spawn; {_instead_of(unknown[0], kind)}")
         arguments = encoded("arguments", (args, dict(options.get("kwargs", {}))), MAX_ARGUMENTS_BYTES)
         self._codec.check(kind, arguments)
         spec = _spec(kind, arguments, group, "" if options.get("detached") else self.identity, options)
@@ -285,10 +291,18 @@ class BaseCluster(abc.ABC):
         """End the unfinished calls, and the client."""
 
 
+def _instead_of(option: str, kind: type[Actor]) -> str:
+    """Say what to write in place of an unknown option."""
+    if option in inspect.signature(kind.__init__).parameters:
+        return f"pass it to the constructor as kwargs={{{option!r}: ...}}"
+    if resource := next((name for name in ("gpu", "disk") if name in option), ""):
+        return f"write resources={{{resource.replace('gpu', 'gpus')!r}: ...}}"
+    if close := difflib.get_close_matches(option.replace("memory", "mem"), SpawnOptions.__annotations__, 1):
+        return f"did you mean {close[0]}?"
+    return f"these are name, {', '.join(SpawnOptions.__annotations__)}"
+
+
 def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, options: SpawnOptions) -> Spec:
-    if unknown := sorted(set(options) - set(SpawnOptions.__annotations__)):
-        known = ", ".join(SpawnOptions.__annotations__)
-        raise InvalidInput(f"{unknown[0]}: is none of {known}; pass the constructor's keywords as kwargs={{...}}")
     if group is None and "strategy" in options:
         raise InvalidInput("strategy: applies only to a group; name one")
     if isinstance(options.get("constraints"), str):

@@ -98,6 +98,8 @@ class Reply(Struct, array_like=True, frozen=True):
     """The incarnation does not know the session."""
     reason: str = ""
     """With `closed_at`: why the incarnation ends."""
+    has_printed: bool = False
+    """The worker's sandbox has output."""
 
 
 class LaneAddress(Struct, frozen=True):

@@ -13,11 +13,13 @@ from ...actors.framework import Framework
 from ...protocol import environment
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
+from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.jobs import Fault, Pending, Progress
 from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Source, TaskState, is_terminal, must_be_killed
+from ..calls.waits import host_sizes, size_error
 from ..jobs.service.copies import is_over
 from . import frames
 from .directory import LEASE_MARGIN_S, Directory, Entry
@@ -32,6 +34,8 @@ SHUTDOWN_GRACE_MS = 2_000
 FAILOVER_TIMEOUT_S = 10 * 365 * 86_400.0
 """The actors' state is in the job's record, which must survive any outage."""
 CHECK_S = 5.0
+FIRST_LOOK_S, NEXT_LOOK_S = 2.0, 30.0
+"""While actors wait, the sizes of the hosts are asked for after this time, and then at this interval."""
 IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
 MAX_SHAPES = 20
@@ -60,6 +64,8 @@ class ActorSupervisor(Framework):
         self._declared: list[str] | None = None
         self._killed_s: dict[str, float] = {}
         self._used_s = 0.0
+        #: The sizes of the hosts, as last asked for while actors waited.
+        self._hosts: list[Resources] = []
         #: The tasks of which neither the leader nor their workers have said anything on this connection.
         self._unheard: dict[str, None] = {}
 
@@ -129,6 +135,9 @@ class ActorSupervisor(Framework):
             for task_id in self._unheard:
                 self._on_ended(task_id, TaskState.UNREACHABLE, "its agent has not found the new leader", False)
             self._unheard = {}
+        elif name == "hosts" and self.directory.startable(self.now_s):
+            self.set_timer("hosts", NEXT_LOOK_S)
+            self.query("agents", {"state": "active"})
         elif name == "check":
             self.set_timer("check", CHECK_S)
             self.directory.expire_owners(self.now_s)
@@ -171,8 +180,26 @@ class ActorSupervisor(Framework):
             self.suppress()
         elif has_new:
             for name in names:
-                self.directory.waits_for.setdefault(name, f"no offer has come yet; see: mesos-actor why {self.name}")
+                self.directory.waits_for.setdefault(name, self._no_room())
+            self._hosts = []
+            self.set_timer("hosts", FIRST_LOOK_S)
             self.revive()
+
+    def on_rows(self, result: QueryResult) -> None:
+        were_too_large = {
+            one.name for one in self.directory.startable(self.now_s) if self._size_error(one.spec.resources)
+        }
+        self._hosts = [] if result.next else host_sizes(result)
+        for entry in self.directory.startable(self.now_s):
+            if (error := self._size_error(entry.spec.resources)) or entry.name in were_too_large:
+                self.directory.waits_for[entry.name] = error or self._no_room()
+
+    def _size_error(self, resources: Resources) -> str:
+        error = size_error("the actor with its worker", resources + WORKER_RESOURCES, self._hosts)
+        return error and f"{error}; spawn it with less, or add a larger host"
+
+    def _no_room(self) -> str:
+        return f"no host has room for it yet; see: mesos-actor why {self.name}"
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         sites = [_Site(offer) for offer in offers]
@@ -185,7 +212,7 @@ class ActorSupervisor(Framework):
             for site in sorted(sites, key=partial(_Site.rank, group=entry.spec.group)):
                 if not (why := site.place(entry, self.directory)):
                     break
-                self.directory.waits_for[entry.name] = why
+                self.directory.waits_for[entry.name] = self._size_error(entry.spec.resources) or why
         for site in sites:
             if site.tasks:
                 self.accept(site.offer, site.tasks)

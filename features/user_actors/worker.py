@@ -53,6 +53,7 @@ class Platform(Protocol):
     def describe(self, error: BaseException) -> str: ...
     def log(self, text: str) -> None: ...
     def is_own_thread(self) -> bool: ...
+    def has_printed(self) -> bool: ...
 
     def make_array(self, dtype: str, shape: tuple[int, ...], data: bytes) -> Any: ...
 
@@ -99,7 +100,7 @@ class Incarnation:
         self._to_supervisor = to_supervisor
         self._observer = observer
         self._on_call = None if observer is None else partial(observer.on_call, self)
-        self._mailbox = Mailbox(task_id, platform.reply)
+        self._mailbox = Mailbox(task_id, platform.reply, platform.has_printed)
         self._caller = Caller(task_id, self)
         self._turns: Turns | None = None
         self._now_s = self._lease_s = self._report_s = self._tick_s = 0.0

@@ -198,6 +198,7 @@ class SimCluster:
     def until(self, reached: Callable[[], bool], within_s: float = 60) -> None:
         """Run until `reached()` is true after some event. Raises NotReached, with the end of the trace, if it is not
         within this virtual time."""
+        __tracebackhide__ = True
         self.world.until(reached, round(within_s * SECOND_US))
 
     def calm(self) -> None:

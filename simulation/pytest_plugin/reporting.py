@@ -58,8 +58,8 @@ class Failure:
         if self._may_be_repeated() and len(self._sim.world.plan.faults()) > 1:
             self._shrink()
         world = self._sim.world
-        again = [STEPS if self._recording.drawn_steps else self._write_down(world.plan)]
-        lines = [tell(world, _words(self._error), met(world.plan), drawn=self._drawn, again=again)]
+        again, file = (STEPS, None) if self._recording.drawn_steps else self._write_down(world.plan)
+        lines = [tell(world, _words(self._error), met(world.plan), drawn=self._drawn, again=[again], file=file)]
         if unmet := world.plan.unmet():
             lines.append(f"\n{len(unmet)} faults of the plan did not come about, as: {unmet[0].text()}")
         if whole_trace:
@@ -108,7 +108,8 @@ class Failure:
 
         minimize(self._sim.world.plan.faults(), attempt)
 
-    def _write_down(self, plan: Plan) -> str:
+    def _write_down(self, plan: Plan) -> tuple[str, Path | None]:
+        """Write the replay file. Returns the command that plays it, and the place for the whole report."""
         work: Any = msgspec.to_builtins(self._recording.work)
         replay = Replay(
             broken=_broken(self._error),
@@ -121,9 +122,9 @@ class Failure:
         try:
             path = replay.write(Path(self._item.config.rootpath) / DIRECTORY)
         except StorageError as error:
-            return f"(no replay file: {error})"
+            return f"(no replay file: {error})", None
         shown = path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
-        return f"pytest '{self._recording.test}' --sim-replay {shown}"
+        return f"pytest '{self._recording.test}' --sim-replay {shown}", shown.with_suffix(".txt")
 
 
 def _of_simulation(error: BaseException) -> BaseException:

@@ -7,26 +7,22 @@ import re
 from collections.abc import Iterable, Sequence
 from enum import Enum
 from html import escape
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from ...protocol.ids import Address, node_of
-from ...protocol.messages.scheduler import Update
+from ...protocol.messages.scheduler import Accept, Update
 from ...protocol.task_state import TaskState
 from ..world.faults import COUNTED, AnyFault
 from ..world.schedule import START_US
-from ..world.trace import HUMBLE, Event
+from ..world.trace import HUMBLE, OFTEN, Event
 from ..world.world import World
 
-MAX_LINES = 60
-"""Maximum events shown about the subject: the latest ones, preceded by significant earlier ones."""
-MAX_TELLING = 30
-"""Maximum significant events shown: the latest faults and updates of unsuccessful tasks."""
-MAX_FAULTS = 20
+MAX_LINES, MAX_FAULTS, MAX_TASKS, MAX_COLUMNS = 8, 3, 4, 120
+"""What a report shows of the events, of the faults, of the tasks in a sentence, and of a line: one screen in all."""
 _WORD = re.compile(r"[\w.:\-]+")
-_OFTEN = ("Offers", "Decline", "Rescind")
-"""Frequent messages that would hide the others when a report has no specific subject."""
 _WELL = (TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING, TaskState.FINISHED)
 _UNTOLD = ("operation_id", "filters", "origin", "timestamp_us", "incarnation")
 _LONGEST = 48
@@ -93,7 +89,7 @@ def _message(world: World, event: Event, about: Sequence[str], named: Sequence[s
         shown = repr(event.message)
         if not any(f"'{word}'" in shown for word in about):
             return []
-    elif kind in HUMBLE or kind in _OFTEN or source == event.host or not {source, event.host} & set(named):
+    elif kind in HUMBLE or kind in OFTEN or source == event.host or not {source, event.host} & set(named):
         return []
     return [Told(event.time_us, source, event.host, brief(event.message), telling=_is_bad_news(event.message))]
 
@@ -143,44 +139,73 @@ def _listed(name: str, values: tuple[Any, ...], depth: int) -> Iterable[tuple[st
             yield from _short_fields(value, depth + 1)
 
 
+def last_bad_news(world: World) -> list[str]:
+    """Return a sentence for each scheduler whose last news of some tasks was that they are lost or have failed."""
+    heard: dict[str, dict[str, tuple[int, TaskState]]] = {}
+    launched_us: dict[str, int] = {}
+    for event in world.history():
+        if isinstance(event.message, Update) and not event.host.startswith(("master", "agent")):
+            status = event.message.status
+            heard.setdefault(event.host, {})[status.task_id] = (event.time_us, status.state)
+        elif isinstance(event.message, Accept) and event.message.operations:
+            launched_us[world.nodes.get(node_of(Address(event.sender)), "")] = event.time_us
+    sentences = []
+    for host, tasks in heard.items():
+        if bad := {task: news for task, news in tasks.items() if news[1] not in _WELL}:
+            names = ", ".join(list(bad)[:MAX_TASKS]) + f" and {len(bad) - MAX_TASKS} more" * (len(bad) > MAX_TASKS)
+            states = " or ".join(sorted({state.value for _, state in bad.values()}))
+            last_us = max(time_us for time_us, _ in bad.values())
+            idle = " It launched nothing after that." * (launched_us.get(host, 0) < last_us)
+            sentences.append(f"{host} last heard of {names}: {states}, at {(last_us - START_US) / 1e6:.1f} s.{idle}")
+    return sentences
+
+
 def tell(
-    world: World, text: str, faults: Sequence[AnyFault], *, drawn: int | None = None, again: Sequence[str] = ()
+    world: World,
+    text: str,
+    faults: Sequence[AnyFault],
+    *,
+    drawn: int | None = None,
+    again: Sequence[str] = (),
+    file: Path | None = None,
 ) -> str:
-    """Return the full report. `drawn` is the number of faults before shrinking; `again` holds the replay commands."""
-    lines = [text.partition("\n")[0], ""]
+    """Return a report that begins with the answer and fits one screen, and write it without omissions to `file`.
+    `drawn` is the number of faults before shrinking; `again` holds the replay commands."""
+    first = text.partition("\n")[0].removesuffix("; the last events:")
+    about, told = subjects(world, first), concerning(world, text)
+    news = [] if about else last_bad_news(world)
+    head = [first, *news[:MAX_FAULTS], "", "No fault was needed."]
     if faults:
         of = f" of {drawn}" if drawn is not None and drawn > len(faults) else ""
         noun = "fault" if len(faults) == 1 and not of else "faults"
-        lines.append(f"{len(faults)}{of} {noun} {'was' if len(faults) == 1 else 'were'} needed:")
-        first = sorted(faults, key=lambda fault: isinstance(fault, COUNTED))  # timed faults have more effect
-        lines += [f"  {fault.text()}" for fault in first[:MAX_FAULTS]]
-        if len(faults) > MAX_FAULTS:
-            lines.append(f"  and {len(faults) - MAX_FAULTS} more")
-    else:
-        lines.append("No fault was needed.")
-    about = subjects(world, text.partition("\n")[0])
-    told = concerning(world, text)
-    if told:
-        lines += ["", f"What befell {', '.join(about[:4])}:" if about else "The end of what happened there:"]
-        lines += _excerpt(told)
-    if again:
-        lines += ["", *(f"again: {command}" for command in again)]
-    return "\n".join(lines)
+        head[-1] = f"{len(faults)}{of} {noun} {'was' if len(faults) == 1 else 'were'} needed:"
+    # Timed faults have more effect.
+    causes = [f"  {fault.text()}" for fault in sorted(faults, key=lambda fault: isinstance(fault, COUNTED))]
+    title = ["", f"What happened to {', '.join(about[:MAX_TASKS])}:" if about else "What happened:"] * bool(told)
+    end = [f"again: {command}" for command in again]
+    if file is not None:
+        try:
+            file.write_text("\n".join([*head, *causes, *title, *(one.line() for one in told), "", *end, ""]))
+            end.append(f"the whole report: {file}")
+        except OSError as error:
+            end.append(f"{file}: cannot be written: {error.strerror}")
+    if len(causes) > MAX_FAULTS + 1:
+        causes[MAX_FAULTS:] = [f"  and {len(causes) - MAX_FAULTS} more"]
+    excerpt = _excerpt(told, MAX_LINES if news else MAX_LINES // 2)
+    return "\n".join([*head, *causes, *title, *excerpt, *[""] * bool(end), *end])
 
 
-def _excerpt(told: Sequence[Told]) -> list[str]:
-    """Return at most MAX_LINES events, and mark the omissions."""
-    if len(told) <= MAX_LINES:
-        return [one.line() for one in told]
-    telling = [place for place, one in enumerate(told[:-MAX_LINES]) if one.telling][-MAX_TELLING:]
-    shown = [*telling, *range(len(told) - MAX_LINES + len(telling), len(told))]
-    lines, after = [], -1
-    for place in shown:
-        if left_out := place - after - 1:
-            lines.append(f"   ({left_out} left out)")
-        lines.append(told[place].line())
-        after = place
-    return lines
+def _excerpt(told: Sequence[Told], max_telling: int) -> list[str]:
+    """Return at most MAX_LINES events in their order: the latest faults, the latest bad news, and, unless these may
+    take all lines, the last events."""
+    telling = [place for place, one in enumerate(told) if one.telling]
+    places = dict.fromkeys(sorted(telling, key=lambda place: told[place].fault)[-max_telling:])
+    for place in reversed(range(len(told) if max_telling < MAX_LINES or not places else 0)):
+        if len(places) < MAX_LINES:
+            places[place] = None
+    lines = [told[place].line() for place in sorted(places)]
+    lines = [line if len(line) <= MAX_COLUMNS else f"{line[: MAX_COLUMNS - 1]}…" for line in lines]
+    return lines + [f"   ({len(told) - len(lines)} other events left out)"] * (len(told) > len(lines))
 
 
 def first_difference(one: Sequence[str], other: Sequence[str], around: int = 5) -> str:

@@ -21,6 +21,8 @@ HUMBLE = (
     *("WhoLeads", "Leader", "Following"),
 )
 """Routine messages that do not concern a specific task, agent or framework."""
+OFTEN = ("Offers", "Decline", "Rescind")
+"""Frequent messages that would hide the others when a report has no specific subject."""
 _CLOCKWORK = ("timer", "port_timer", "synced")
 
 

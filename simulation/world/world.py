@@ -25,13 +25,13 @@ from .host import Host
 from .kernel import Kernel, WorldSettings
 from .plan import RESERVED, Plan
 from .schedule import START_US
-from .trace import Event
+from .trace import OFTEN, Event
 
 SNAPSHOT = "snapshot-"
 MAX_STEPS_AT_ONCE = 1_000_000
 """Maximum steps without virtual time advancing. More indicates a bug in the simulated code; raise instead of
 hanging."""
-TAIL = 20
+TAIL, TAIL_COLUMNS = 3, 110
 """Number of recent informative events in the text of NotReached."""
 Invariant = Callable[["World", Event], None]
 """Raises InvariantViolation. Checks only what the event affected: a full check each time costs 7 times as much."""
@@ -133,7 +133,9 @@ class World:
         end_us = self.schedule.now_us + within_us
         if not reached() and not self._run(end_us, reached):
             self.schedule.now_us = end_us
-            tail = "\n".join([event.line() for event in self.history() if event.tells][-TAIL:])
+            last = [one for one in self.history() if one.tells and type(one.message).__name__ not in OFTEN][-TAIL:]
+            tail = "\n".join(event.line()[:TAIL_COLUMNS] for event in last)
+            __tracebackhide__ = True  # pytest shows the test's line, and not this one
             raise NotReached(f"not reached within {within_us / 1e6:g} s of virtual time; the last events:\n{tail}")
 
     @guarded()

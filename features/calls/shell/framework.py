@@ -9,9 +9,9 @@ worker's sandbox, which is read from the agent piece by piece.
 
 from __future__ import annotations
 
-import json
+import shlex
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -27,6 +27,7 @@ from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
 from ..lane import MAX_WINDOW_CALLS, Reply
+from ..waits import host_sizes, size_error
 from . import wire
 from .content import CallContent
 from .leases import Leases
@@ -73,30 +74,21 @@ class CallWaits:
                 f"no master answers at {self._masters}; is one running (mesos-actor start), and is this its key?"
             )
 
-    def on_agents(self, rows: Iterable[str]) -> None:
+    def on_agents(self, result: QueryResult) -> None:
         """Report the reason, given the list of active agents."""
         if not self._waiting:
             return
-        agents = [json.loads(row)["resources"] for row in rows]
-        if not agents:
-            self._report("there is no agent; start one with: mesos-actor start --masters HOST:PORT --as agent")
-        elif any(_resources_of(agent).take(self._wanted) is not None for agent in agents):
-            self._report(f"all agents are in use; see: mesos-actor why {self._framework.framework_id}")
+        if not result.rows:
+            self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
+        elif not result.next and (error := size_error("a call with its worker", self._wanted, host_sizes(result))):
+            self._report(f"{error}; give the executor smaller `cpus` or `mem_mb`")
         else:
-            largest = max(agents, key=lambda agent: (agent.get("cpus", 0), agent.get("mem", 0)))
-            self._report(
-                f"no agent is big enough: a call takes {self._wanted} with its worker, the largest agent has "
-                f"{_resources_of(largest)}; give the executor smaller `cpus` and `mem_mb`"
-            )
+            self._report(f"all hosts are in use; see: mesos-actor why {self._framework.framework_id}")
 
     def _report(self, why: str) -> None:
         if why != self._told:
             self._told = why
             self._tell(f"no call runs yet: {why}")
-
-
-def _resources_of(amounts: dict[str, int | float | str]) -> Resources:
-    return Resources.parse(";".join(f"{name}:{amount}" for name, amount in amounts.items()))
 
 
 MAX_STARTS = 10
@@ -195,6 +187,7 @@ class CallableFramework(Framework):
         #: Whether calls were left over from the last offer because one message holds no more.
         self.cut_short = False
         self.anything_ran = False
+        self.has_pointed_to_output = False
 
     # -- calls come in ----------------------------------------------------------------------------------------------
 
@@ -321,6 +314,10 @@ class CallableFramework(Framework):
         if data[:1] == wire.ADDRESS:
             if worker := self.workers.get(agent_id, executor_id):
                 self.links.on_address(worker, msgspec.msgpack.decode(data[1:], type=LaneAddress))
+        elif data == wire.PRINTED:
+            if not self.has_pointed_to_output:
+                self.has_pointed_to_output = True
+                self.submitter.tell(f"a call has printed something; see: mesos-actor logs {shlex.quote(self.name)}")
         elif data[:1] == wire.RELAYED:
             reply = _REPLIES.decode(data[1:])
             if (lease := self.leases.live.get(reply.task_id)) and lease.worker.info.executor_id == executor_id:
@@ -507,4 +504,4 @@ class CallableFramework(Framework):
             self.waits.on_timer()
 
     def on_rows(self, result: QueryResult) -> None:
-        self.waits.on_agents(result.rows)
+        self.waits.on_agents(result)

@@ -420,7 +420,7 @@ class Calls:
 
     def tell(self, text: str) -> None:
         """Show a one-line message to the user."""
-        self._log.event("warning", "calls_wait", {"text": text})
+        self._log.event("warning", "calls", {"text": text})
 
     def settle(self, number: int, result: Sequence[bytes | memoryview], error: str) -> None:
         """Complete a call; see `Submitter` in state.py."""

@@ -26,6 +26,7 @@ import msgspec
 
 from ..lane import STARTED, Payload, entry_end
 from . import wire
+from .output import print_by_line
 from .results import raised, returned, short_result
 from .wire import CallData, WorkerSettings, begun_line, call_path, channel_name, framed, read_framed, result_name
 
@@ -234,4 +235,5 @@ multiprocessing.reduction.ForkingPickler.reducer_override = _by_value  # type: i
 
 if __name__ == "__main__":
     os.set_inheritable(int(sys.argv[1]), False)
+    print_by_line()
     serve(Connection(int(sys.argv[1])))

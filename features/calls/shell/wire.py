@@ -49,6 +49,8 @@ ADDRESS, RELAYED = b"L", b"R"
 """First byte of a message in either direction: a `LaneAddress` or the request for it; a frame of the lane."""
 RETIRE = b"Q"
 """The message that makes an idle worker exit."""
+PRINTED = b"O"
+"""The message of a worker whose sandbox has got its first output."""
 RELEASED = b"L"
 """The result of a lease's task whose process lives on."""
 

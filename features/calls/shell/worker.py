@@ -39,6 +39,7 @@ from ....runtime.session import run_executor
 from ....transport.lane import LaneListener
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
 from . import wire
+from .output import has_output
 from .process import Setup
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
 
@@ -296,6 +297,8 @@ KILL = "kill/"
 """Prefix of the timer that kills a call after its grace period; the task id follows."""
 TERMINATE = "terminate/"
 """Prefix of the timer that sends SIGTERM to a lease's process; the task id follows."""
+OUTPUT, OUTPUT_S = "output/", 1.0
+"""The timer, and its interval, with which a busy worker looks whether a call has printed."""
 DRAIN_S = 0.25
 """How long the running call of a killed lease may go on before SIGTERM, so that short calls are not lost."""
 NOT_BEGUN = "the call was ended before it began"
@@ -429,7 +432,7 @@ class CallableExecutor(Executor):
         self.refusal = ""
         self.calls: queue.SimpleQueue[tuple[TaskId, bytes, Sequence[int]]] = queue.SimpleQueue()
         self.slots = 0
-        self.closing = False
+        self.closing = self.has_printed = False
         #: Calls whose processes were asked to end, by `kill` or because the worker ends.
         self.killed: set[TaskId] = set()
         self.unwanted: set[TaskId] = set()
@@ -461,6 +464,15 @@ class CallableExecutor(Executor):
         if not call.lease:
             self.set_timer(task.task_id, TELL_RUNNING_AFTER_S)
         self.files.want(task.task_id, call)
+        self.set_timer(OUTPUT, OUTPUT_S)
+
+    def _report_output(self) -> None:
+        """Tell the submitter, once, that a call has printed."""
+        if not self.has_printed and has_output(self.sandbox):
+            self.has_printed = True
+            self.message(wire.PRINTED)
+        elif not self.has_printed and self.tasks:
+            self.set_timer(OUTPUT, OUTPUT_S)
 
     def _on_ready(self, task_id: TaskId, error: str) -> None:
         """Handle the success or failure of fetching a call's files."""
@@ -486,6 +498,8 @@ class CallableExecutor(Executor):
             self._signal(TaskId(name.removeprefix(KILL)), signal.SIGKILL)
         elif name.startswith(TERMINATE):
             self._signal(TaskId(name.removeprefix(TERMINATE)), signal.SIGTERM)
+        elif name == OUTPUT:
+            self._report_output()
         elif name in self.tasks:
             self.update(name, TaskState.RUNNING)
 
@@ -495,6 +509,7 @@ class CallableExecutor(Executor):
                 self.update(value.task_id, TaskState.RUNNING)
             return
         task_id, result, line = value
+        self._report_output()
         if self.lane is not None and task_id in self.lane.leases:
             self.lane.leases.pop(task_id).close()
             self.cancel_timer(TERMINATE + task_id)

@@ -50,6 +50,9 @@ class ThreadPlatform:
     def is_own_thread(self) -> bool:
         return threading.get_ident() == self._thread
 
+    def has_printed(self) -> bool:
+        return False  # the output is the program's own
+
     def describe(self, error: BaseException) -> str:
         """Return the traceback of an error, from the user's first frame on."""
         trace = error.__traceback__

@@ -20,6 +20,7 @@ from ....protocol import environment
 from ....protocol.errors import ConfigError, LocalError
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
+from ...calls.shell.output import has_output, print_by_line
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, LaneAddress
 from ..worker import ActorExecutor, Worker
@@ -83,6 +84,9 @@ class WorkerPlatform(ThreadPlatform):
     def load(self, code: bytes) -> type[Actor]:
         return load(code, self._sandbox)
 
+    def has_printed(self) -> bool:
+        return has_output(self._sandbox)
+
     def close(self) -> None:
         super().close()
         self._links.close()
@@ -92,8 +96,7 @@ class WorkerPlatform(ThreadPlatform):
 def main() -> None:
     """Run as the executor that an agent has started."""
     host = os.environ.get(environment.AGENT_ADDRESS, "").removeprefix("tcp://").rpartition(":")[0]
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(line_buffering=True)  # so that `mesos-actor logs` shows what an actor prints
+    print_by_line()
     with contextlib.ExitStack() as opened:
 
         def make_platform(executor: ActorExecutor, assignment: Assignment) -> WorkerPlatform:

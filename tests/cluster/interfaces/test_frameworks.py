@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import io
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -14,12 +16,15 @@ from typing import Any
 
 import pytest
 
+from mesos_actor import Actor
+from mesos_actor import Cluster as ActorCluster
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.features.calls.shell.executor import ClusterExecutor, RemoteTraceback, WorkerLost
 from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
+from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.session import run
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 from tests.repetitions import thorough
@@ -357,3 +362,32 @@ def test_calls_run_although_the_script_ends_without_shutdown(unharmed: Cluster, 
 
     assert (done.stdout, done.stderr, done.returncode) == ("call-0\n", "", 0)
     assert (tmp_path / "mark").exists()
+
+
+@pytest.mark.parametrize("lane", [True, False])
+def test_a_program_is_told_once_where_its_calls_have_printed(unharmed: Cluster, lane: bool) -> None:
+    told, name = io.StringIO(), f"prints-{lane}"
+    options: dict[str, Any] = {"key_dir": unharmed.key_dir, "log": Log(told, level="warning"), "lane": lane}
+    with ClusterExecutor(unharmed.masters, cpus=0.5, mem_mb=64, name=name, **options) as pool:
+        for _ in range(3):
+            pool.submit(print, "the answer").result(LIMIT_S)
+
+    assert told.getvalue().count(f"mesos-actor logs {name}") == 1
+    assert "the answer" in unharmed.ok("logs", name)
+
+
+def test_a_program_is_told_once_where_its_actors_have_printed(unharmed: Cluster) -> None:
+    class Talker(Actor):
+        def say(self, text):  # type: ignore[no-untyped-def]
+            print(text, end="\n" if text else "")
+
+    told = io.StringIO()
+    with ActorCluster(unharmed.masters, key_dir=unharmed.key_dir, log=Log(told, level="warning")) as actors:
+        talker = actors.spawn(Talker)
+        talker.ask("say", "").result(LIMIT_S)
+        assert "printed" not in told.getvalue()
+        for _ in range(3):
+            talker.ask("say", "the answer").result(LIMIT_S)
+
+    (task_id,) = re.findall(r"mesos-actor logs ([\w.-]+)", told.getvalue())
+    assert "the answer" in unharmed.ok("logs", task_id)

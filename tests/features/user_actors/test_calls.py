@@ -159,7 +159,11 @@ def test_groups(actors: BaseCluster) -> None:
         ((object(),), {}, "object cannot be sent"),
         ((), {"name": "a/b"}, "name: 'a/b' is not a name"),
         ((), {"detached": True}, "give it a name"),
-        ((), {"scale": 2}, "scale: is none of"),
+        ((), {"scale": 2}, "scale: is no option of spawn; pass it to the constructor as kwargs"),
+        ((), {"mem": 64}, "did you mean mem_mb"),
+        ((), {"memory": 64}, "did you mean mem_mb"),
+        ((), {"num_gpus": 1}, "write resources={'gpus'"),
+        ((), {"colour": 1}, "these are name, kwargs, cpus"),
         ((), {"restart": "always"}, "'always' - at `restart`"),
         ((), {"max_restarts": -1}, "max_restarts"),
         ((), {"strategy": "one_for_all"}, "only to a group"),
@@ -250,3 +254,12 @@ def test_numpy_arrays_travel_without_pickle(actors: BaseCluster) -> None:
     assert (array.tolist(), str(array.dtype), total) == ([[0, 6], [2, 8], [4, 10]], "float32", 30)
     with pytest.raises(InvalidInput, match="ndarray cannot be sent"):
         doubler.ask(Doubler.double, numpy.array([object()]))
+
+
+def test_a_method_called_on_a_reference_says_how_to_call_it() -> None:
+    group: Any = cluster(agents=1).actors().spawn_group(Ledger, 1)
+
+    with pytest.raises(AttributeError, match=r"ref.ask\('append', ...\).result\(\)"):
+        group[0].append(1)
+    with pytest.raises(AttributeError, match=r"group.ask_all\(TheClass.append"):
+        group.append(1)

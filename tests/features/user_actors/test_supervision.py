@@ -127,13 +127,26 @@ def test_an_actor_waits_for_an_agent_that_suits_it_and_says_why() -> None:
     large, picky = actors.spawn(Ledger, cpus=8), actors.spawn(Ledger, constraints=["rack==r2"])
     answers = [large.ask(Ledger.read), picky.ask(Ledger.read)]
 
-    with pytest.raises(NotDelivered, match=r"it is pending \(it needs cpus:8"):
+    with pytest.raises(NotDelivered, match=r"pending \(no host is big enough: .* needs 8 cpus, the most is 4;"):
         large.options(timeout_s=15).ask(Ledger.append, 1).result()
     assert "the agent has no rack" in actors.info(picky).reason
     assert len(sim.world.logged("actors")) == 2
 
     sim.add_agent("cpus:9;mem:1024", {"rack": "r2"})
     assert [answer.result() for answer in answers] == [[], []]
+
+
+@pytest.mark.parametrize("options", [{"cpus": 100}, {"mem_mb": 1e7}, {"resources": {"gpus": 1}}])
+def test_an_actor_that_no_host_can_hold_is_told_from_one_that_waits_for_room(options: Any) -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    actors.spawn(Ledger, cpus=4).ask(Ledger.read).result()
+    large, patient = actors.spawn(Ledger, **options), actors.spawn(Ledger, cpus=4)
+    large.tell(Ledger.append, 1)
+    sim.run(12)
+
+    assert ["no host is big enough" in str(line) for line in sim.world.logged("actors")] == [True]
+    assert "big enough" not in actors.info(patient).reason
 
 
 def test_shared_actors_use_one_process_and_crash_alone() -> None:

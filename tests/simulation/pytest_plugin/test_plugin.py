@@ -56,7 +56,7 @@ def test_ends(sim):
 def test_survives_power_cuts(sim):
     fw = sim.spawn(Mine(jobs=20))
     sim.faults.crash("agent-1", at_s=1.5, machine=True)
-    sim.until(lambda: fw.done, within_s=20)
+    sim.until(lambda: fw.done, within_s=40)
 """
 )
 
@@ -78,7 +78,10 @@ def test_a_failure_is_told_shrunk_written_down_and_replayed(pytester: pytest.Pyt
     result.stdout.fnmatch_lines(
         ["*Captured simulation call*", "1 of * faults was needed:", "  agent1 loses power at 1.5 s and never returns"]
     )
-    (path,) = (pytester.path / ".sim-failures").iterdir()
+    (path,) = (pytester.path / ".sim-failures").glob("*.json")
+    report = result.stdout.str().partition("Captured simulation call")[2].partition("\n==")[0].splitlines()[1:]
+    assert "last heard of job-" in report[1] and "UNREACHABLE" in report[1] and "launched nothing after" in report[1]
+    assert len(report) <= 24 < len(path.with_suffix(".txt").read_text().splitlines())
     replay = json.loads(path.read_text())
     assert [fault["fault"] for fault in replay["faults"]] == ["crash"]
     assert replay["test"] == "test_mine.py::test_survives_power_cuts"
@@ -146,7 +149,7 @@ def test_nothing_ever_crashes(plan, work):
 
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["*Captured simulation call*", "1 fault was needed:", "again: pytest *"])
-    (path,) = (pytester.path / ".sim-failures").iterdir()
+    (path,) = (pytester.path / ".sim-failures").glob("*.json")
     pytester.runpytest("--sim-replay", str(path)).assert_outcomes(failed=1)
 
 

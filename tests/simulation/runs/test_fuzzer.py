@@ -93,17 +93,19 @@ def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp
     assert any(line == "1 of 40 faults was needed:" for line in lines)
     assert any("agent1 is killed" in line and line.startswith("!!") for line in lines)
     assert f"again: mesos-actor replay {found.file}" in lines
+    assert len(lines) <= 24 and lines[-1] == f"the whole report: {Path(found.file).with_suffix('.txt')}"
 
 
 def test_a_long_story_keeps_what_is_telling() -> None:
     long = [Told(n, "a", "b", f"event {n}") for n in range(1_000)]
     told = [replace(one, fault=n == 3, telling=n in (3, 700)) for n, one in enumerate(long)]
 
-    lines = _excerpt(told)
+    *lines, rest = _excerpt(told, 4)
 
-    assert [line.split()[-1] for line in lines if "left" not in line] == ["3", "700", *map(str, range(942, 1_000))]
-    assert [line for line in lines if "left" in line] == [f"   ({count} left out)" for count in (3, 696, 241)]
-    assert len(_excerpt(told[-60:])) == 60
+    assert [line.split()[-1] for line in lines] == ["3", "700", *map(str, range(994, 1_000))]
+    assert rest == "   (992 other events left out)"
+    assert [line.split()[-1] for line in _excerpt(told, 8)[:-1]] == ["3", "700"]
+    assert len(_excerpt(told[-8:], 4)) == len(_excerpt(told[-8:], 8)) == 8
 
 
 def test_a_machine_may_hold_a_framework_that_never_ends_and_kill_as_often_as_it_likes() -> None:

@@ -281,8 +281,10 @@ def test_what_was_not_reached_is_told_without_clockwork() -> None:
     _, *tail = str(caught.value).splitlines()
 
     assert len(tail) == TAIL
-    assert any("Update(" in line for line in tail)
-    assert not any(word in line for line in tail for word in (" timer ", "AppendEntries(", "Ping(", "WhoLeads("))
+    assert any(" message " in line for line in tail)
+    assert not any(
+        word in line for line in tail for word in (" timer ", "AppendEntries(", "Ping(", "WhoLeads(", "Offers(")
+    )
 
 
 def test_no_drawn_fault_ends_a_process_that_cannot_be_followed_by_another() -> None:

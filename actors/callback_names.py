@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import CodeType
 
 from ..protocol.errors import LocalError
@@ -15,19 +15,20 @@ SIMILARITY = 0.75
 def check_callbacks(kind: type, base: type, may_be_async: bool = False) -> None:
     """Raise LocalError if `kind` misspells one of the `on_…` callbacks of `base`, or makes one `async def`.
 
-    A method with a similar name is a helper if its class also has the callback, or if another method uses it.
+    A method with a similar name is a helper if its class also has the callback, if it takes other arguments, or if
+    another method uses it.
     """
     callbacks = {name[3:]: name for name in dir(base) if name.startswith("on_")}
     owners = [one for one in kind.__mro__ if one not in base.__mro__]
     methods = [(owner, *pair) for owner in owners for pair in vars(owner).items() if inspect.isfunction(pair[1])]
-    for owner, name, _ in methods:
+    for owner, name, method in methods:
         if name in callbacks.values():
             if not may_be_async and inspect.iscoroutinefunction(getattr(kind, name)):
                 fix = "remove `async`, and let a coroutine pass its results to `post`"
                 raise LocalError(f"{owner.__name__}.{name}: callbacks of {base.__name__} are not awaited; {fix}")
         elif name.startswith("on") and (meant := _closest(name, callbacks)) and meant not in vars(owner):
             others = (getattr(inspect.unwrap(one), "__code__", None) for _, other, one in methods if other != name)
-            if not any(name in _names_in(code) for code in others if code):
+            if _fits(method, getattr(base, meant)) and not any(name in _names_in(code) for code in others if code):
                 fix = f"rename it to {meant}, or to _{name} if it is a helper"
                 raise LocalError(f"{owner.__name__}.{name}: {base.__name__} has no such callback; {fix}")
 
@@ -37,6 +38,14 @@ def _closest(name: str, callbacks: dict[str, str]) -> str:
 
     close = difflib.get_close_matches(name[2:].lstrip("_").lower(), callbacks, 1, SIMILARITY)
     return callbacks[close[0]] if close else ""
+
+
+def _fits(method: Callable[..., object], callback: Callable[..., object]) -> bool:
+    try:
+        inspect.signature(method).bind(*inspect.signature(callback).parameters)
+    except TypeError:
+        return False
+    return True
 
 
 def _names_in(code: CodeType) -> Iterator[str]:

@@ -45,4 +45,5 @@ def test_helpers_are_not_refused() -> None:
     start(Framework, on_offer=plain, on_offers=plain)
     start(Framework, on_updated=plain, on_timer=lambda self, name: [self.on_updated(one) for one in name])
     start(Framework, on_click=awaited, online=plain, _on_offer=plain, on_files=3)
+    start(Framework, on_state=lambda self, state: None)
     start(Actor, on_start=awaited, on_finished=plain)

@@ -28,14 +28,20 @@ from typing import NewType
 ClusterId = NewType("ClusterId", str)
 MasterId = NewType("MasterId", str)
 AgentId = NewType("AgentId", str)
+"""The id that the cluster gives an agent when it first registers."""
 FrameworkId = NewType("FrameworkId", str)
+"""The id that the cluster gives a job, or any other framework."""
 OfferId = NewType("OfferId", str)
+"""The id of one offer."""
 TaskId = NewType("TaskId", str)
+"""The id that a framework gives a task; unique within the framework."""
 ExecutorId = NewType("ExecutorId", str)
+"""The id that a framework gives an executor."""
 ContainerId = NewType("ContainerId", str)
 UpdateId = NewType("UpdateId", str)
 OperationId = NewType("OperationId", str)
 Role = NewType("Role", str)
+"""The name under which resources are shared and reserved, such as `eng/web`. The default is `*`."""
 Principal = NewType("Principal", str)
 Term = NewType("Term", int)
 

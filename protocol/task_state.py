@@ -104,6 +104,7 @@ def may_follow(before: TaskState, after: TaskState) -> bool:
 
 
 def is_terminal(state: TaskState) -> bool:
+    """Whether a task in this state has ended for good."""
     return state in TERMINAL
 
 

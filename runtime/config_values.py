@@ -8,11 +8,11 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from decimal import Decimal
 
-from ..protocol.errors import ConfigError
+from ..protocol.durations import duration_ms
+from ..protocol.errors import ConfigError, InvalidInput
 from ..protocol.ids import Address, Node, address, node_of
-from ..protocol.resources.text import shown
+from ..protocol.resources.text import bytes_of, shown
 from ..protocol.validation.network import parse_subnet
 
 DEFAULT_MASTER_PORT = 5_050
@@ -25,15 +25,8 @@ MAX_DURATION_MS = 10 * 365 * 24 * 3_600 * 1_000
 MAX_COUNT = 1_000_000_000
 MAX_SIZE_BYTES = 1 << 60
 
-_UNIT_MS = {"ms": 1, "s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-_UNIT_WORDS = {"sec": "s", "secs": "s", "mins": "min", "hrs": "h", "days": "d", "weeks": "w"}
-"""Mesos' spellings (3rdparty/stout/include/stout/duration.hpp) are read as well."""
-_DURATION = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?)\s*([a-z]+)")
 _NAME = re.compile(r"[A-Za-z0-9_](?:[A-Za-z0-9._-]{0,253})")
 _IPV6 = re.compile(r"[0-9A-Fa-f:.]*:[0-9A-Fa-f:.]*(?:%[A-Za-z0-9._-]+)?")
-_DURATION_FIX = "write a duration like 500ms, 30s, 10min, 1h or 2d"
-_SIZE = re.compile(r"([0-9]{1,15}(?:\.[0-9]{1,9})?)\s*([kmgt])i?b", re.IGNORECASE)
-_SIZE_SHIFT = {"k": 10, "m": 20, "g": 30, "t": 40}
 _SIZE_FIX = "write a size like 500MiB or 20GiB"
 _SWITCH = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false": False, "no": False, "off": False}
 
@@ -101,30 +94,13 @@ def whole(where: str, value: object, lowest: int, highest: int) -> int:
     return number
 
 
-def duration_ms(where: str, value: object, *, bare: bool) -> int:
-    """Milliseconds of `30s` and the like; with `bare`, a number without a unit counts milliseconds."""
-    if bare and (isinstance(value, int) or (isinstance(value, str) and value.strip().isdecimal())):
-        return whole(where, value, 0, MAX_DURATION_MS)
-    match = _DURATION.fullmatch(value.strip().lower()) if isinstance(value, str) else None
-    unit = _UNIT_MS.get(_UNIT_WORDS.get(match[2], match[2])) if match else None
-    if match is None or unit is None:
-        raise refused(where, value, "is not a duration", _DURATION_FIX)
-    exact = Decimal(match[1]) * unit
-    if exact != exact.to_integral_value():
-        raise refused(where, value, "is not a whole number of milliseconds", _DURATION_FIX)
-    if exact > MAX_DURATION_MS:
-        raise refused(where, value, "is longer than ten years", _DURATION_FIX)
-    return int(exact)
-
-
 def size_bytes(where: str, value: object, lowest: int) -> int:
     """Bytes of `20GiB` and the like; a number without a unit counts bytes."""
-    match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
-    if match is None:
+    exact = bytes_of(value)
+    if exact is None:
         if isinstance(value, str) and not value.strip().isdecimal():
             raise refused(where, value, "is not a size", _SIZE_FIX)
         return whole(where, value, lowest, MAX_SIZE_BYTES)
-    exact = Decimal(match[1]) * (1 << _SIZE_SHIFT[match[2].lower()])
     if exact != exact.to_integral_value() or not lowest <= exact <= MAX_SIZE_BYTES:
         raise refused(where, value, f"is not a whole number of bytes from {lowest} to {MAX_SIZE_BYTES}", _SIZE_FIX)
     return int(exact)
@@ -137,9 +113,14 @@ def measure(where: str, name: str, value: object, *, bare: bool) -> int:
     """
     lowest = 0 if name.startswith(_MAY_BE_ZERO) else 1
     if name.endswith("_ms"):
-        found = duration_ms(where, value, bare=bare)
+        try:
+            found = duration_ms(value, where, bare_ms=1 if bare else None)
+        except InvalidInput as error:
+            raise ConfigError(str(error)) from None
+        if found > MAX_DURATION_MS:
+            raise refused(where, value, "is longer than ten years", "write a shorter time")
         if found < lowest:
-            raise refused(where, value, "is no time at all", _DURATION_FIX)
+            raise refused(where, value, "is no time at all", "write a duration like 500ms or 30s")
         if name == "election_timeout_ms" and found and found not in _ELECTION_MS:
             raise refused(where, value, "is out of range", "write a duration from 500ms to 10s")
         return found

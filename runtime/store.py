@@ -332,13 +332,16 @@ class MemoryStore:
         self.commits = 0
 
     def load(self, actor: str) -> dict[str, Record]:
+        """Return the actor's records by key, including writes that are not committed."""
         kept = {key: data for (owner, key), data in self.rows.items() if owner == actor}
         return _with_open_writes(actor, kept, self._open)
 
     def apply(self, writes: Iterable[Write]) -> None:
+        """Add writes to the open transaction."""
         self._open.update(encode_writes(writes))
 
     def commit(self) -> None:
+        """Make the open transaction part of `rows`."""
         for where, data in self._open.items():
             if data is None:
                 self.rows.pop(where, None)
@@ -348,6 +351,7 @@ class MemoryStore:
         self.commits += 1
 
     def close(self) -> None:
+        """Drop the open transaction."""
         self._open.clear()
 
 

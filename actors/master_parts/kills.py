@@ -12,6 +12,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...protocol.access import Access
+from ...protocol.durations import MAX_DURATION_MS
 from ...protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
 from ...protocol.messages.agents import KillTaken, KillTask
 from ...protocol.messages.clients import KillByOperator
@@ -19,7 +20,6 @@ from ...protocol.messages.scheduler import Kill, OperationResult, Refused, Updat
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TaskState
-from ...protocol.validation import rules as validation
 from ..actor import Context, handles
 from ..composition import timer
 from .reconciliation import explicit
@@ -233,4 +233,4 @@ class Kills(TermPart):
 
 
 def _bounded(grace_ms: int) -> int:
-    return max(-1, min(grace_ms, validation.MAX_DURATION_MS))
+    return max(-1, min(grace_ms, MAX_DURATION_MS))

@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 import typer
 from msgspec import to_builtins
 
-from ...features.jobs.specs.fields import duration_ms
+from ...protocol.durations import duration_ms
 from ...runtime.progress import activity
 from ..chaos.hosts import enter
 from ..chaos.report import lines

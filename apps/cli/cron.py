@@ -53,9 +53,15 @@ def apply(
       command = ["python3", "/srv/report.py"]
     """
     from ...features.jobs.hosting.submission import Submission
-    from .submission.local_files import read_spec
+    from ...features.jobs.shell.cron_schedule import CronSchedule
+    from ...features.jobs.specs.cron import cron_spec
+    from .submission.job_file import JobFile
 
-    print(jobs.submit(cluster, Submission("cron", read_spec(file))))
+    source = JobFile(file)
+    with source.located():
+        spec = cron_spec(source.data)
+        CronSchedule(spec.schedule, spec.time_zone)
+    print(jobs.submit(cluster, Submission("cron", source.data)))
 
 
 @listing

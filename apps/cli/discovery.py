@@ -15,7 +15,7 @@ from ...actors.endpoint_list import Endpoint
 from ...features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
 from ...runtime.client import Client
 from ...runtime.connection import Connection
-from .options import CLUSTER, AsJson, number_option, whole
+from .options import CLUSTER, AsJson, number_option, seconds, whole
 from .output import Column, Row, note, print_rows
 
 COLUMNS = (
@@ -55,6 +55,10 @@ def endpoints(
     cluster.call(follow if watch else once)
 
 
+def _ttl_s(text: str) -> int:
+    return whole(0, 3_600)(f"{seconds(0)(text):g}")
+
+
 def dns(
     bind: Annotated[
         str, typer.Option(metavar="HOST", help="The address to listen on. DNS clients are not authenticated.")
@@ -62,7 +66,7 @@ def dns(
     port: Annotated[int, number_option("The UDP and TCP port; 0: any free one.", 0, 65_535)] = 8053,
     domain: Annotated[str, typer.Option(metavar="NAME", help="The zone to serve.")] = "mesos",
     ttl: Annotated[
-        int, typer.Option(metavar="SECONDS", parser=whole(0, 3_600), help="How long clients may cache an answer.")
+        int, typer.Option(metavar="DURATION", parser=_ttl_s, help="How long clients may cache an answer.")
     ] = 1,
     cluster: Connection = CLUSTER,
 ) -> None:

@@ -15,8 +15,8 @@ from typing import Annotated
 
 import typer
 
-from ...protocol.errors import ConfigError, InvalidInput, Unavailable
-from ...runtime import config_values
+from ...protocol.durations import duration_ms
+from ...protocol.errors import InvalidInput, Unavailable
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.style import PLAIN, Style, colour_of
@@ -102,8 +102,6 @@ def period_us(since: str, until: str, now: datetime) -> tuple[int, float]:
 
 
 def _moment(option: str, text: str, now: datetime, after: datetime | None = None) -> datetime:
-    from ...features.jobs.specs.fields import duration_ms
-
     try:
         if re.fullmatch(r"\d\d?:\d\d(:\d\d)?", text):
             hour, minute, second, *_ = map(int, f"{text}:0".split(":"))
@@ -113,12 +111,8 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
         if re.match(r"(19[7-9]|2\d\d)\d-", text):
             moment = datetime.fromisoformat(text)
             return moment.replace(tzinfo=moment.tzinfo or now.tzinfo)
-        try:
-            ago_ms = duration_ms(text, option)
-        except InvalidInput:  # also as in settings: 10min, 2w
-            ago_ms = config_values.duration_ms(option, text, bare=False)
-        return datetime.fromtimestamp(now.timestamp() - ago_ms / 1_000, now.tzinfo)
-    except (ValueError, OverflowError, ConfigError):
+        return datetime.fromtimestamp(now.timestamp() - duration_ms(text, option) / 1_000, now.tzinfo)
+    except (ValueError, OverflowError, InvalidInput):
         raise InvalidInput(f"{option}: {text!r} is not a time; write 10m, 03:05 or 2026-12-24T03:05") from None
 
 

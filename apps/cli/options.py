@@ -14,27 +14,26 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand
 
+from ...protocol.errors import InvalidInput
 from ...runtime.connection import Connection
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 """Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
-MAX_SECONDS = 100 * 365 * 24 * 3_600
-"""Longer durations are rejected, as in the master, because they could overflow a clock."""
 MAX_NUMBER = 1_000_000_000
 
 
 def seconds(least: float) -> Callable[[str], float]:
-    """Return a parser for a number of seconds. Its errors quote the input."""
+    """Return a parser for a duration, which returns seconds. Its errors quote the input."""
 
     def read(text: str) -> float:
+        from ...protocol.durations import exact_ms
+
         try:
-            value = float(text)
-        except ValueError:
-            value = float("nan")
-        if not least <= value < float("inf"):
-            raise typer.BadParameter(f"{text!r} is not a number of seconds; write one of at least {least:g}")
-        if value > MAX_SECONDS:
-            raise typer.BadParameter(f"{text!r} seconds are longer than 100 years; write at most {MAX_SECONDS}")
+            value = float(exact_ms(text, "") / 1_000)
+        except InvalidInput as error:
+            raise typer.BadParameter(str(error).removeprefix(": ")) from None
+        if value < least:
+            raise typer.BadParameter(f"{text!r} is too short; write at least {least:g}s")
         return value
 
     return read
@@ -75,8 +74,8 @@ def number_option(text: str, least: int, most: int = MAX_NUMBER) -> Any:
 
 
 def seconds_option(text: str, least: float) -> Any:
-    """Return an option with this help that takes a number of seconds."""
-    return typer.Option(metavar="SECONDS", help=text, parser=seconds(least))
+    """Return an option with this help that takes a duration, and gives seconds."""
+    return typer.Option(metavar="DURATION", help=text, parser=seconds(least))
 
 
 Masters = Annotated[
@@ -104,7 +103,7 @@ Insecure = Annotated[
 Timeout = Annotated[
     float,
     typer.Option(
-        "--timeout", metavar="SECONDS", help="Give up when no master answers for so long.", parser=seconds(0.1)
+        "--timeout", metavar="DURATION", help="Give up when no master answers for so long.", parser=seconds(0.1)
     ),
 ]
 SecureConnection = Annotated[Connection, "without --insecure"]

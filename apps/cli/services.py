@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import msgspec
 import typer
 
-from ...features.jobs.specs.fields import duration_ms
+from ...protocol.durations import duration_ms
 from ...protocol.errors import Unavailable
 from ...runtime.connection import Connection
 from ...runtime.progress import activity
@@ -61,11 +61,13 @@ def apply(
     """
     from ...features.jobs.hosting.submission import Submission, check_record_size
     from ...features.jobs.specs.jobs import service_spec
-    from .submission.local_files import read_spec
+    from .submission.job_file import JobFile
 
-    data = read_spec(file)
-    spec = service_spec(data)
-    check_record_size(len(msgspec.msgpack.encode(spec)))
+    source = JobFile(file)
+    data = source.data
+    with source.located():
+        spec = service_spec(data)
+        check_record_size(len(msgspec.msgpack.encode(spec)))
     found = _services(cluster, spec.name)
     # Any framework can take a service's name and labels. One of another role must not be sent the spec.
     running = [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
@@ -79,7 +81,8 @@ def apply(
                 raise
             # It was being removed, and has ended just now.
     if not framework_id:
-        spec.check_names()
+        with source.located():
+            spec.check_names()
         framework_id = jobs.submit(cluster, Submission("service", data))
     print(framework_id, flush=True)
     if wait:

@@ -29,7 +29,7 @@ FETCH_S = 10.0
 def wait(
     ids: Annotated[list[str], typer.Argument(metavar="ID…", help="What submit printed; from any host.")],
     for_s: Annotated[
-        float, typer.Option("--for", metavar="SECONDS", help="At most so long; 0: for ever.", parser=seconds(0))
+        float, typer.Option("--for", metavar="DURATION", help="At most so long; 0: for ever.", parser=seconds(0))
     ] = 0.0,
     output_dir: Annotated[
         Path | None,

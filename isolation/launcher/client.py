@@ -22,10 +22,10 @@ import msgpack
 import mesos_actor
 
 from ...protocol.backoff import Backoff
+from ...protocol.durations import MAX_DURATION_MS
 from ...protocol.ids import local
 from ...protocol.messages.containers import ReportCondition
 from ...protocol.ports import Outlet
-from ...protocol.validation.rules import MAX_DURATION_MS
 from ...transport.descriptors import inherited
 from .wire import (
     LATE_PROBES,

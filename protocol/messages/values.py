@@ -220,6 +220,7 @@ class Uri(Value, frozen=True):
 
     @property
     def is_download(self) -> bool:
+        """Whether the agent fetches it from a web server."""
         return self.data is None and self.path.startswith(("http://", "https://"))
 
 
@@ -435,6 +436,7 @@ class Task(Value, frozen=True):
 
     @property
     def has_checks(self) -> bool:
+        """Whether it has a health check, a readiness check or a general one."""
         return self.health_check is not None or self.readiness_check is not None or self.check is not None
 
     @property
@@ -565,6 +567,7 @@ class Status(Value, frozen=True):
 
     @property
     def is_killed_as_unhealthy(self) -> bool:
+        """Whether the task was killed because it failed its health check."""
         return self.state is TaskState.KILLED and self.healthy is False
 
 

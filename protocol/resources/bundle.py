@@ -85,6 +85,7 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @property
     def is_empty(self) -> bool:
+        """Whether there is nothing of any resource."""
         return not self.entries
 
     @property
@@ -300,6 +301,7 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return found
 
     def millicpus(self) -> int:
+        """The cpus of all roles, in thousandths."""
         return self.scalar("cpus")
 
     def mem_bytes(self) -> int:
@@ -311,6 +313,7 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return self.scalar("disk") * MIB // MILLI
 
     def names(self) -> frozenset[str]:
+        """The names of the resources, such as `cpus`."""
         return frozenset(entry.name for entry in self.entries)
 
     def roles(self) -> frozenset[str]:
@@ -326,6 +329,7 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return self if len(kept) == len(self.entries) else Resources(kept)
 
     def unreserved(self) -> Resources:
+        """The part that is reserved for no role."""
         kept = tuple(entry for entry in self.entries if entry.role == "*")
         return self if len(kept) == len(self.entries) else Resources(kept)
 

@@ -2,8 +2,7 @@
 
 Text: `cpus:24;mem:24GiB;disk(ads):409600;ports:[21000-24000,30000-34000];bugs(role):{a,b,c}`. JSON: Mesos' `Resource`
 and `Attribute` objects. Scalars are whole thousandths here; a number with more than three decimals is refused rather
-than rounded. `mem` and `disk` count in MB, which are mebibytes, as in Mesos; they also take a unit: KB, MB, GB, TB, PB
-or KiB, MiB, GiB, TiB, PiB, and KB means KiB and so on, again as in Mesos.
+than rounded. `mem` and `disk` count in MB, which are mebibytes, as in Mesos; they also take a unit, see `bytes_of`.
 
 Everything raises InvalidInput, whose text names the field, the value and the fix.
 """
@@ -13,7 +12,7 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from decimal import Decimal
+from decimal import Context, Decimal
 from typing import NamedTuple
 
 from ..errors import InvalidInput
@@ -28,8 +27,7 @@ MAX_TEXT_CHARS = 1_000_000
 _SHOWN_CHARS = 80
 
 _NUMBER = re.compile(r"[+-]?(?:[0-9]+(?:\.[0-9]*)?|\.[0-9]+)")
-_SIZED = re.compile(r"(.*?)\s*([KMGTP])i?B", re.IGNORECASE | re.DOTALL | re.ASCII)
-_UNIT_SHIFT = {"K": -10, "M": 0, "G": 10, "T": 20, "P": 30}
+_SIZE = re.compile(r"([+-]?(?:[0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20}))\s*(?:([KMGTP])i?B?|B)", re.I | re.ASCII)
 _RANGE = re.compile(r"\s*([0-9]{1,20})\s*(?:-\s*([0-9]{1,20})\s*)?")
 _DISK = re.compile(r"(disk(?:\([^()]*\))?)\[(path|mount)=(.*)\]")
 _MAX_NUMBER_CHARS = 40
@@ -66,15 +64,24 @@ def invalid(field: str, value: object, problem: str, fix: str) -> InvalidInput:
 # -- scalars
 
 
+def bytes_of(value: object) -> Decimal | None:
+    """The bytes in a text with a unit of size, else None. `1G`, `1Gi`, `1GB` and `1GiB` are the same, in any case: as
+    in Mesos, Slurm and Docker, all units are powers of 1024."""
+    match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
+    if match is None:
+        return None
+    return Context(prec=60).multiply(Decimal(match[1]), 1024 ** "BKMGTP".index((match[2] or "B").upper()))
+
+
 def milli_of(field: str, value: Amount, *, sized: bool = False) -> int:
     """`value` in thousandths. With `sized`, text may carry a unit of size and the result counts MB."""
     if type(value) is int and -_PLAIN_INT < value < _PLAIN_INT:
         return value * 1_000
-    shift = 0
-    if isinstance(value, str):
+    size = bytes_of(value) if sized else None
+    if size is not None:
+        exact = size
+    elif isinstance(value, str):
         number = value.strip()
-        if sized and (match := _SIZED.fullmatch(number)):
-            number, shift = match[1], _UNIT_SHIFT[match[2].upper()]
         if len(number) > _MAX_NUMBER_CHARS or not _NUMBER.fullmatch(number):
             unit = ", with a unit if you like: 512MB, 1.5GiB" if sized else ""
             raise invalid(field, value, "is not a number", f"write digits like 4 or 0.5{unit}")
@@ -88,12 +95,9 @@ def milli_of(field: str, value: Amount, *, sized: bool = False) -> int:
     if exact.adjusted() < -_MAX_NUMBER_CHARS or len(exact.as_tuple().digits) > _MAX_NUMBER_CHARS:
         raise _too_fine(field, value)
     top, bottom = exact.as_integer_ratio()
-    top *= 1_000
-    if shift >= 0:
-        top <<= shift
-    else:
-        bottom <<= -shift
-    whole, rest = divmod(top, bottom)
+    whole, rest = divmod(top * 1_000, bottom if size is None else bottom << 20)
+    if rest and size is not None:
+        raise invalid(field, value, "has more than three decimals in MB", "round it, like 512M or 0.5M")
     if rest:
         raise _too_fine(field, value)
     return whole

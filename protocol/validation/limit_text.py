@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from decimal import Decimal
 from typing import Any
 
+from ..durations import exact_ms
 from ..errors import InvalidInput
 from ..messages.values import UNLIMITED, HugePages, RLimit, TaskLimits
 from ..resources.bundle import MIB
-from ..resources.text import milli_of, shown
+from ..resources.text import bytes_of, milli_of, shown
 from .limits import LIMITS, range_error
 from .rlimits import rlimits_error
 
@@ -26,8 +26,6 @@ NONE_WORDS = frozenset({"none", "unlimited", "max", "inf", "infinity"})
 
 Amount = int | float | str
 
-_SIZE = re.compile(r"([0-9]{1,18}(?:\.[0-9]{1,9})?)\s*(?:([KMGTP])i?)?(B)?", re.IGNORECASE | re.ASCII)
-_SHIFTS = {"": 0, "K": 10, "M": 20, "G": 30, "T": 40, "P": 50}
 _WHOLE = re.compile(r"[0-9]{1,19}")
 
 
@@ -108,6 +106,8 @@ def _number(name: str, value: Amount, field: str) -> int:
         return UNLIMITED
     if limit.field.endswith("_bytes"):
         return parse_size(where, value)
+    if limit.field.endswith("_us") and _text(value).endswith("s"):
+        value = str(exact_ms(value, where))
     milli = milli_of(where, value)
     if limit.field.endswith(("_milli", "_us")):  # written as processors, or as milliseconds
         return milli
@@ -119,11 +119,10 @@ def _number(name: str, value: Amount, field: str) -> int:
 def parse_size(where: str, value: Amount) -> int:
     """Parse a size into exact bytes. The unit of resources, a thousandth of a MB, cannot express small rates or
     pages."""
-    match = _SIZE.fullmatch(value.strip()) if isinstance(value, str) else None
-    if match is None or not (match[2] or match[3]):
+    exact = bytes_of(value)
+    if exact is None:
         return milli_of(where, value, sized=True) * MIB // 1_000
-    exact = Decimal(match[1]) * (1 << _SHIFTS[(match[2] or "").upper()])
-    if not match[3] or exact != exact.to_integral_value():
+    if exact != exact.to_integral_value():
         raise InvalidInput(f"{where}: {shown(value)} is no whole number of bytes; write one with a unit: 512KiB, 10MiB")
     return int(exact)
 

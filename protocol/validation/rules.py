@@ -12,6 +12,7 @@ from collections.abc import Container, Mapping, Sequence
 
 import msgspec
 
+from ..durations import MAX_DURATION_MS
 from ..ids import ExecutorId, FrameworkId, Principal, Role, TaskId, id_error, role_error
 from ..messages.agents import RegisterAgent
 from ..messages.bounds import (
@@ -55,8 +56,6 @@ from .uris import uri_error
 
 MAX_DEMAND_PARTS = 10_000
 """Kinds, ranges and items of resources in all demands of a framework together."""
-MAX_DURATION_MS = 100 * 365 * 24 * 3600 * 1000
-"""Longer durations are treated as mistakes: they could overflow a clock."""
 MAX_ROLE_DEPTH = 10
 """Levels of a role: `a/b/c` has three."""
 REPORTED_STATES = frozenset(TaskState) - {TaskState.UNREACHABLE, TaskState.UNKNOWN}

@@ -60,6 +60,7 @@ class ClusterInvariant:
         """Check the whole state."""
 
     def fail(self, text: str) -> NoReturn:
+        """Raise InvariantViolation with this invariant's name and `text`."""
         raise InvariantViolation(f"{self.name}: {text}")
 
     def fail_later(self, text: str) -> None:
@@ -67,6 +68,7 @@ class ClusterInvariant:
         self.sim.world.invariants.append(lambda _world, _event: self.fail(text))
 
     def framework_on(self, host: str) -> SimFramework | None:
+        """The framework on the host of this name, if any."""
         return next((one for one in self.sim.frameworks if one.name == host), None)
 
     def leader_on(self, host: str) -> Master | None:
@@ -75,6 +77,7 @@ class ClusterInvariant:
         return leader.actor if leader is not None and leader.name == host else None
 
     def agent_on(self, host: str) -> SimAgent | None:
+        """The agent on the host of this name, if any."""
         for agent in self.sim.agents:
             if agent.name == host:
                 return agent

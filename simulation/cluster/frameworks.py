@@ -53,6 +53,7 @@ class SimFramework:
 
     @property
     def up(self) -> bool:
+        """Whether its process is running."""
         return self.host.up
 
     @property

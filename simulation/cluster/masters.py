@@ -177,6 +177,7 @@ class SimMaster:
 
     @property
     def address(self) -> Address:
+        """The master's mailbox."""
         return Address(f"tcp://{self.member}/master")
 
     @property
@@ -209,6 +210,7 @@ class SimMaster:
 
     @property
     def leads(self) -> bool:
+        """Whether it is running and believes that it leads."""
         return (actor := self.running) is not None and actor.leading
 
     def crash(self) -> None:
@@ -216,6 +218,7 @@ class SimMaster:
         self.host.crash()
 
     def start(self) -> None:
+        """Start a new process with the same registry, if none runs."""
         self.host.start()
 
     def stop(self) -> None:

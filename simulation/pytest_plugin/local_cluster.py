@@ -137,6 +137,7 @@ class LocalCluster:
     # -- its processes ----------------------------------------------------------------------------------------------
 
     def file(self, name: str) -> Path:
+        """The path of `name` in the cluster's temporary directory."""
         return self.directory / name
 
     def environment(self) -> dict[str, str]:

@@ -15,7 +15,9 @@ from typing import Literal
 import msgspec
 
 Fate = tuple[int, ...]
+"""What happens to one message: for each copy that arrives, its extra delay in microseconds. Empty: it is lost."""
 Key = tuple[str, str, int]
+"""Where a counted fault strikes. For a message: the sender's host, the receiver's host, its number on that link."""
 
 DISK = "disk"
 ISOLATION = "isolation"

@@ -144,6 +144,7 @@ class Host(Machine):
 
     @property
     def up(self) -> bool:
+        """Whether a process is running on it."""
         return self.process is not None
 
     @property

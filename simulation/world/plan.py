@@ -52,6 +52,7 @@ from .faults import (
 )
 
 NORMAL: Fate = (0,)
+"""The fate of a message that arrives once, without extra delay."""
 FAILED: Fate = (-1,)
 """The fate of a sync that fails."""
 

@@ -59,5 +59,5 @@ def test_every_order_is_authorized_as_one() -> None:
     ]
     orders = {kind for one in handlers if one.__sender__ in (Sender.OPERATOR, Sender.OWNER) for kind in one.__handles__}
 
-    assert orders == set(get_args(Order)), "list an order in Order; declare Sender.OPERATOR or OWNER (contributing.md)"
+    assert orders == set(get_args(Order)), "list an order in Order; declare Sender.OPERATOR or OWNER (CONTRIBUTING.md)"
     assert set(ORDER_RIGHTS) <= {kind.__name__ for kind in orders}

@@ -6,8 +6,11 @@ import re
 import subprocess
 import sys
 from pathlib import Path
+from types import ModuleType
 
 import pytest
+
+from scripts.pages.python_api import SUBJECTS, entry
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -43,3 +46,14 @@ def test_every_path_in_the_guide_for_contributors_exists() -> None:
     missing = {path for path in re.findall(r"`(\w+/[\w/.]*)`", text) if not (ROOT / path).exists()}
 
     assert missing == {"isolation/openmp.py"}  # the reader creates it
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("package", SUBJECTS, ids=lambda package: package.__name__)
+def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: ModuleType) -> None:
+    listed = " ".join(SUBJECTS[package].values()).split()
+    assert sorted(listed) == sorted(package.__all__), "give each a subject in scripts/pages/python_api.py"
+
+    entries = [entry(package, name) for name in listed]
+
+    assert [one.name for found in entries for one in (found, *found.members) if not one.text] == []

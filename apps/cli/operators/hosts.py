@@ -9,7 +9,7 @@ from typing import Annotated
 
 import typer
 
-from ....features.jobs.specs.fields import duration_ms
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
 from ....protocol.messages.clients import MarkAgentGone
@@ -150,7 +150,7 @@ def schedule(
 
 
 def _start_ns(text: str) -> int:
-    if "-" not in text:
+    if "-" not in text and ":" not in text:  # 22:00:00 is not meant as a delay
         return time.time_ns() + duration_ms(text, "--start") * 1_000_000
     try:
         return round(datetime.fromisoformat(text).timestamp()) * 1_000_000_000

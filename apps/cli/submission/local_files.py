@@ -1,4 +1,4 @@
-"""Reads the TOML or JSON file of a job, and the local files that are sent with a task for the agent to unpack.
+"""Reads the local files that are sent with a task for the agent to unpack.
 
 A relative path in `uris` names a local file; an absolute path names a file on the agent. Their size is limited because
 they are part of the task, so they pass through the master and the agent persists them.
@@ -12,30 +12,32 @@ import contextlib
 import gzip
 import hashlib
 import io
-import json
 import os
 import stat
 import sys
 import tarfile
-import tomllib
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from ....features.jobs.specs.fields import check_text
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
 
 
-def with_local_files(spec: Any) -> Any:
+def with_local_files(spec: Any, where: str = "") -> Any:
     """Return a parsed, unvalidated batch or service spec with its relative `uris` embedded as `files` and its output
-    paths made absolute. Raises InvalidInput if a file is unreadable or too large."""
+    paths made absolute. Raises InvalidInput if a file is unreadable or too large; with `where` (`.` for the top),
+    its text begins with the whole key."""
     if not isinstance(spec, Mapping):
         return spec
     done = dict(spec)
     for key in ("task", "sidecar"):
         if isinstance(tables := done.get(key), list):
-            done[key] = [with_local_files(table) for table in tables]
+            done[key] = [
+                with_local_files(table, where and f"{where}{key}[{number}].") for number, table in enumerate(tables)
+            ]
     for stream in ("stdout", "stderr"):
         if isinstance(pattern := done.get(stream), str) and pattern and not pattern.startswith("/"):
             done[stream] = f"{os.getcwd().replace('%', '%%')}/{pattern}"  # noqa: PTH109
@@ -43,9 +45,12 @@ def with_local_files(spec: Any) -> Any:
     if isinstance(uris, list) and all(isinstance(uri, str) for uri in uris):
         local = [uri for uri in uris if uri and not uri.startswith("/") and "://" not in uri]
         if local:
-            _check_names(uris)
             done["uris"] = [uri for uri in uris if uri not in local]
-            done["files"] = [_packed(path) for path in local]
+            try:
+                _check_names(uris)
+                done["files"] = [_packed(path) for path in local]
+            except InvalidInput as error:
+                raise InvalidInput(f"{where[1:]}{error}") from None
     return done
 
 
@@ -66,6 +71,7 @@ def _name(path: str) -> str:
 
 def _packed(path: str) -> dict[str, Any]:
     """Pack a file, or a directory as an archive. The same content gives the same result."""
+    check_text(path, "uris")
     try:
         mode = os.stat(path).st_mode  # noqa: PTH116
         if stat.S_ISDIR(mode):
@@ -153,12 +159,6 @@ class _Archive(io.BytesIO):
 MAX_SPEC_BYTES = 16 * 1024 * 1024
 
 
-def read_spec(file: Path) -> Any:
-    """Parse the TOML or JSON in `file` and embed the local files that it names. `-` is standard input, which is parsed
-    as JSON if it begins with a brace."""
-    return parse_spec(file, read_file(file))
-
-
 def read_file(file: Path) -> bytes:
     """Read `file`; `-` is standard input. Raises InvalidInput when it cannot be read, or is too large."""
     try:
@@ -170,14 +170,3 @@ def read_file(file: Path) -> bytes:
     if len(raw) > MAX_SPEC_BYTES:
         raise InvalidInput(f"{file}: larger than {MAX_SPEC_BYTES} bytes")
     return raw.removeprefix(codecs.BOM_UTF8)  # written by editors and spreadsheets on Windows
-
-
-def parse_spec(file: Path, raw: bytes) -> Any:
-    """The TOML or JSON in `raw`, which was read from `file`. Raises InvalidInput."""
-    try:
-        text = raw.decode()
-        as_json = file.suffix == ".json" or text.lstrip().startswith("{")
-        return with_local_files(json.loads(text) if as_json else tomllib.loads(text))
-    except (RecursionError, ValueError) as error:
-        script = "; a script is run by: mesos-actor submit -- /ITS/PATH" if raw.startswith(b"#!") else ""
-        raise InvalidInput(f"{file}: cannot be read as TOML or JSON: {error}{script}") from None

@@ -383,9 +383,12 @@ def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:
 
 
 def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str) -> InvalidInput:
-    """Replace the spec location in the error with `word`: there is only one group, and the user did not name it."""
+    """Replace the spec location in the error with the option, or else `word`: the user wrote no keys."""
     name = batch["task"][0]["name"]
-    return InvalidInput(str(error).replace(f"task[0] ({name})", word).replace(f"task ({name})", word))
+    text = str(error).replace(f"task[0] ({name})", word)
+    for option, key in CHANGEABLE.items():
+        text = re.sub(rf"^{word}\.{key}: ({option}: )?", f"{_option(option)}: ", text)
+    return InvalidInput(text)
 
 
 def _program(text: str) -> str:

@@ -11,7 +11,7 @@ import typer
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.fields import index_texts
-from ....features.jobs.specs.jobs import batch_spec
+from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
@@ -19,6 +19,7 @@ from ....runtime.connection import Connection
 from ..options import AFTER_DASHES, SLOWEST_CLUSTER
 from . import jobs
 from . import local_files as spec_files
+from .job_file import JobFile
 from .jobs import AGAIN_LABEL
 from .local_files import with_local_files
 from .one_command import (
@@ -104,6 +105,21 @@ def _changed(group: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     return {**group, **changes, "files": list(files.values()), "uris": list(uris)}
 
 
+def _check_others(cluster: Connection, spec: BatchSpec) -> None:
+    for other, _ in spec.others():
+        if not cluster.query("frameworks", {"framework_id": other}):
+            raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
+
+
+def _batch_in(cluster: Connection, source: JobFile) -> Any:
+    """Return the file's batch, checked before options are added to it, so that its errors have their lines."""
+    with source.located():
+        spec = batch_spec(source.data)
+        spec.check_names()
+        _check_others(cluster, spec)
+    return source.data
+
+
 @with_task_options
 def submit(
     ctx: typer.Context,
@@ -172,18 +188,15 @@ def submit(
         data = with_local_files(given(words or []))
     else:
         refuse_task_options(ctx, given)
-        file = Path((words or [""])[0])
-        data = spec_files.parse_spec(file, raw or spec_files.read_file(file))
-    if after and isinstance(data, dict):
+        data = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
+    if after:
         data = {**data, "after": after if again else [*data.get("after", []), *after]}
     try:
         spec = batch_spec(data)
         spec.check_names()
     except InvalidInput as error:
         raise (without_spec_location(error, data, "submit") if by_options else error) from None
-    for other, _ in spec.others():
-        if not cluster.query("frameworks", {"framework_id": other}):
-            raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
+    _check_others(cluster, spec)
     submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
     print(submit_batch(cluster, spec, submission, again and f"again-{predecessor}"))

@@ -12,6 +12,7 @@ from collections.abc import Iterator, Sequence
 
 import msgspec
 
+from ....protocol.durations import duration_ms
 from ....protocol.ids import AgentId, FrameworkId, Role, TaskId
 from ....protocol.messages.values import Command, Demand, Offer, Status, Task
 from ....protocol.resources.bundle import Resources
@@ -19,7 +20,6 @@ from ....protocol.task_state import TERMINAL, TaskState
 from ..placement import fill
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
-from ..specs.fields import duration_ms
 from ..specs.jobs import BatchSpec, TaskSpec
 
 # -- how many short tasks are queued behind each launched task (`Task.queued`) -----------------------------------------

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
@@ -16,7 +17,6 @@ from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.task_state import must_be_killed
-from ..specs.fields import duration_ms
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from .state import BatchState

@@ -11,12 +11,12 @@ from collections.abc import Iterator, Mapping
 import msgspec
 
 from ....protocol.backoff import Backoff
+from ....protocol.durations import duration_ms
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Reason, TaskState, is_terminal
 from ..batch.state import agents_lost, remember
-from ..specs.fields import duration_ms
 from ..specs.jobs import ServiceSpec
 from .version import Version
 

@@ -18,6 +18,7 @@ import msgspec
 from ....actors.constraints import Constraint, Site, parse_constraint, site_of, with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....actors.reservations.plans import creation
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.messages.clients import QueryResult
@@ -27,7 +28,6 @@ from ....protocol.messages.values import Demand, Offer, Status, Task
 from ....protocol.task_state import must_be_killed
 from ..placement import take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, Sites, has_zone
-from ..specs.fields import duration_ms
 from ..specs.jobs import ServiceSpec, service_spec
 from ..specs.sidecars import launches
 from .copies import Copy, is_over

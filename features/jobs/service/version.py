@@ -8,13 +8,13 @@ from typing import Any
 import msgspec
 
 from ....actors.constraints import first_unmet
+from ....protocol.durations import duration_ms
 from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.values import Discovery, NamedPort, Offer, Task
 from ....protocol.resources.bundle import Resources
 from ..batch.order import INDEX
 from ..placement import fill
-from ..specs.fields import duration_ms
 from ..specs.jobs import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION
 

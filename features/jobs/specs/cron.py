@@ -7,11 +7,14 @@ from typing import Any, Protocol
 
 import msgspec
 
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.resources.text import shown
+from ..batch.output_names import DISCARD
 from ..hosting.submission import check_record_size
-from .fields import Amount, check_plain, check_range, check_text, duration_ms
-from .jobs import batch_spec, convert
+from .conversion import convert
+from .fields import Duration, check_plain, check_range, check_text
+from .jobs import batch_spec
 
 OVERLAP_POLICIES = ("skip", "allow", "replace")
 MAX_HISTORY = 1_000
@@ -39,16 +42,20 @@ class CronSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """A batch that runs on a schedule. (Kubernetes: CronJob)"""
 
     name: str
+    """The cron job's name. Applying a file with the same name changes the cron job."""
     schedule: str
     """A cron expression of five fields, or @hourly, @daily, @weekly, @monthly or @yearly."""
     task: list[dict[str, Any]]
-    """The groups of the batch, as the user wrote them."""
+    """The groups of tasks of each run, as in a batch."""
     role: str = "*"
+    """The role whose share and quota the tasks use, usually a team's name."""
     priority: int = 0
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
     time_zone: str = "UTC"
+    """The IANA time zone in which `schedule` is read."""
     overlap: str = "skip"
     """What happens if a run is due while another is active: `skip` the new run, `allow` both, or `replace` the old."""
-    starting_deadline: Amount = "1h"
+    starting_deadline: Duration = "1h"
     """A run that could not be submitted this long after its time is recorded as missed."""
     history: int = 50
     """The number of ended runs that are remembered."""
@@ -73,8 +80,9 @@ def cron_spec(data: Any) -> CronSpec:
     batch.check_names()
     check_text(spec.schedule, "schedule")
     check_text(spec.time_zone, "time_zone")
-    if batch.saves_output:
-        raise InvalidInput("task.stdout, task.stderr: a cron job saves no files; read output with: mesos-actor logs")
+    for number, group in enumerate(batch.task):
+        for key in (key for key in ("stdout", "stderr") if getattr(group, key) not in ("", DISCARD)):
+            raise InvalidInput(f"task[{number}].{key}: a cron job saves no files; read output with: mesos-actor logs")
     if spec.overlap not in OVERLAP_POLICIES:
         raise InvalidInput(f"overlap: {shown(spec.overlap)} is not one of {', '.join(OVERLAP_POLICIES)}")
     check_range(spec.history, 1, MAX_HISTORY, "history")

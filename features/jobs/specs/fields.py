@@ -5,12 +5,14 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Iterable
+from typing import Annotated
+
+import msgspec
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, id_error, is_plain, plain_name, role_error
 from ....protocol.resources.ranges import canonical
 from ....protocol.resources.text import shown
-from ....protocol.validation.rules import MAX_DURATION_MS
 
 
 def parse_indexes(items: Iterable[int | str], instances: int, field: str) -> frozenset[int]:
@@ -34,31 +36,10 @@ def index_texts(indexes: Iterable[int]) -> list[str]:
     return [str(first) if first == last else f"{first}-{last}" for first, last in ranges]
 
 
-_MAX_YEARS = MAX_DURATION_MS // (365 * 24 * 3_600 * 1_000)
-_UNITS_MS = {"ms": 1, "s": 1_000, "m": 60_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000}
-
 Amount = int | float | str
 """An amount in user syntax: `2`, `0.5`, `"512MiB"`. Floats are parsed from their shortest representation."""
-
-
-def duration_ms(value: Amount, field: str) -> int:
-    """Milliseconds in `value`: a number of seconds, or a text with a unit such as `10m` or `500ms`."""
-    match = re.fullmatch(r"(\d+(?:\.\d{1,3})?)\s*([a-z]*)", str(value).strip())
-    unit = _UNITS_MS.get(match[2] or "s") if match else None
-    if match is None or unit is None:
-        raise InvalidInput(
-            f"{field}: cannot read {shown(value)} as a duration; write a number and one of ms, s, m, h, d"
-        )
-    whole, _, fraction = match[1].partition(".")
-    # Check the length first: Python refuses to convert very long digit strings.
-    if len(whole) > len(str(MAX_DURATION_MS)):
-        milliseconds = MAX_DURATION_MS + 1
-    else:
-        milliseconds = int(whole) * unit + int(fraction.ljust(3, "0") or 0) * unit // 1_000
-    if milliseconds > MAX_DURATION_MS:
-        raise InvalidInput(f"{field}: {shown(value)} is longer than {_MAX_YEARS} years; write a shorter time")
-    return milliseconds
-
+Duration = Annotated[Amount, msgspec.Meta(title="duration")]
+Size = Annotated[Amount, msgspec.Meta(title="size")]
 
 MAX_INSTANCES = 100_000
 """The most tasks one batch or service may have."""
@@ -68,7 +49,7 @@ def check_name(name: str, where: str) -> None:
     """Refuse a name that cannot be part of an id."""
     problem = id_error(name) or (f"{name!r} is longer than 64 characters" if len(name) > 64 else None)
     if problem:
-        raise InvalidInput(f"{where}.name: {problem}")
+        raise InvalidInput(f"{where}.name: {problem}; use letters, digits, '_', '.' and '-'")
 
 
 def check_plain(name: str, where: str) -> None:
@@ -91,7 +72,7 @@ def check_role(role: str) -> None:
     check_text(role, "role")
     problem = role_error(Role(role))
     if problem:
-        raise InvalidInput(f"role: {problem}")
+        raise InvalidInput(f"role: {problem}; write one like 'ads' or 'ads/web'")
 
 
 def nearest(word: str, known: list[str]) -> str:

@@ -6,13 +6,13 @@ names the field, the value and the fix. Specs are plain data; a scheduler stores
 
 from __future__ import annotations
 
-import re
 from collections.abc import Collection
-from typing import Any, ClassVar, Literal, TypeVar
+from typing import Any, ClassVar, Literal
 
 import msgspec
 
 from ....actors.constraints import is_one_per_agent
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_error
 from ....protocol.messages.bounds import MAX_GANG_TASKS
@@ -24,21 +24,21 @@ from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
 from ..batch.output_names import DISCARD, OF_EACH_GROUP, is_shared, pattern_error
+from .conversion import convert
 from .dependencies import SAME_INDEX, Dependency, parse_dependency
 from .fields import (
     MAX_INSTANCES,
-    Amount,
+    Duration,
     check_name,
     check_plain,
     check_range,
     check_role,
     check_text,
-    duration_ms,
     nearest,
     parse_indexes,
 )
 from .sidecars import GroupShape
-from .tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
+from .tables import VolumeTable
 
 ITEM = "MESOS_ACTOR_ITEM"
 """The environment variable that holds an instance's item of `each`."""
@@ -52,28 +52,29 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """One group of a batch: `instances` copies, distinguished by MESOS_ACTOR_INDEX (0, 1, …) in their environment."""
 
     name: str
+    """The name of this group of tasks, for `after`. The ids of its tasks begin with it."""
     instances: int = 1
+    """How many tasks to run. Each finds its number, from 0, in `MESOS_ACTOR_INDEX`."""
     each: tuple[str, ...] = ()
-    """Run one instance per item. The item is set as MESOS_ACTOR_ITEM, and replaces {} in `command` or is appended as
-    the last argument."""
+    """Run one instance per item. The item is in `MESOS_ACTOR_ITEM`, and replaces `{}` in `command` or is appended to
+    it."""
     indexes: tuple[int | str, ...] | None = None
-    """Run only these: `[3, 17, "20-29"]`. The others count as done."""
+    """Run only these instances. The others count as done."""
     after: tuple[str, ...] = ()
     """Groups that must have finished first. `NAME:failed` waits for a failure instead, `NAME:ended` for any end, and
     with `NAME:same-index` instance N waits for instance N of that group alone."""
     retries: int = 0
-    """How often one instance may be run again after a failure. Losing an agent does not count: see
-    `max_agent_losses`."""
+    """How often one instance is run again after a failure. A lost host does not count: see `max_agent_losses`."""
     max_running: int = 0
     """Limit on instances that run at once; 0: no limit."""
     max_failures: int = 0
     """How many instances may fail, each after its retries, before the rest of the batch is aborted. A batch that
     continues after failures still ends as failed."""
-    time_limit: Amount = 0
+    time_limit: Duration = 0
     """An instance that runs longer fails; 0: no limit."""
     stdout: str = ""
-    """The file for standard output, as the submitting host sees it: `out/%a.txt`, where %a is the index. See
-    docs/run.md for more placeholders, and for who writes it. By default the output stays on the agent."""
+    """The file for standard output, as the submitting host sees it. `%a` is the index, `%4a` the same with four digits,
+    `%x` the group, `%j` the job's id, `%t` the task's. By default output stays on the task's host. Not in cron jobs."""
     stderr: str = ""
     """Like `stdout`, for standard error."""
     revocable: bool | Literal["cpus"] = False
@@ -82,7 +83,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     gang: bool = False
     """All instances start together or not at all. If one does not finish, the others are killed, and those that have
     not finished run again together."""
-    start_timeout: Amount = "5m"
+    start_timeout: Duration = "5m"
     """A gang whose instances are not all running this long after their launch is killed, and placed again."""
 
     def check(self, where: str) -> None:
@@ -159,14 +160,17 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """A batch: groups of tasks with an order among them."""
 
     name: str
+    """The job's name."""
     task: tuple[TaskSpec, ...]
+    """The groups of tasks, each under a `[[task]]` header."""
     role: str = "*"
+    """The role whose share and quota the tasks use, usually a team's name."""
     priority: int = 0
-    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team (docs/quotas.md)."""
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
     after: tuple[str, ...] = ()
     """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
-    failover_timeout: Amount = "1h"
-    """How long running tasks wait for a scheduler that died."""
+    failover_timeout: Duration = "1h"
+    """How long the tasks keep running if the job's scheduler is down. The cluster waits at least 10 minutes."""
     output_marker: str = ""
     """Set by `submit`: the subdirectory by which tasks recognize the directories of `stdout` and `stderr`."""
 
@@ -187,11 +191,12 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         for number, group in enumerate(self.task):
             where = f"task[{number}] ({group.name})"
             group.check(where)
-            if names.count(group.name) > 1:
+            if names.index(group.name) < number:
                 raise InvalidInput(f"{where}.name: used twice; give each group its own")
             for other, condition in dependencies[group.name]:
                 if other not in sizes:
-                    raise InvalidInput(f"{where}.after: there is no group {other!r}{nearest(other, names)}")
+                    advice = nearest(other, names) or "; write the `name` of another [[task]]"
+                    raise InvalidInput(f"{where}.after: there is no group {other!r}{advice}")
                 if condition == SAME_INDEX and sizes[other] != group.instances:
                     raise InvalidInput(
                         f"{where}.after: {other} has {sizes[other]} instances and {group.name} {group.instances}; "
@@ -234,8 +239,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     def dependencies(self) -> dict[str, tuple[Dependency, ...]]:
         """The dependencies of each group. Raises InvalidInput."""
         return {
-            group.name: tuple(parse_dependency(text, f"task ({group.name}).after") for text in group.after)
-            for group in self.task
+            group.name: tuple(parse_dependency(text, f"task[{number}] ({group.name}).after") for text in group.after)
+            for number, group in enumerate(self.task)
         }
 
     def order(self) -> list[str]:
@@ -245,7 +250,11 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         while waits:
             free = [name for name, others in waits.items() if not others]
             if not free:
-                raise InvalidInput(f"task.after: these groups wait for one another: {', '.join(sorted(waits))}")
+                number, group = next(pair for pair in enumerate(self.task) if pair[1].name in waits)
+                raise InvalidInput(
+                    f"task[{number}] ({group.name}).after: these groups wait for one another: "
+                    f"{', '.join(sorted(waits))}; take one out of an `after`"
+                )
             for name in free:
                 del waits[name]
             for others in waits.values():
@@ -266,9 +275,9 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """`start-first`: a copy is killed once its replacement is healthy, which needs resources for `parallel` extra
     copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
     no spare resources, or if two copies cannot run side by side."""
-    healthy_after: Amount = "2s"
+    healthy_after: Duration = "2s"
     """A copy is healthy once it has been ready (running, with passing checks) for this long."""
-    start_within: Amount = "5m"
+    start_within: Duration = "5m"
     """The update stops if a replacement is not ready this long after its launch; with `stop-first`, this long after
     the kill request for the old copy."""
     max_failures: int = 3
@@ -294,25 +303,30 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The service-level fields: changing them replaces no copy."""
 
     name: str
+    """The service's name. Applying a file with the same name updates the service."""
     instances: int = 1
+    """How many copies to keep running."""
     role: str = "*"
+    """The role whose share and quota the tasks use, usually a team's name."""
     priority: int = 0
-    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team (docs/quotas.md)."""
-    backoff: Amount = "1s"
+    """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
+    backoff: Duration = "1s"
     """The delay before a failed copy is restarted; doubles up to `backoff_max`, and resets after success."""
-    backoff_max: Amount = "1m"
+    backoff_max: Duration = "1m"
+    """The longest delay before a restart."""
     update: UpdateSpec = UpdateSpec()
-    failover_timeout: Amount = "7d"
+    """How the copies are replaced when the service changes."""
+    failover_timeout: Duration = "7d"
     """How long the copies keep running without the scheduler. A change takes effect at the scheduler's next start."""
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
-    shutdown_delay: Amount | None = None
+    shutdown_delay: Duration | None = None
     """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
     min_instances: int | None = None
     """The healthy copies that a drain must leave. By default all; with `stop-first`, all but `update.parallel`."""
     volume: VolumeTable | None = None
-    """A persistent volume for each copy, which then always runs on the same agent: `{name = "data", size = "1GiB"}`.
-    The default of `role` is then the service's name, and that of `update.order` is `stop-first`."""
+    """A persistent volume for each copy, which then always runs on the same host. The default of `role` is then the
+    service's name, and that of `update.order` is `stop-first`."""
 
     def mounts(self, index: int) -> tuple[VolumeMount, ...]:
         """Where copy `index` sees its volume."""
@@ -358,7 +372,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             if problem := mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources()):
                 raise InvalidInput(f"{where}.volume: {problem}")
             if self.role == "*" or self.update.order != STOP_FIRST:
-                raise InvalidInput(f"{where}.volume needs a role other than '*', and update.order = '{STOP_FIRST}'")
+                raise InvalidInput(f"{where}.volume: needs a role other than '*', and update.order = '{STOP_FIRST}'")
 
     def check_names(self) -> None:
         """Raise InvalidInput for a name that would need quotes in a shell. Only for new services: a running service
@@ -391,36 +405,3 @@ def service_spec(data: Any) -> ServiceSpec:
         spec = msgspec.structs.replace(spec, role=data.get("role", spec.name), update=update)
     spec.check()
     return spec
-
-
-T = TypeVar("T", bound=msgspec.Struct)
-_TABLES = {
-    "container": ContainerTable,
-    "update": UpdateSpec,
-    "volume": VolumeTable,
-    "health_check": HealthCheckTable,
-    "readiness_check": CheckTable,
-}
-
-
-def convert(data: Any, kind: type[T]) -> T:
-    """Convert parsed TOML or JSON to `kind`. Raises InvalidInput, with a suggestion for an unknown field."""
-    try:
-        return msgspec.convert(data, kind)
-    except msgspec.ValidationError as error:
-        text = str(error)
-        unknown = re.search(r"unknown field `([^`]*)`", text)
-        tables = [table for key, table in _TABLES.items() if f".{key}`" in text]
-        kinds = tables or (BatchSpec, ServiceSpec, TaskSpec)
-        names = [name for one in (*kinds, kind) for name in one.__struct_fields__]
-        hint = _of_the_other_kind(unknown[1], kind) or nearest(unknown[1], names) if unknown else ""
-        raise InvalidInput(f"{text}{hint}") from None
-
-
-def _of_the_other_kind(word: str, kind: type[Any]) -> str:
-    if word == "schedule":
-        return "; it belongs at the top of a file for: mesos-actor cron apply"
-    for other, command in ((BatchSpec, "submit"), (ServiceSpec, "service apply")):
-        if kind in (BatchSpec, ServiceSpec) and other is not kind and word in other.__struct_fields__:
-            return f"; a file with it is for: mesos-actor {command}"
-    return ""

@@ -12,27 +12,30 @@ from collections.abc import Sequence
 from msgspec.structs import asdict, replace
 
 from ....actors.constraints import KEEPS_LIMITS, Constraint
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import SIDECAR_NAME, TaskId
 from ....protocol.messages.values import Command, Launch, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
-from .fields import Amount, duration_ms
+from .fields import Amount
 from .task_shape import Shape
 
 MAX_SIDECARS = 10
 MAX_GROUPS_PER_VERSION = 300
 """Copies with sidecars of one version in one Accept, which has at most 1,000 operations."""
 _INHERITED = re.compile(r"PORT\d+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
-_OF_THE_MAIN_TASK = ("ports", "constraints", "placement", "max_agent_losses", "readiness_check")
+OF_THE_MAIN_TASK = ("ports", "constraints", "placement", "max_agent_losses", "readiness_check")
 
 
 class SidecarSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """One sidecar. It sees the main task's ports, index and item in its environment."""
 
     name: str
+    """Unique among the task's sidecars. Its task id is `MAIN_TASK:NAME`."""
     cpus: Amount = 0.1
+    """The cores that the sidecar requests, in addition to the main task's."""
 
     def task(self, main: Task, resources: Resources) -> Task:
         """Return the sidecar of the task `main`."""
@@ -68,6 +71,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A task that may have sidecars."""
 
     sidecar: tuple[SidecarSpec, ...] = ()
+    """Up to 10 further commands that start and end with each task, on its host. If one fails, the task fails."""
 
     def total_resources(self, where: str) -> Resources:
         """Return the resources of the task and its sidecars, without ports. Raises InvalidInput."""
@@ -114,7 +118,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
                 f"{where}.name: {shown(one.name)} must be unique, start with a letter, and have at most 64 letters, "
                 "digits, '_' and '-'"
             )
-        for field in _OF_THE_MAIN_TASK:
+        for field in OF_THE_MAIN_TASK:
             if getattr(one, field) != getattr(Shape(), field):
                 raise InvalidInput(f"{where}.{field}: applies to the whole group; set it on the main task")
         if one.container is not None and one.container.publish:

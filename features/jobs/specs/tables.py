@@ -14,6 +14,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.values import (
     COMMAND,
@@ -33,7 +34,7 @@ from ....protocol.resources.text import milli_of, shown
 from ....protocol.validation.checks import RANGES, check_error
 from ....protocol.validation.container import container_error
 from ....protocol.validation.network import MAX_PORT, MAX_PORTS
-from .fields import Amount, check_text, duration_ms
+from .fields import Duration, Size, check_text
 
 MAX_COPIES = 500
 """Copies of a service with a volume: one page of the query `volumes` lists them all."""
@@ -43,12 +44,13 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     """A persistent volume for each copy."""
 
     name: str
-    size: Amount
-    """MB, or a text with a unit."""
+    """The volume's name. That of copy N is `SERVICE.NAME.N`."""
+    size: Size
+    """The size of each copy's volume."""
     path: str = ""
     """Where the copy sees it: a name in its sandbox or, with an image, any path. Default: `name`."""
     disk: str = ""
-    """The directory of an additional disk of the agents. Default: the disk of their work directories."""
+    """The directory of an additional disk of the hosts. Default: the disk of their work directories."""
 
     @property
     def size_milli(self) -> int:
@@ -65,6 +67,7 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
             raise InvalidInput(f"volume.name: {problem}")
         if not 0 < self.size_milli <= MAX_SCALAR_MILLI:
             raise InvalidInput(f"volume.size: {shown(self.size)} is not a size; write one like '10GiB'")
+        check_text(self.path, "volume.path")
         if self.disk and not self.disk.startswith("/"):
             raise InvalidInput(f"volume.disk: {shown(self.disk)} is not an absolute path; give it as the agents do")
         if instances > MAX_COPIES:
@@ -78,17 +81,25 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """A readiness check. Exactly one of `http`, `https`, `tcp`, `command` and `shell` is given."""
 
     http: str = ""
-    """The path to request."""
+    """A path to request. The probe passes with a status from 200 to 399."""
     https: str = ""
+    """Like `http`, over TLS."""
     tcp: bool = False
+    """The probe passes if it can connect to the port."""
     command: tuple[str, ...] = ()
+    """A program to run in the task's container. The probe passes with exit status 0."""
     shell: str = ""
+    """Like `command`, as a line for `/bin/sh -c`."""
     port: int | str | None = None
     """A number, or the variable that holds it; default: PORT0. A published variable means its container port."""
-    delay: Amount = "1s"
-    interval: Amount = "2s"
-    timeout: Amount = "5s"
+    delay: Duration = "1s"
+    """The time from the task's start to the first probe."""
+    interval: Duration = "2s"
+    """The time from the end of a probe to the start of the next."""
+    timeout: Duration = "5s"
+    """A probe that takes longer fails."""
     consecutive_failures: int = 3
+    """The check fails after this many failed probes in a row."""
 
     def to_check(self, command: Command, where: str) -> Check:
         """Return the check for the task with this command, whose ports are assigned. Raises InvalidInput."""
@@ -96,7 +107,7 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         if len(given) != 1:
             raise InvalidInput(f"{where}: has {' and '.join(given) or 'no probe'}; give one of {', '.join(_PROBES)}")
         argv = ("/bin/sh", "-c", self.shell) if self.shell else self.command
-        check_text("".join(argv), where)
+        check_text("".join(argv) or self.http or self.https, f"{where}.{given[0]}")
         check = Check(
             COMMAND if argv else given[0],
             argv,
@@ -133,7 +144,7 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 class HealthCheckTable(CheckTable, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A health check."""
 
-    grace: Amount = "1m"
+    grace: Duration = "1m"
     """Failures do not count for this long after the task's start, unless a probe has passed."""
 
 
@@ -145,18 +156,27 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     """A command's container (ContainerSpec in protocol/messages/values.py), with `volumes` in user syntax."""
 
     image: str = ""
+    """The root file system: an image in a registry, or `oci:/DIR` or `docker-archive:/FILE.tar` on the task's host."""
     type: str = ""
+    """`linux`: the agent's own containers. `docker`: Docker Engine. By default the host decides."""
     volumes: tuple[str, ...] = ()
-    """`HOST:CONTAINER`, both absolute paths; append `:ro` for read-only."""
+    """Paths of the host to mount, as `HOST:CONTAINER`, both absolute. Append `:ro` for read-only."""
     network: str = "host"
+    """`host`: the host's. `bridge`: an address of its own, reached through `publish`. `own`: only loopback, or Docker
+    Engine's network. `none`: no network."""
     pull: str = "missing"
+    """When to pull the image: if it is `missing` on the host, `always` or `never`."""
     read_only_root: bool = False
+    """Mount the root file system read-only."""
     entrypoint: tuple[str, ...] | None = None
+    """Replaces the image's entrypoint, and is followed by `command`. `[]` runs `command` itself."""
     publish: tuple[str, ...] = ()
-    """`HOST:CONTAINER` forwards a host port into the container; append `/udp` for UDP. HOST is a port number, which is
-    taken from the offer, or `PORT0`, `PORT1`, ... for a port assigned through `ports`."""
+    """With network `bridge`, `HOST:CONTAINER` forwards a port of the host; append `/udp` for UDP. HOST is a number, or
+    `PORT0`, `PORT1`, … for one of `ports`."""
     hostname: str = ""
+    """The host name inside the container."""
     dropped_capabilities: tuple[str, ...] = ()
+    """Capabilities to remove from Docker's default set, named as in capabilities(7), or `ALL`."""
 
     def to_spec(self, where: str) -> ContainerSpec:
         """Raises InvalidInput naming the field, the value and the fix."""
@@ -245,10 +265,10 @@ def parse_volume(text: str, where: str) -> Volume:
     return Volume(parts[0], parts[1], _MODES[mode])
 
 
-def parse_group_volume(text: str) -> GroupVolume:
+def parse_group_volume(text: str, where: str = "group_volumes") -> GroupVolume:
     """Parse `NAME`, `NAME:PATH` or `NAME:PATH:ro`. Raises InvalidInput."""
     parts = text.split(":")
     mode = parts.pop() if len(parts) > 1 and parts[-1] in _MODES else "rw"
     if len(parts) > 2:
-        raise InvalidInput(f"group_volumes: {shown(text)} is no volume; write NAME, NAME:PATH or NAME:PATH:ro")
+        raise InvalidInput(f"{where}: {shown(text)} is no volume; write NAME, NAME:PATH or NAME:PATH:ro")
     return GroupVolume(parts[0], parts[-1], _MODES[mode])

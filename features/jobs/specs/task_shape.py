@@ -7,10 +7,11 @@ from typing import Any
 import msgspec
 
 from ....actors.constraints import KEEPS_LIMITS, MAX_CONSTRAINTS, Constraint, parse_constraint
+from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.values import HEALTH, NO_LIMITS, READINESS, Command, Task, TaskLimits, Uri
 from ....protocol.resources.bundle import Resource, Resources
-from ....protocol.resources.text import SIZED_NAMES, milli_of, parse_amount, shown
+from ....protocol.resources.text import SIZED_NAMES, milli_of, shown
 from ....protocol.validation.limit_text import parse_limits, parse_rlimits
 from ....protocol.validation.limits import limits_error
 from ....protocol.validation.output_limit import parse_output
@@ -18,7 +19,7 @@ from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import parse_uri, uri_error
 from ..placement import port_numbers
 from ..scoring import PACK, SPREAD
-from .fields import Amount, check_range, check_text, duration_ms
+from .fields import Amount, Duration, Size, check_range, check_text
 from .tables import CheckTable, ContainerTable, HealthCheckTable, parse_group_volume
 
 
@@ -46,68 +47,77 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The command and requirements of one task, in a batch or a service."""
 
     command: tuple[str, ...] = ()
-    """The argument vector. Exactly one of `command` and `shell` is given, or neither when an image says what to run."""
+    """The program and its arguments; no shell reads them. Give this or `shell`, or neither if an image says what to
+    run."""
     shell: str = ""
-    """A line for /bin/sh -c."""
+    """A line that `/bin/sh -c` runs, so it may have pipes and variables."""
     cpus: Amount = 1
-    mem: Amount = 128
-    """MB, or a text with a unit."""
-    disk: Amount = 0
+    """The cores that each task requests, with up to three decimals."""
+    mem: Size = 128
+    """The memory that each task requests. With cgroups, a task that uses more is killed; see `limits`."""
+    disk: Size = 0
+    """The disk space that each task requests for its sandbox."""
     ports: int = 0
-    """How many ports to take; their numbers are in PORT0, PORT1, … of the task's environment."""
+    """How many free ports to take, up to 100. Their numbers are in the variables `PORT0`, `PORT1`, …"""
     limits: dict[str, Amount] = {}
-    """Hard limits, separate from the requests: `{cpus = 2, mem = "1GiB", pids = 100}`. By default mem is limited to the
-    request, and idle cpus may be used. Only agents with cgroups enforce limits; others refuse the task."""
+    """Hard limits, separate from the requests. By default memory is limited to the request, and idle cores may be used.
+    Only hosts with cgroups run a task that has limits."""
     rlimits: dict[str, Amount] = {}
-    """Limits of each of its processes, SOFT:HARD or one number for both: `{nofile = "1024:4096", core = 0}`."""
+    """Limits of each process, as in setrlimit(2) and in its units: `SOFT:HARD`, or one number for both."""
     output: str = ""
-    """Retention of stdout and of stderr, as file size and number of files: `100MiB:3`. Default: the agent's setting."""
+    """How much of stdout and of stderr the host keeps, as `SIZE` or `SIZE:FILES`. By default the host decides."""
     env: dict[str, str] = {}
+    """Environment variables."""
     secrets: tuple[str, ...] = ()
     """Names of secrets of the role (`mesos-actor secret set`). Each is the file `$MESOS_ACTOR_SECRETS/NAME`."""
     uris: tuple[str, ...] = ()
-    """Files to put into the sandbox. Absolute paths refer to the agent, relative paths to the submitting host.
-    A URL may have options: `https://host/app.tgz#sha256=HEX&extract`."""
+    """Files to put into the sandbox. A relative path is a file or directory that is sent along, an absolute path a file
+    on the task's host. A URL may have options: `#sha256=HEX&extract`."""
     files: tuple[CarriedFile, ...] = ()
     """The contents of the relative `uris`, as read on the submitting host."""
     cwd: str = ""
-    """The working directory. An absolute path refers to the agent's host or the image, a relative path to the sandbox.
-    Default: the sandbox, or the image's working directory."""
+    """The working directory: absolute on the task's host or in its image, or relative to the sandbox. By default the
+    sandbox, or the image's working directory."""
     terminal: bool = False
     """Run the command on a terminal, for `mesos-actor attach -i`."""
     user: str = ""
+    """The Unix user that runs the task. By default your first in `mesos-actor access show`, or else the agent's."""
     container: ContainerTable | None = None
-    """The task's container: `{image = "python:3.12", network = "none"}`. By default the task runs on the host, with the
-    agent's standard setup. Agents without container support fail the task."""
+    """The task's image, mounts and network. By default the task sees its host's files and network."""
     constraints: tuple[str, ...] = ()
-    """`rack==r1`, `hostname!=h3`, `os=~debian.*`, `hostname:UNIQUE`, `zone:GROUP_BY:3`; all must be met."""
+    """Rules that a host must all meet: `rack==r1`, `hostname!=h3`, `os=~debian.*`, `hostname:UNIQUE`,
+    `zone:GROUP_BY:3`."""
     placement: str = SPREAD
-    """`spread`: over as many zones and agents as possible. `pack`: on as few agents as possible."""
-    kill_grace: Amount = 3
+    """`spread`: over as many zones and hosts as possible. `pack`: on as few hosts as possible."""
+    kill_grace: Duration = 3
+    """The time from SIGTERM to SIGKILL when the task is killed."""
     max_agent_losses: int = MAX_AGENT_LOSSES
-    """An instance is not relaunched after this many consecutive agents were lost while running it, because it may have
-    crashed them. An agent that returns with the task does not count. 0: always relaunch."""
+    """An instance is not started again after this many hosts in a row were lost while running it, because it may have
+    crashed them. A host that returns with the task does not count. 0: no limit."""
     health_check: HealthCheckTable | None = None
-    """A task that fails this check repeatedly is killed, which counts as its failure: `{http = "/health"}`."""
+    """A task that fails this check repeatedly is killed, which counts as its failure."""
     readiness_check: CheckTable | None = None
     """A task is ready only while this check passes. A failure does not kill the task."""
     group_volumes: tuple[str, ...] = ()
     """Directories that a task and its sidecars share: `NAME` in the sandbox or, with an image, `NAME:PATH[:ro]`."""
     gpus: int = 0
+    """The GPUs that each task requests."""
     custom_resources: dict[str, Amount] = {}
-    """Amounts of other numeric resources that agents declare: `{licenses = 1, network_bandwidth = 100}`."""
+    """Amounts of other numeric resources that hosts declare."""
 
     def resources(self, where: str) -> Resources:
         """The resources of one task, without its ports."""
+        # Parse each separately: in a combined text, a value could inject other resources, a range or a set.
+        usual = {"cpus": self.cpus, "mem": self.mem, "disk": self.disk, "gpus": self.gpus}
+        entries = []
+        for name, value in (usual | self.custom_resources).items():
+            key = f"{where}.custom_resources.{name}" if name in self.custom_resources else f"{where}.{name}"
+            if name in self.custom_resources and name in (*usual, "ports"):
+                raise InvalidInput(f"{where}.custom_resources: {name} has a field of its own; set that")
+            if (milli := milli_of(key, value, sized=name in SIZED_NAMES)) < 0:
+                raise InvalidInput(f"{key}: {shown(value)} is negative; give zero or more")
+            entries.append(Resource(name, milli))
         try:
-            # Parse each separately: in a combined text, a value could inject other resources, a range or a set.
-            usual = {"cpus": self.cpus, "mem": self.mem, "disk": self.disk, "gpus": self.gpus}
-            entries = []
-            for name, value in (usual | self.custom_resources).items():
-                if name in self.custom_resources and name in (*usual, "ports"):
-                    raise InvalidInput(f"custom_resources: {name} has a field of its own; set that")
-                milli_of(f"resources: {name}", value, sized=name in SIZED_NAMES)
-                entries.append(Resource(name, parse_amount(name, None, value).scalar or 0))
             return Resources(tuple(entries)).normalized()
         except InvalidInput as error:
             raise InvalidInput(f"{where}: {error}") from None
@@ -198,8 +208,10 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         parse_rlimits(self.rlimits, f"{where}.rlimits")
         parse_output(self.output, f"{where}.output")
         if self.container is not None:
-            for text in (self.container.image, *self.container.volumes, *self.container.publish):
-                check_text(text, f"{where}.container")
+            check_text(self.container.image, f"{where}.container.image")
+            for field in ("volumes", "publish"):
+                for text in getattr(self.container, field):
+                    check_text(text, f"{where}.container.{field}")
             self.container.to_spec(f"{where}.container")
             if (least := self.container.most_ports(f"{where}.container.publish")) > self.ports:
                 raise InvalidInput(
@@ -209,6 +221,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         check_range(self.max_agent_losses, 0, 1_000, f"{where}.max_agent_losses")
         if self.placement not in (SPREAD, PACK):
             raise InvalidInput(f"{where}.placement: {shown(self.placement)} is not one of {SPREAD}, {PACK}")
+        for text in self.group_volumes:
+            parse_group_volume(text, f"{where}.group_volumes")
         self._check_texts(where)
         self.checks(where)
         self.parsed_constraints(where)
@@ -221,7 +235,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             check_text(value, f"{where}.env.{name}")
             if not name or "=" in name:
                 raise InvalidInput(f"{where}.env: {name!r} cannot be the name of a variable")
-        for field in ("command", "uris", "constraints"):
+        for field in ("command", "uris", "constraints", "secrets", "group_volumes"):
             for text in getattr(self, field):
                 check_text(text, f"{where}.{field}")
         for field in ("shell", "user", "cwd"):

@@ -11,6 +11,7 @@ from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master_parts.membership.agent_failures import GONE
 from mesos_actor.actors.master_parts.membership.failure_detector import FailureDetector
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.durations import MAX_DURATION_MS
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.agents import (
     AcknowledgeUpdate,
@@ -38,7 +39,6 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, ExecutorReport
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.protocol.validation.rules import MAX_DURATION_MS
 from tests.actors.master_world import FOUR, ONE, World, report, task
 
 F, A = "peer:f/framework", "tcp://a:1/agent"

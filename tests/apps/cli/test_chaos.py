@@ -14,7 +14,7 @@ from mesos_actor.apps.cli import app
     [
         (["--kill", "hosts"], "--kill: 'hosts' is not one of masters, agents, frameworks"),
         (["--kill", ","], "--kill: nothing is named"),
-        (["--duration", "soon"], "--duration: cannot read 'soon' as a duration"),
+        (["--duration", "soon"], "--duration: 'soon' is not a duration"),
         (["--duration", "10ms"], "--duration: '10ms' is not from 1s to 7d"),
         (["--masters", "4"], "--masters 4: give an odd number from 1 to 9"),
         (["--agents", "0"], "'0' is not a whole number from 1"),

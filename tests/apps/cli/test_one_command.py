@@ -147,7 +147,7 @@ def test_only_some_instances_run() -> None:
             ["submit", "--again", "x", "--shell"],
             "--shell cannot be changed in a batch that is run again; these can: --cpus",
         ),
-        (["submit", "/etc/hostname"], "hostname: cannot be read as TOML or JSON"),
+        (["submit", "/etc/hostname"], "hostname:1: cannot be read as TOML or JSON"),
         (["run", "--", "echo 1", "echo 2"], "'echo 1' is one word, and no program's name; leave out the quotes"),
         (["submit", "--after", "x:same-index", "--", "true"], "same-index is for groups of one batch"),
         (["submit", "--instances", "3", "--indexes", "3", "--", "true"], "submit.indexes: 3 is not within 0-2"),

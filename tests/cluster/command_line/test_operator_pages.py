@@ -52,9 +52,7 @@ def commands_of(page: Path) -> list[str]:
 
 def test_the_commands_of_the_other_guides_have_the_options_that_they_are_given() -> None:
     top = typer.main.get_command(app.application())
-    pages = sorted(
-        {DOCS.parent / "README.md", *DOCS.rglob("*.md")} - {*PAGES, DOCS / "contributing.md", DOCS / "design.md"}
-    )
+    pages = sorted({DOCS.parent / "README.md", *DOCS.rglob("*.md")} - {*PAGES, DOCS / "design.md"})
     commands = [command for page in pages for command in commands_of(page)]
     assert len(commands) > 150
 

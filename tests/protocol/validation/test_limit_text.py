@@ -105,7 +105,6 @@ def test_no_limit_at_all_can_be_said(word: str) -> None:
         ("io_read:0", "'io_read' limit of 0 bytes a second is out of range; give one from 1 to"),
         ("io_write:0.3B", "--limit: io_write: '0.3B' is no whole number of bytes; write one with a unit: 512KiB"),
         ("io_write:5\u212aiB", "--limit: io_write: '5\u212aiB' is not a number"),
-        ("io_write:5K", "--limit: io_write: '5K' is no whole number of bytes"),
         ("io_reads:1MiB", "--limit: io_reads: '1MiB' is not a number"),
         ("hugetlb:2MiB", "--limit: hugetlb: '2MiB' is no limit of huge pages; write PAGE=LIMIT"),
         ("hugetlb:2MiB=3MiB", "'hugetlb' limit of 3145728 bytes is no whole number of pages of 2097152"),

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.jobs.specs.fields import duration_ms
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, ContainerSpec, RLimit, TaskLimits, Volume
 from mesos_actor.protocol.resources.bundle import Resources
@@ -55,7 +55,7 @@ def test_a_whole_batch_is_read() -> None:
     [
         ({"name": "b"}, "task"),
         ({"name": "b", "task": []}, "from 1 to 1000 groups"),
-        (_batch(comand=["x"]), "unknown field `comand`.*did you mean 'command'"),
+        (_batch(comand=["x"]), "comand: unknown key.*did you mean 'command'"),
         (_batch(shell="x"), "exactly one of `command`"),
         ({"name": "b", "task": [{"name": "t"}]}, "exactly one of `command`"),
         (_batch(instances=0), r"instances: 0 is not from 1"),
@@ -78,7 +78,7 @@ def test_a_whole_batch_is_read() -> None:
         (_batch(mem="12 parsecs"), "mem"),
         (_batch(after=["t"]), "wait for one another: t"),
         (_batch(after=["u"]), "there is no group 'u'"),
-        (_batch(time_limit="soon"), "cannot read 'soon' as a duration"),
+        (_batch(time_limit="soon"), "'soon' is not a duration"),
         (_batch(retries=-1), "retries: -1"),
         (_batch(name="a/b"), "invalid characters"),
         (_batch(env={"A=B": "x"}), "'A=B' cannot be the name"),
@@ -132,7 +132,7 @@ def test_a_whole_batch_is_read() -> None:
         ({"name": "b", "task": [{"name": "t", "command": ["x"]}] * 2}, "used twice"),
         ({"name": "b", "role": "a//b", "task": [{"name": "t", "command": ["x"]}]}, "two adjacent slashes"),
         ({"name": "", "task": [{"name": "t", "command": ["x"]}]}, "must not be empty"),
-        ([], "Expected `object`"),
+        ([], "needs a table, not a list"),
         (_batch(container={"image": "a:b:c"}), r"task\[0\] \(t\)\.container: "),
         (
             _batch(container={"network": "x"}),
@@ -149,9 +149,9 @@ def test_a_whole_batch_is_read() -> None:
             _batch(container={"volumes": ["/a:/proc"]}),
             r"\.container: volume: 'container_path' '/proc' is the container",
         ),
-        (_batch(container={"volumes": ["/a\0:/b"]}), r"\.container: .* has a NUL"),
-        (_batch(container={"image": "\udcff"}), r"\.container: .* is not valid Unicode"),
-        (_batch(container={"imge": "x"}), r"unknown field `imge`.*did you mean 'image'"),
+        (_batch(container={"volumes": ["/a\0:/b"]}), r"\.container\.volumes: .* has a NUL"),
+        (_batch(container={"image": "\udcff"}), r"\.container\.image: .* is not valid Unicode"),
+        (_batch(container={"imge": "x"}), r"imge: unknown key.*did you mean 'image'"),
         (_batch(container={"image": "app"}, shell="x"), "exactly one of `command`"),
         (_batch(container={"network": "none"}, command=[]), "or a container's `image` that says what to run"),
     ],
@@ -205,12 +205,16 @@ def test_a_service_is_read_and_a_bad_one_refused() -> None:
         service_spec({"name": "web", "command": ["x"], "update": {"start_withing": 0}})
     with pytest.raises(InvalidInput, match=r"update\.parallel: 0"):
         service_spec({"name": "web", "command": ["x"], "update": {"parallel": 0}})
-    with pytest.raises(InvalidInput, match=r"unknown field `instance`.*did you mean 'instances'"):
+    with pytest.raises(InvalidInput, match=r"instance: unknown key.*did you mean 'instances'"):
         service_spec({"name": "web", "command": ["x"], "instance": 3})
-    with pytest.raises(InvalidInput, match=r"unknown field `task`; a file with it is for: mesos-actor submit"):
+    with pytest.raises(
+        InvalidInput, match=r"task: unknown key; a file with `.*` at its top is for: mesos-actor submit"
+    ):
         service_spec({"name": "b", "task": []})
-    with pytest.raises(InvalidInput, match=r"unknown field `instances`; a file with it is for: .* service apply"):
-        batch_spec({"name": "web", "instances": 3, "task": []})
+    with pytest.raises(
+        InvalidInput, match=r"instances: unknown key; a file with `.*` at its top is for: .* service apply"
+    ):
+        batch_spec({"name": "web", "instances": 3, "shell": "x"})
 
 
 @pytest.mark.parametrize("field", ["backoff", "backoff_max", "failover_timeout", "kill_grace"])

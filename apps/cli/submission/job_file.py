@@ -1,0 +1,107 @@
+"""Reads the TOML or JSON file of a job, and adds the file and the line to the errors in it.
+
+An error of a spec begins with its key, such as `task[1] (reduce).after: `. `JobFile.located` finds that key's line.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import tomllib
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import reduce
+from operator import getitem
+from pathlib import Path
+from typing import Any
+
+from ....protocol.errors import InvalidInput
+from ....protocol.resources.text import shown
+from .local_files import read_file, with_local_files
+
+
+class JobFile:
+    """The file at `path`, whose content is `raw` if that was read already. `-` is standard input. Raises InvalidInput
+    if it cannot be parsed."""
+
+    def __init__(self, path: Path, raw: bytes = b"") -> None:
+        self._name = "standard input" if str(path) == "-" else str(path)
+        raw = raw or read_file(path)
+        self._text = raw.decode(errors="replace")
+        is_json = path.suffix == ".json" or self._text.lstrip().startswith("{")
+        self._parse: Callable[[str], Any] = json.loads if is_json else tomllib.loads
+        try:
+            self._written = self._parse(raw.decode())
+        except (RecursionError, ValueError) as error:
+            raise InvalidInput(self._unreadable(error, path.suffix)) from None
+        with self.located():
+            #: The spec, not yet validated, with the local files that it names.
+            self.data = with_local_files(self._written, ".")
+
+    def _unreadable(self, error: Exception, suffix: str) -> str:
+        lines = self._text.split("\n")
+        if isinstance(error, UnicodeDecodeError):
+            number = error.object.count(b"\n", 0, error.start) + 1
+            return f"{self._name}:{number}: cannot be read as TOML or JSON; save it as UTF-8 text"
+        place = re.search(r"line (\d+),? column", str(error))
+        number = int(place[1]) if place else self._text.rstrip().count("\n") + 1
+        start, line = f"{self._name}:{number}:", lines[number - 1].strip()
+        if self._text.startswith("#!"):
+            return f"{start} this is a script, not a job file; a script is run by: mesos-actor submit -- /ITS/PATH"
+        if suffix in (".yaml", ".yml") or (self._parse is tomllib.loads and re.match(r"---|[\w-]+:(\s|$)", line)):
+            return f'{start} this looks like YAML, but job files are TOML or JSON; write each key like: name = "web"'
+        bare = re.fullmatch(r"([\w.-]+)\s*=\s*([^\"'\[{#\\]{1,80}?)\s*(#.*)?", line)
+        if "Cannot overwrite" in str(error):
+            return f"{start} {line.partition('=')[0].strip()}: is set twice; leave one out"
+        if bare:
+            if bare[2] in ("True", "False"):
+                return f"{start} {bare[1]}: write {bare[2].lower()}, in lower case"
+            return f'{start} {bare[1]}: a text needs quotes; write {bare[1]} = "{bare[2]}"'
+        return f"{start} cannot be read as TOML or JSON: {error}"
+
+    @contextmanager
+    def located(self) -> Iterator[None]:
+        """Put the file and the line before the text of an InvalidInput."""
+        try:
+            yield
+        except InvalidInput as error:
+            text = re.sub(r"^(batch|service|cron)(\.|: (?!unknown key))", "", str(error))
+            path = _path_in(self._written, text)
+            with suppress(LookupError, TypeError):  # not in a task, or in one without a name
+                number, name = path[1], self._written["task"][path[1]]["name"]
+                rest = text.removeprefix(f"task[{number}]").removeprefix(f" ({name})").lstrip(".: ")
+                text = f"task {shown(name)}: {rest}" if path[0] == "task" and isinstance(name, str) else text
+            raise InvalidInput(f"{self._name}:{self._line(path)}: {text}") from None
+
+    def _line(self, path: list[Any]) -> int:
+        """Return the line of the last key of `path`. Parsers tell no lines, so this appends the line's number to all
+        that looks like the key, parses again, and sees which of them is in the key's table."""
+        value = reduce(getitem, path, self._written)
+        if path and isinstance(path[-1], int) and isinstance(value, dict) and value:
+            path = [*path, next(iter(value))]
+        for depth, key in reversed([(depth, key) for depth, key in enumerate(path) if isinstance(key, str)]):
+            found = re.compile(rf"(?<![\w\\-]){re.escape(key)}(?=[\"']?\s*[=:.\]])")
+            lines = enumerate(self._text.split("\n"), 1)
+            marked = "\n".join(found.sub(rf"\g<0>-line-{number}", line) for number, line in lines)
+            with suppress(ValueError, LookupError):  # an unusual key; the line of its table will do
+                table = reduce(getitem, path[:depth], self._parse(marked))
+                return min(int(name.rpartition("-")[2]) for name in table if name.startswith(f"{key}-line-"))
+        return 1
+
+
+def _path_in(value: Any, text: str) -> list[Any]:
+    """Return the keys and indexes at the start of an error's text, as far as `value` has them. Where the error is
+    about a whole table, a key of it counts too if the text quotes it or its value."""
+    if isinstance(value, list) and (index := re.match(r"\[(\d+)\]", text)) and int(index[1]) < len(value):
+        item = value[int(index[1])]
+        name = f" ({item.get('name')})" if isinstance(item, dict) else ""
+        return [int(index[1]), *_path_in(item, text[index.end() :].removeprefix(name))]
+    if not isinstance(value, dict):
+        return []
+    rest = text.lstrip(".: ")
+    if named := [key for key in value if rest.startswith((f"{key}.", f"{key}:", f"{key}["))]:
+        key = max(named, key=len)
+        return [key, *_path_in(value[key], rest[len(key) :])]
+    quoted = [word for word in re.findall(r"['`](\w+)['`]", text) if word in value]
+    quoted += (key for key, one in value.items() if isinstance(one, str) and shown(one) in text)
+    return quoted[:1] if text.startswith(":") else []

@@ -1,0 +1,56 @@
+"""Parses durations, wherever people write them: `90`, `500ms`, `1m30s`, `1:00:00`, and Slurm's `1-00:00:00`. Pure."""
+
+from __future__ import annotations
+
+import re
+from decimal import Decimal
+
+from .resources.text import invalid
+
+MAX_DURATION_MS = 100 * 365 * 24 * 3600 * 1000
+"""Longer durations are treated as mistakes: they could overflow a clock."""
+
+_UNIT_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
+_UNIT_WORDS = {"sec": "s", "secs": "s", "min": "m", "mins": "m", "hrs": "h", "days": "d", "weeks": "w"}
+"""With Mesos' spellings (3rdparty/stout/include/stout/duration.hpp)."""
+_NUMBER = r"[0-9]{1,30}(?:\.[0-9]{1,9})?|\.[0-9]{1,9}"
+_PART = rf"({_NUMBER})\s*([A-Za-z]{{1,5}})\s*"
+_CLOCK = r"(?:([0-9]{1,9})-)?([0-9]{1,9}):([0-5][0-9])(?::([0-5][0-9]))?"
+_FIX = "write a duration like 500ms, 30s, 1m30s, 2d or 1:00:00"
+
+
+def duration_ms(value: object, field: str, *, bare_ms: int | None = 1_000) -> int:
+    """Like `exact_ms`, but also refuses a fraction of a millisecond."""
+    exact = exact_ms(value, field, bare_ms=bare_ms)
+    if exact != int(exact):
+        raise invalid(field, value, "is not a whole number of milliseconds", _FIX)
+    return int(exact)
+
+
+def exact_ms(value: object, field: str, *, bare_ms: int | None = 1_000) -> Decimal:
+    """Return the milliseconds in `value`. A number without a unit counts `bare_ms` each, and is refused if that is
+    None. Raises InvalidInput."""
+    # Python refuses to print a very long integer.
+    text = str(max(-1, min(value, MAX_DURATION_MS + 1)) if type(value) is int else value).strip()
+    parts: list[tuple[str, int]] = []
+    if bare_ms and re.fullmatch(_NUMBER, text):
+        parts = [(text, bare_ms)]
+    elif clock := re.fullmatch(_CLOCK, text):
+        if not clock[1] and not clock[4]:  # minutes and seconds to Slurm, hours and minutes on a clock
+            first, second = int(clock[2]), int(clock[3])
+            raise invalid(field, value, "is ambiguous", f"write {first}h{second}m or {first}m{second}s")
+        parts = [(number, _UNIT_MS[unit]) for number, unit in zip(clock.groups("0"), "dhms", strict=True)]
+    elif re.fullmatch(f"(?:{_PART}){{1,6}}", text):
+        parts = [(number, _unit_ms(word)) for number, word in re.findall(_PART, text)]
+    units = [unit for _, unit in parts]
+    if not units or 0 in units or units != sorted(set(units), reverse=True):
+        raise invalid(field, value, "is not a duration", _FIX)
+    exact = sum((Decimal(number) * unit for number, unit in parts), Decimal())
+    if exact > MAX_DURATION_MS:
+        raise invalid(field, value, "is longer than 100 years", "write a shorter time")
+    return exact
+
+
+def _unit_ms(word: str) -> int:
+    """0 for an unknown unit, and for `M`, which some read as months."""
+    return 0 if word == "M" else _UNIT_MS.get(_UNIT_WORDS.get(word.lower(), word.lower()), 0)

@@ -1,0 +1,1 @@
+"""The larger pages that `scripts/reference` writes, one module each."""

@@ -1,0 +1,77 @@
+"""For every key of job files, a small valid file that has it."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from typing import Any
+
+from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.features.jobs.specs.cron import cron_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from scripts.pages.job_files import EXAMPLES, TABLES, Key, keys_of
+
+KEYS = [key for kind in TABLES for key in keys_of(kind)]
+_TASK = {"name": "t", "shell": "x"}
+_SERVICE = {"name": "t", "command": ["x"], "ports": 1}
+_SMALLEST: dict[str, dict[str, Any]] = {
+    "batch": {"name": "b", "task": [_TASK]},
+    "cron": {"name": "c", "schedule": "@daily", "task": [_TASK]},
+    "task": {**_SERVICE, "instances": 20},
+    "service": _SERVICE,
+    "sidecar": _TASK,
+    "update": {},
+    "volume": {"name": "data", "size": 1},
+    "container": {"image": "x", "network": "bridge"},
+    "health_check": {"tcp": True},
+    "readiness_check": {"tcp": True},
+}
+_NEEDS: dict[str, dict[str, Any]] = {
+    "start_timeout": {"gang": True},
+    "each": {"instances": 1},
+    "group_volumes": {"sidecar": [{"name": "s", "shell": "x", "group_volumes": ["shared"]}]},
+}
+
+
+def key_id(key: Key) -> str:
+    return f"{TABLES[key.of]}.{key.name}"
+
+
+def example(key: Key) -> Any:
+    return tomllib.loads(f"it = {key.look_up(EXAMPLES)}")["it"]
+
+
+def file_with(key: Key, value: Any) -> dict[str, Any]:
+    """A parsed file whose last key is `key`, and in which nothing else is wrong."""
+    name = TABLES[key.of]
+    rivals = ("command", "shell", "tcp") if key.name in ("command", "shell", "http", "https") else ()
+    table = {one: it for one, it in _SMALLEST[name].items() if one not in (key.name, *rivals)}
+    table |= ({} if name == "sidecar" else _NEEDS.get(key.name, {})) | {key.name: value}
+    if name == "task":
+        return {"name": "b", "task": [{**_TASK, "name": "first" if key.name == "name" else "map"}, table]}
+    if name == "sidecar":
+        return {**_SERVICE, "group_volumes": ["shared"] * (key.name == "group_volumes"), name: [table]}
+    return table if name in ("batch", "cron", "service") else {**_SERVICE, name: table}
+
+
+def parse(data: dict[str, Any]) -> None:
+    """Validate as the command for this kind of file does. Raises InvalidInput."""
+    if "schedule" in data:
+        spec = cron_spec(data)
+        CronSchedule(spec.schedule, spec.time_zone)
+    else:
+        (batch_spec if "task" in data else service_spec)(data).check_names()
+
+
+def toml_of(table: dict[str, Any], above: str = "") -> str:
+    """One key a line. A last key that holds our tables gets headers."""
+    lines = []
+    for key, value in table.items():
+        is_ours = key == list(table)[-1] and key in TABLES.values()
+        if is_ours and isinstance(value, dict):
+            lines += [f"[{above}{key}]", toml_of(value, f"{above}{key}.")]
+        elif is_ours and isinstance(value, list) and isinstance(value[0], dict):
+            lines += [f"[[{above}{key}]]\n" + toml_of(item, f"{above}{key}.") for item in value]
+        else:
+            lines.append(f"{key} = " + json.dumps(value, separators=(", ", " = ")))
+    return "\n".join(lines)

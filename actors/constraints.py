@@ -133,7 +133,7 @@ class Constraint(msgspec.Struct, frozen=True):
                 met = found is None or not matcher(self.value)(found)
         if met:
             return None
-        return f"{self}: the agent has {f'{self.name} {found}' if found is not None else f'no {self.name}'}"
+        return f"{self}: the host has {f'{self.name} {found}' if found is not None else f'no {self.name}'}"
 
     def _value_in(self, offer: Offer) -> str | None:
         match self.name:

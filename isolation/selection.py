@@ -1,8 +1,7 @@
 """Selects an agent's isolation mode from its configuration and the host's capabilities, and finds what the host lacks.
 
 The default is `cgroups`. If the host lacks support, a cluster agent refuses to start and lists the unmet requirements,
-because users would otherwise rely on unenforced limits. A single-host trial falls back to `process` and shows a warning
-for as long as it runs.
+because users would otherwise rely on unenforced limits. A single-host trial falls back to `process` and warns once.
 """
 
 from __future__ import annotations
@@ -38,15 +37,18 @@ def unenforced(
     return tuple(name for name, is_lacking in lacking.items() if is_lacking)
 
 
+NOT_APART = "tasks are not kept apart: no limits or containers without cgroup v2; see: mesos-actor start --check"
+
 Isolation = Literal["cgroups", "process"]
 NAMES: tuple[Isolation, ...] = ("cgroups", "process")
 
 
 class Choice(msgspec.Struct, frozen=True):
-    """The selected isolation mode, and a `warning`, which may be empty."""
+    """The selected isolation mode, and a short `warning` with its `cause`, which may be empty."""
 
     name: Isolation
     warning: str = ""
+    cause: str = ""
 
     def require_confinement(self) -> None:
         """Raise ConfigError unless this isolation can confine tasks."""
@@ -68,7 +70,7 @@ def choose(asked: Isolation | None, *, trial: bool, missing: Sequence[Missing]) 
         return Choice("cgroups")
     what = "; ".join(str(entry) for entry in missing)
     if asked is None and trial:
-        return Choice("process", f"tasks are not kept apart (isolation: process), because {what}")
+        return Choice("process", NOT_APART, what)
     fix = "" if "--isolation process" in what else "; or start it with --isolation process, which keeps no limits"
     raise ConfigError(f"isolation: cgroups cannot be used on this host: {what}{fix}")
 

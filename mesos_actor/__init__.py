@@ -3,7 +3,29 @@
 The public names, loaded when first used, so that `import mesos_actor` and `mesos-actor --version` stay quick.
 """
 
-from __future__ import annotations
+# ruff: noqa: E402
+import posix  # unlike `os`, loaded in every interpreter
+import sys
+
+
+def _exit_quietly_on_ctrl_c() -> None:
+    """Make Ctrl-C end the process with status 130 and no traceback. This comes before all imports, which take most of
+    a short command's time. There an interrupt may also be wrapped in another error, or hit a finalizer."""
+    show, show_ignored = sys.excepthook, sys.unraisablehook
+
+    def is_ctrl_c(error: BaseException | None) -> bool:
+        if isinstance(error, ImportError | RuntimeError):
+            error = error.__cause__ or error.__context__
+        return isinstance(error, KeyboardInterrupt)
+
+    sys.excepthook = lambda kind, error, trace: sys.exit(130) if is_ctrl_c(error) else show(kind, error, trace)
+    sys.unraisablehook = lambda lost: posix._exit(130) if is_ctrl_c(lost.exc_value) else show_ignored(lost)
+
+
+# Only in our own programs. While `python -m NAME` imports packages, NAME is in `orig_argv` alone.
+_program = sys.orig_argv[-len(sys.argv)] if sys.argv[:1] == ["-m"] else "".join(sys.argv[:1]).rpartition("/")[2]
+if _program == "mesos-actor" or _program.partition(".")[0] == "mesos_actor":
+    _exit_quietly_on_ctrl_c()
 
 import importlib
 
@@ -138,7 +160,7 @@ _NAMES = {
 _HOMES = {name: f"mesos_actor.{module}" for module, names in _NAMES.items() for name in names.split()}
 
 
-def __getattr__(name: str) -> Any:
+def __getattr__(name: str) -> "Any":
     home = _HOMES.get(name)
     if home is None:
         raise AttributeError(f"module 'mesos_actor' has no attribute {name!r}")

@@ -26,14 +26,15 @@ from ..protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refuse
 from ..protocol.ports import Outlet
 from ..protocol.resources.text import shown
 from ..protocol.senders import Sender
+from ..protocol.validation.network import is_loopback
 from ..transport.codec import encode_message
 from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
-from .config_values import name_of
+from .config_values import MAX_MASTERS, host_and_port, name_of
 from .logs import Log
 from .loop import Runtime
-from .progress import activity
+from .progress import activity, tell_once
 
 Row = dict[str, Any]
 
@@ -80,9 +81,12 @@ class Client:
         self._reported = ""
         #: Whether a master that does not lead has answered during the latest search, which is still unsuccessful.
         self._heard_follower = False
+        #: The masters that take no connection, with the cause.
+        self._absent: dict[Address, str] = {}
 
         def transport(deliver: Deliver, lost: LinkLost) -> Transport:
-            return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, report=self._on_report)
+            self._transport = ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, report=self._on_report)
+            return self._transport
 
         self._runtime = Runtime(transport=transport, log=Log(level="error"))
         self._runtime.add_port("client", self._answers)
@@ -141,9 +145,19 @@ class Client:
         value, if the message cannot be sent."""
         _check_sendable(message)
         try:
-            return await asyncio.wait_for(self._answers.ask(to, message, operation_id), timeout_s)
+            answer = await asyncio.wait_for(self._answers.ask(to, message, operation_id), timeout_s)
         except TimeoutError:
-            return None
+            answer = None
+        if answer is not None:
+            self._absent.clear()
+        elif self._transport.is_absent(node_of(to)) and to not in self._absent and len(self._absent) < MAX_MASTERS:
+            self._absent[to] = await _why_absent(name_of(to))
+            if self._is_nobody_there() and self.timeout_s > ASK_AGAIN_S:
+                tell_once(f"{self.hint()} (trying for {self.timeout_s:g} s)")
+        return answer
+
+    def _is_nobody_there(self) -> bool:
+        return self._absent.keys() >= set(self.masters)
 
     async def _ask_leader(self, message: Message, operation_id: OperationId) -> Message:
         upload_s = sum(map(len, message.chunks)) // UPLOAD_BYTES_PER_S if isinstance(message, SubmitJob) else 0
@@ -161,8 +175,8 @@ class Client:
             raise _refusal(answer.reason, answer.text)
         if answer is not None:
             return answer
-        names = ", ".join(self.masters)
-        raise Unanswered(f"no leading master answered within {self.timeout_s + upload_s:g} s at {names}; {self.hint()}")
+        where = "" if self._is_nobody_there() else f" at {', '.join(map(name_of, self.masters))}"
+        raise Unanswered(f"no leading master answered within {self.timeout_s + upload_s:g} s{where}; {self.hint()}")
 
     async def first_answer(
         self, ask: Callable[[Address, float], Awaitable[Message | None]], extra_s: float = 0
@@ -204,7 +218,21 @@ class Client:
             return (
                 "it does not know our key: is this the cluster's --key-dir, or is a client's key not authorized there?"
             )
-        return "is one running, and is this its key?"
+        if self._is_nobody_there():
+            return self._absent[self.masters[0]]
+        return "is its host up, and does a firewall let us through?"
+
+
+async def _why_absent(master: str) -> str:
+    """Say why `host:port` takes no connection, and what to do."""
+    host, port = host_and_port("masters", master)
+    try:
+        await asyncio.get_running_loop().getaddrinfo(host, port)
+    except (OSError, UnicodeError):
+        return f"the name {host} does not resolve; correct --masters or MESOS_ACTOR_MASTERS"
+    if is_loopback(host):
+        return f"no cluster runs at {master}; start one with: mesos-actor start"
+    return f"nothing accepts connections at {master}; start the master there, or correct --masters"
 
 
 def _check_sendable(message: Message) -> None:

@@ -182,7 +182,8 @@ def host_and_port(where: str, value: object) -> tuple[str, int]:
     """Parse one master's address into its host (lower case, without brackets) and port."""
     one = text(where, value)
     if "/" in one:
-        raise refused(where, value, "is not HOST:PORT", "leave out tcp:// and any path")
+        place = one.rpartition("@")[2].split("://")[-1].partition("/")[0]
+        raise refused(where, value, "is not HOST:PORT", f"write only {shown(place)}" if place else "write HOST:PORT")
     head, colon, tail = one.rpartition(":")
     if not colon or one.endswith("]"):
         head, tail = one, str(DEFAULT_MASTER_PORT)

@@ -12,6 +12,8 @@ import signal
 import sys
 import time
 
+from .standard_streams import complain
+
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -47,6 +49,8 @@ class _Line:
         self.activities: list[Activity] = []
         self.pid = 0
         """The process that has enabled the line."""
+        self.told: str | None = None
+        """The latest text of `tell_once`; None outside the command line."""
         self.is_drawn = False
         self.is_busy = False
         """Whether other output is being written, or has left the cursor within a line."""
@@ -81,6 +85,7 @@ _line = _Line()
 
 def enable() -> None:
     """Turn the line on if standard error is a terminal. Call once, from the main thread of the command line."""
+    _line.told = ""
     if not os.isatty(2) or os.environ.get("TERM") == "dumb":
         return
     _line.pid = os.getpid()
@@ -89,6 +94,13 @@ def enable() -> None:
         if stream.isatty():
             raw: Any = getattr(stream.buffer, "raw", stream.buffer)
             raw.write = _line.after_erasing(raw.write)
+
+
+def tell_once(text: str) -> None:
+    """Print why the command line waits, also without a terminal, unless that was the last thing told."""
+    if _line.told not in (None, text):
+        _line.told = text
+        complain(f"mesos-actor: {text}")
 
 
 @contextlib.contextmanager

@@ -171,10 +171,8 @@ async def _first_piece(client: Client, stale: bool) -> tuple[str, RegistryPiece]
         raise InvalidInput(f"{name_of(master)}: {_words(answer)}")
     given = ", ".join(map(name_of, client.masters))
     kind = "master" if stale else "leading master"
-    advice = "" if stale else ", or with --stale what any of them has"
-    raise Unavailable(
-        f"no {kind} answered within {client.timeout_s:g} s at {given}; {client.hint()} See: mesos-actor masters{advice}"
-    )
+    advice = "" if stale else " (with --stale, any master that runs may answer)"
+    raise Unavailable(f"no {kind} answered within {client.timeout_s:g} s at {given}; {client.hint()}{advice}")
 
 
 async def _all_pieces(client: Client, source: str, first: RegistryPiece) -> bytes | None:

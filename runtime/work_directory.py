@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import grp
 import hashlib
 import os
@@ -15,6 +16,7 @@ from ..protocol.location import copied
 from ..protocol.messages.base import Record
 from ..protocol.messages.operations import ResourcesRecord
 from ..protocol.messages.records import AgentIdentityRecord, Location
+from .file_names import LOCK_NAME
 from .store import is_unused
 
 STORE_FILE = "state.sqlite3"
@@ -36,6 +38,27 @@ _INSTANCE = "/var/lib/cloud/data/instance-id"
 _SYSTEM = ("/etc/machine-id", "/var/lib/dbus/machine-id")
 _MAX_MARK_BYTES = 256
 _MAX_CARDS = 64
+
+
+def lock_holder(lock: Path) -> int:
+    """Return the pid that a lock file names if that process holds the lock; otherwise 0."""
+    with contextlib.suppress(OSError, ValueError):
+        pid = int(lock.read_bytes())
+        for link in Path(f"/proc/{pid}/fd").iterdir():
+            with contextlib.suppress(OSError):  # closed meanwhile
+                if link.samefile(lock) and "FLOCK" in Path(f"/proc/{pid}/fdinfo/{link.name}").read_text():
+                    return pid
+    return 0
+
+
+def daemon_in(directory: Path) -> int:
+    """Return the pid of the master or agent that uses this state directory; 0 if none does."""
+    locks = (directory / f"{STORE_FILE}.lock", directory / REGISTRY_DIRECTORY / LOCK_NAME)
+    for pid in filter(None, map(lock_holder, locks)):
+        with contextlib.suppress(OSError):
+            if b"mesos_actor.apps.daemon" in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0"):
+                return pid
+    return 0
 
 
 def check_use(work_dir: Path, role: str) -> None:

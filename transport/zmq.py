@@ -413,9 +413,17 @@ class ZmqTransport:
             if not self._dial(link, ways[following % len(ways)]):
                 self._end_link(link, "cannot-connect")
 
+    def is_absent(self, node: Node) -> bool:
+        """Whether our latest attempt to connect to `node` found nobody there."""
+        link = self._links.get(node)
+        return link is not None and link.dialled is not None and link.dialled.is_absent
+
     def _on_dialled_event(self, dialled: Dialled, event: int) -> None:
         link = self._links.get(dialled.node)
         if link is None or link.dialled is not dialled:
+            return
+        dialled.is_absent = event == zmq.EVENT_CONNECT_RETRIED and not (dialled.up or dialled.failures)
+        if event == zmq.EVENT_CONNECT_RETRIED:
             return
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             dialled.up = True

@@ -36,6 +36,7 @@ Context = zmq.Context[Socket]
 
 _EVENTS = (
     zmq.EVENT_DISCONNECTED
+    | zmq.EVENT_CONNECT_RETRIED
     | zmq.EVENT_HANDSHAKE_SUCCEEDED
     | zmq.EVENT_HANDSHAKE_FAILED_AUTH
     | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL
@@ -136,6 +137,8 @@ class Dialled:
         self.outgoing = Outgoing(epoch)
         #: Whether the peer has accepted us.
         self.up = False
+        #: Whether connecting has failed before any handshake: nothing listens there, or the name does not resolve.
+        self.is_absent = False
         #: Whether the last read stopped before the socket was empty. If so, the next read is scheduled.
         self.unread = False
         self._loop = loop

@@ -277,6 +277,8 @@ def absent_outcome(started: bool) -> TaskOutcome:
     """The outcome of a task whose container is unknown after an agent restart."""
     if started:
         return TaskOutcome(
-            TaskState.FAILED, Reason.EXIT_STATUS_UNKNOWN, "The agent was restarted and no record of the command is left"
+            TaskState.FAILED,
+            Reason.EXIT_STATUS_UNKNOWN,
+            "The host was stopped or restarted, and no record of the command is left",
         )
     return TaskOutcome(TaskState.DROPPED, Reason.AGENT_RESTARTED, "The agent was restarted before the task was started")

@@ -48,7 +48,7 @@ from .task_queues import TaskQueues
 from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
 
 NO_LIMITS_HERE = (
-    "The task has limits, and this agent keeps none (it was started with --isolation process): launch it without "
+    "The task has limits, and this agent keeps none (it does not use cgroup v2): launch it without "
     "limits, or on an agent with cgroups"
 )
 REFUSALS = {

@@ -50,9 +50,9 @@ def _why(
     if client.role in framework.suppressed:
         return "suppressed", f"the framework suppressed offers for the role '{client.role}'"
     if not pool.active:
-        return "inactive-agent", "the agent is not connected"
+        return "inactive-agent", "the host is not connected"
     if client.wanted is not None and client.wanted.is_met:
-        return "demand", "its unanswered offers and its launches make up all that it asked for"
+        return "demand", "the job has been given all that it asked for"
     if framework.is_full:
         return "hoarding", "its unanswered offers hold as much of the cluster as they may"
     if not any(pool.free_vector):
@@ -62,9 +62,9 @@ def _why(
         roles = ", ".join(sorted(pool.free.roles()))
         return "reserved", f"what is free ({pool.free}) is reserved for {roles}"
     if not state.is_allocatable(bundle[1]):
-        return "too-small", f"{bundle[0]} is less than the least that is offered"
+        return "too-small", f"what is free ({bundle[0]}) is too little for any task"
     if client.wanted is not None and not client.wanted.fits(bundle[1]):
-        return "too-small", f"{bundle[0]} holds no task that it still asks for"
+        return "too-small", "too little is free for any of its waiting tasks"
     obstacle = state.offer_for(client, pool)
     if obstacle == "quota" and state.book is not None and client.account is not None:
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()
@@ -80,16 +80,19 @@ def _why(
             or [one.until_us for one in filters]  # a quota cut the offer
         )
         if until_us > now_us:
-            return "filtered", f"it declined this agent; asked again in {(until_us - now_us) / 1_000_000:.1f} s"
+            return (
+                "filtered",
+                f"the job turned this host down, and is asked again in {(until_us - now_us) / 1_000_000:.1f} s",
+            )
     if client.wanted is not None and client.wanted.is_gang:
-        return "gang", "a part of its gang fits here; nothing is offered until all of it fits somewhere"
-    return "share", "it is open to the framework; others with a smaller share go first"
+        return "gang", "a part of its gang fits here; nothing starts until all of it fits somewhere"
+    return "share", "it has room; jobs with a smaller share go first"
 
 
 def _holders(pool: AgentPool) -> str:
     names = sorted(f"{client.framework_id} ({client.role})" for client in pool.taken)
     if not names:
-        return "the agent has nothing to give"
+        return "the host has nothing to give"
     more = f" and {len(names) - 3} more" if len(names) > 3 else ""
     return f"held by {', '.join(names[:3])}{more}"
 
@@ -453,7 +456,7 @@ class DrfAllocator:
                 if reason not in _GENERAL and (unmet := suitability.exclusion(client.wanted, pool.agent_id)):
                     reason, text = "constraint", unmet
                 if reason == "share" and ranges.is_outranked(client):
-                    reason, text = "priority", "it is open to the framework; higher priorities in its role go first"
+                    reason, text = "priority", "it has room; higher priorities in its role go first"
                 refusals.append(Refusal(pool.agent_id, client.role, reason, text))
         return refusals
 

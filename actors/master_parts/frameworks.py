@@ -304,7 +304,7 @@ class Frameworks(TermPart):
         self.reconciling.backlog.replay(framework)
         self.reconciling.schedule_answers(ctx)
         self.offers.schedule_allocation(ctx)
-        cause = f"'{framework.info.name}' of '{framework.info.principal}' connected"
+        cause = f"{framework.info.name} is active, for the user {framework.info.principal!r}"
         self.journal.add(ctx, "framework-subscribed", cause, framework_id=framework.framework_id)
         ctx.log("framework_subscribed", framework=framework.framework_id, sender=sender, name=framework.info.name)
 

@@ -6,10 +6,12 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
+from typing import Any
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from ...protocol.ids import TaskId, node_of
+from ...protocol.messages.clients import Needs
 from ...protocol.messages.jobs import Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
@@ -17,7 +19,9 @@ from ..actor import SECOND_US
 from ..conditions import lasting
 from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place, status_row
 from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
-from .problem import MAX_NAMED, Problem, Severity, command, counted, named, sentence
+from ..sharing.consumption import limit_in_the_way
+from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
+from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .suspects import Suspect
 
 SUSPICIOUS_FRAMEWORKS = 3
@@ -26,8 +30,6 @@ SHOWN_US = 600 * SECOND_US
 """How long a streak is reported after its last failure, if no measure is in force."""
 MAX_SUSPECTS = 20
 """Hosts that get a problem each, the longest streaks first."""
-AWAY_GRACE_US = 5 * SECOND_US
-"""An agent that restarts, or looks for a new leader, is back within this time."""
 DRAIN_GRACE_US = 600 * SECOND_US
 """A drain is reported once it has overrun its deadline by this much."""
 _CONDITIONS = {
@@ -48,8 +50,10 @@ FAULT_GRACE_US: dict[FaultKind, int] = {
     "starved": 60 * SECOND_US,
 }
 """How long a fault must last to be a problem: every task waits for an offer, and for its first check."""
-MAX_QUOTED_CHARS = 300
-"""How much of a client's text a problem repeats. `status` has many problems in one row."""
+WAITING = frozenset({"unplaced", "starved"})
+"""The faults of tasks that wait for a host."""
+MAX_DEMANDS = 10
+"""Demands of one framework that are compared with the hosts."""
 MAX_IN_STATUS = 20
 """Problems in the row of `status`; its `problem_count` has the total."""
 
@@ -95,7 +99,7 @@ def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool)
                 kind="agent-withheld", severity="warning", text=text, framework_id=framework_id, task_id=task.task_id
             )
     elif is_alone and frameworks >= SUSPICIOUS_FRAMEWORKS:
-        text = f"Its last {len(suspect.streak)} tasks, of {frameworks} frameworks, all failed. It still gets new ones."
+        text = f"Its last {len(suspect.streak)} tasks, of {frameworks} jobs, all failed. It still gets new ones."
         yield problem(kind="agent-failing", severity="warning", text=text)
 
 
@@ -119,7 +123,7 @@ def of_masters(view: View) -> Iterator[Problem]:
 
 
 def _of_disk(name: str, condition: Condition, leads: bool) -> Problem:
-    consequence = " The cluster refuses new agents and frameworks." if leads else ""
+    consequence = " The cluster refuses new hosts and jobs." if leads else ""
     return Problem(
         kind="master-disk",
         severity="critical" if leads else "warning",
@@ -151,10 +155,10 @@ def of_agents(view: View) -> Iterator[Problem]:
         yield Problem(
             kind="no-agents",
             severity="critical",
-            title="The cluster has no agents",
+            title="The cluster has no hosts",
             text="No task can run.",
             remedy="Start an agent on a host that has the cluster's key.",
-            command=command("start", "--as", "agent", "--masters", node_of(view.leader).removeprefix("tcp://")),
+            command=start_agent_command(view),
         )
 
 
@@ -198,7 +202,7 @@ def _disconnected(view: View, away: Sequence[AgentEntry]) -> Problem:
         title=_subject(names, "is disconnected", "are disconnected"),
         text=_listed(names) + text,
         remedy="Start the agent again, or repair the network. Running tasks survive an agent's restart.",
-        command=command("agents"),
+        command=command("hosts"),
         since_us=min(_away_us(view, agent) for agent in away),
         count=len(away),
         agent_id=away[0].agent_id,
@@ -215,7 +219,7 @@ def _unreachable(view: View) -> Iterator[Problem]:
             kind="agent-unreachable",
             severity="warning",
             title=_subject(names, "is unreachable", "are unreachable"),
-            text=_listed(names) + "Frameworks were told, and may run the tasks elsewhere.",
+            text=_listed(names) + "Its jobs may run their tasks elsewhere.",
             remedy="Start the agent again. If it will never return, mark it gone.",
             command=command("gone", lost[0].agent_id),
             since_us=min(one.since_us for one in lost),
@@ -241,26 +245,55 @@ def _slow_drains(view: View) -> Iterator[Problem]:
         )
 
 
-def of_framework(framework: FrameworkEntry, now_us: int, is_name_unique: bool) -> Iterator[Problem]:
+def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique: bool) -> Iterator[Problem]:
     """Yield the problems of one framework. Commands use its name if that is enough, and otherwise its id."""
     if not framework.connected:
         since_us = framework.deadline_us - framework.info.failover_timeout_ms * 1_000
-        if framework.scheduler_problem or now_us - since_us >= FRAMEWORK_GRACE_US:
-            yield _away(framework, max(0, since_us), now_us)
-    elif framework.progress is not None:
-        for fault in framework.progress.faults:
-            since_us = framework.faults_since_us[fault.kind]
-            if now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0):
-                yield _of_fault(framework, framework.progress, fault, since_us, is_name_unique)
+        if framework.scheduler_problem or view.now_us - since_us >= FRAMEWORK_GRACE_US:
+            yield _away(framework, max(0, since_us), view.now_us)
+        return
+    progress, obstacle = framework.progress or Progress(), _obstacle(fit, framework)
+    is_hopeless = obstacle is not None and obstacle.is_lasting
+    for fault in progress.faults:
+        since_us, waits = framework.faults_since_us[fault.kind], fault.kind in WAITING
+        if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
+            problem = _of_fault(framework, progress, fault, since_us, is_name_unique)
+            cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
+            yield replace(problem, **_advice(cause)) if cause else problem
+    if obstacle is not None and is_hopeless and WAITING.isdisjoint(framework.faults_since_us):
+        title, framework_id = f"A task of {framework.info.name} cannot start", framework.framework_id
+        yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
+
+
+def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
+    """What keeps one of the tasks that the framework has declared from every host."""
+    written = {text for one in (framework.progress or Progress()).pending for text in one.constraints}
+    is_service = framework.job is not None and framework.job.kind == "service"
+    for demand in framework.demands[:MAX_DEMANDS]:
+        if demand.count > demand.spare and demand.role not in framework.suppressed and not demand.shape.revocable():
+            of_volume = is_service and bool(framework.faults_since_us) and not written.issuperset(demand.constraints)
+            if found := fit.obstacle(Needs(demand.role, demand.shape, demand.constraints), of_volume):
+                return found
+    return None
+
+
+def _of_quota(view: View, framework: FrameworkEntry, progress: Progress) -> Obstacle | None:
+    text = limit_in_the_way(view, framework.info.roles, (one.resources for one in progress.pending))
+    remedy = "wait for the role's other tasks to end, or raise the quota"
+    return Obstacle(f"a quota holds it back: {text}", remedy, command("quota", "list")) if text else None
+
+
+def _advice(obstacle: Obstacle) -> dict[str, Any]:
+    return {"text": sentence(obstacle.text), "remedy": sentence(obstacle.remedy), "command": obstacle.command}
 
 
 def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
     info, job, framework_id = framework.info, framework.job, framework.framework_id
     left = lasting(now_us, framework.deadline_us).removeprefix("for ")
-    text = f"Nothing new is launched. In {left} it is removed, with its {counted(len(framework.tasks), 'task')}."
-    remedy, line = "Start it again with the same framework id, or remove it.", command("teardown", framework_id)
+    text = f"Nothing new is launched. In {left} it is cancelled, with its {counted(len(framework.tasks), 'task')}."
+    remedy, line = "Start it again with the same framework id, or cancel it.", command("cancel", framework_id)
     if job is not None and not job.is_complete:
-        text, remedy = "Its submission is incomplete.", "If the submission was interrupted, remove the job."
+        text, remedy = "Its submission is incomplete.", "If the submission was interrupted, cancel the job."
     elif job is not None:
         text = f"The leading master is starting it. {sentence(framework.scheduler_problem)}".strip()
         remedy, line = "Read the leading master's log.", command("why", framework_id)
@@ -292,6 +325,9 @@ def _of_fault(
             title = ready if severity == "critical" else f"The update of {name} waits for room"
             text = f"No host takes {copies} of {_needs(progress)}."
             remedy, line = "Free resources, add a host, or ask for less.", why
+        case "failing" if refusal := _refusal(framework, fault.task_id):
+            title, text = f"{name} cannot start", f"{ready}. {refusal}"
+            remedy, line = "Correct that. The next attempt comes by itself.", command("service", "retry", name)
         case "failing":
             title, text = f"{name} keeps failing", f"{ready}. {_last_end(framework, fault.task_id)}".strip()
             remedy, line = "Read the output of the last attempt. The next attempt comes by itself.", logs
@@ -322,14 +358,18 @@ def _needs(progress: Progress) -> str:
     if not progress.pending:
         return "this size"
     first = progress.pending[0]
-    text = str(first.resources) + (f" with {', '.join(first.constraints)}" if first.constraints else "")
-    return text if len(text) <= MAX_QUOTED_CHARS else f"{text[:MAX_QUOTED_CHARS]}..."
+    return quoted(str(first.resources) + (f" with {', '.join(first.constraints)}" if first.constraints else ""))
 
 
 def _failed_check(framework: FrameworkEntry, task_id: str) -> str:
     """The agent's report of the failed check. A scheduler that was restarted since then does not have it."""
     task = framework.tasks.get(TaskId(task_id))
     return task.history[-1][3][:MAX_QUOTED_CHARS] if task is not None and task.healthy is False else ""
+
+
+def _refusal(framework: FrameworkEntry, task_id: str) -> str:
+    """Why the master refused to launch this task, which then has no output; empty if it did not."""
+    return next((quoted(text) for _, _, refused, text in reversed(framework.refusals) if refused == task_id), "")
 
 
 def _last_end(framework: FrameworkEntry, task_id: str) -> str:
@@ -347,9 +387,10 @@ def problems(view: View) -> list[Problem]:
     found = [*of_masters(view), *of_agents(view), *of_suspects(view), *_of_limits(view)]
     live = view.viewer.frameworks()
     names = Counter(one.info.name for one in (*live, *view.viewer.completed()))
+    fit = Fit(view)
     for framework in live:
-        if framework.faults_since_us or not framework.connected:
-            found += of_framework(framework, view.now_us, names[framework.info.name] == 1)
+        if framework.faults_since_us or framework.demands or not framework.connected:
+            found += of_framework(view, fit, framework, names[framework.info.name] == 1)
     return sorted(found, key=lambda problem: problem.severity != "critical")
 
 
@@ -383,4 +424,8 @@ def _status(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candi
     return [("1", row, 1)] if after < 1 else []
 
 
-SOURCES: Sources = {"status": (_status, number_place), "problems": (_problems, number_place)}
+SOURCES: Sources = {
+    "status": (_status, number_place),
+    "problems": (_problems, number_place),
+    "fit": (fit_rows, number_place),
+}

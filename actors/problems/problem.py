@@ -11,6 +11,8 @@ import msgspec
 Severity = Literal["critical", "warning"]
 MAX_NAMED = 3
 """Names listed in one sentence; the others are counted."""
+MAX_QUOTED_CHARS = 300
+"""How much of a client's text a problem repeats. `status` has many problems in one row."""
 _PLAIN = re.compile(r"[\w@%+=:,./][\w@%+=:,./-]*", re.ASCII)
 
 
@@ -46,6 +48,11 @@ def _quoted(word: str) -> str:
     if _PLAIN.fullmatch(word.lstrip("-")):
         return word
     return "'" + "".join(c if c.isprintable() else "?" for c in word).replace("'", "'\\''") + "'"
+
+
+def quoted(text: str) -> str:
+    """Return a client's text, or its start if it is long."""
+    return text if len(text) <= MAX_QUOTED_CHARS else f"{text[:MAX_QUOTED_CHARS]}..."
 
 
 def named(names: Sequence[str]) -> str:

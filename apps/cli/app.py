@@ -108,6 +108,7 @@ SECTIONS = {
     },
     "Operate": {
         "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
+        "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
         "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
         "keys": Entry("operators.keys.keys", "Rotate the cluster's key, and make keys for agents."),
         "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),

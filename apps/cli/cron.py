@@ -41,7 +41,7 @@ def apply(
     file: Annotated[Path, typer.Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Create a cron job, or change the future runs of the one with this name; prints its framework's id.
+    """Create a cron job, or change the future runs of the one with this name; prints its id.
 
     \b
     Example: mesos-actor cron apply report.toml        with report.toml:
@@ -55,12 +55,15 @@ def apply(
     from ...features.jobs.hosting.submission import Submission
     from ...features.jobs.shell.cron_schedule import CronSchedule
     from ...features.jobs.specs.cron import cron_spec
+    from ...features.jobs.specs.jobs import batch_spec
+    from .submission import advice
     from .submission.job_file import JobFile
 
     source = JobFile(file)
     with source.located():
         spec = cron_spec(source.data)
         CronSchedule(spec.schedule, spec.time_zone)
+    advice.warn(cluster, f"a run of {spec.name}", spec.role, batch_spec(spec.batch({})).task)
     print(jobs.submit(cluster, Submission("cron", source.data)))
 
 

@@ -46,7 +46,7 @@ def apply(
     wait: Wait = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
-    """Start a service, or change the one of this name copy by copy; prints its framework's id.
+    """Start a service, or change the one of this name copy by copy; prints its id.
 
     No copy is ended before its replacement is healthy, and an update whose copies do not come up stops by itself: see
     service list, and service rollback. What concerns no task (instances, update, labels, …) replaces none.
@@ -61,6 +61,7 @@ def apply(
     """
     from ...features.jobs.hosting.submission import Submission, check_record_size
     from ...features.jobs.specs.jobs import service_spec
+    from .submission import advice
     from .submission.job_file import JobFile
 
     source = JobFile(file)
@@ -68,6 +69,7 @@ def apply(
     with source.located():
         spec = service_spec(data)
         check_record_size(len(msgspec.msgpack.encode(spec)))
+    advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
     found = _services(cluster, spec.name)
     # Any framework can take a service's name and labels. One of another role must not be sent the spec.
     running = [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
@@ -155,21 +157,24 @@ def why_blocked(row: Row) -> str:
         )
     if update.get("waiting"):
         return (
-            f"{version} waits for an agent that can take one more copy; see: mesos-actor why {row['framework_id']}. "
+            f"{version} waits for a host that can take one more copy; see: mesos-actor why {row['framework_id']}. "
             "Where there is no room beside the running copies, set update.order to 'stop-first'"
         )
     if bound := next((copy for copy in row["copies"] if copy.get("waits_for")), None):
         return f"{row['name']}: copy {bound['index']} waits: {bound['waits_for']}; see: mesos-actor volume list"
     if missing := update.get("missing"):
         why = f"mesos-actor why {row['framework_id']}"
-        return f"{row['name']}: {missing} of {row['instances']} copies wait for an agent that can take them; see: {why}"
+        return f"{row['name']}: {missing} of {row['instances']} copies wait for a host that can take them; see: {why}"
     if unready := next((copy for copy in row["copies"] if copy.get("unready")), None):
         return f"{row['name']}: {unready['task_id']} is not ready: {unready['unready']}"
     waiting = [copy for copy in row["copies"] if copy["failures"] and not copy["task_id"]]
-    return _failing(row["name"], max(waiting, key=lambda copy: copy["failures"])) if waiting else ""
+    return _failing(row, max(waiting, key=lambda copy: copy["failures"])) if waiting else ""
 
 
-def _failing(name: str, copy: Row) -> str:
+def _failing(row: Row, copy: Row) -> str:
+    name = row["name"]
+    if refusal := row.get("refusal"):
+        return f"{name}: copy {copy['index']} cannot start: {refusal}. Then: mesos-actor service retry {name}"
     see = f"mesos-actor logs --stderr {copy['last_task_id']}" if copy.get("last_task_id") else "mesos-actor tasks"
     return (
         f"{name}: copy {copy['index']} has ended {copy['failures']} times in a row; see: {see}. The next attempt comes "
@@ -230,7 +235,7 @@ def _wait_until_updated(cluster: Connection, name: str) -> None:
             most = row["spec"]["update"]["max_failures"]
             for copy in row["copies"]:
                 if copy["failures"] >= most and not update["behind"]:
-                    fail(_failing(name, copy))
+                    fail(_failing(row, copy))
             if problem != last:
                 last, since_s = problem, time.monotonic()
             limit = row["spec"]["update"]["start_within"]

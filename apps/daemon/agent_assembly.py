@@ -44,6 +44,8 @@ from .executor_keys import ExecutorKeys, KeyTrackingContainerizer
 from .start_config import StartConfig
 
 LOCK_ENDING = ".lock"
+CONTAINERIZERS_FILE = "containerizers"
+"""Names the agent's additional containerizers, if it has any, for `stop`."""
 
 
 def open_agents_store(path: Path, launcher: Path, make_room: Callable[[], bool] = lambda: False) -> SqliteStore:
@@ -117,6 +119,7 @@ class AgentAssembly:
         self._transport = transport
         self._output: OutputWatch | None = None
         self.http: AgentHttp | None = None
+        self.actor: Agent | None = None
 
     def reload(self, config: StartConfig) -> None:
         """Pass reloaded settings to the ports, and keep them for a restart of the actor."""
@@ -167,9 +170,9 @@ class AgentAssembly:
             )
             if self._has_master:
                 settings = replace(settings, masters=(address(self._transport().node, "master"),))
-            if self.http is None:
-                return Agent(settings, (Accountant,))
-            return self.http.agent(settings, self._transport().node)
+            http = self.http
+            self.actor = http.agent(settings, self._transport().node) if http else Agent(settings, (Accountant,))
+            return self.actor
 
         runtime.spawn("agent", agent, durable=True)
 
@@ -203,6 +206,10 @@ class AgentAssembly:
                 f"isolation: cgroups cannot be used on this host: {error}; or start it with --isolation process, which "
                 "keeps no limits"
             ) from None
+        if self.config.containerizers:
+            (work_dir / CONTAINERIZERS_FILE).write_text(" ".join(self.config.containerizers))
+        else:
+            (work_dir / CONTAINERIZERS_FILE).unlink(missing_ok=True)
         inner = made[names[0]] if len(made) == 1 else ComposingContainerizer(made)
         self._output = OutputWatch(work_dir, OutputLimit(settings.output_file_bytes, settings.output_files))
         return PrivacyCleanup(BoundedOutput(inner, self._output), work_dir.absolute(), self.config.trust_clients)

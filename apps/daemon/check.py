@@ -131,7 +131,11 @@ def _isolation(config: StartConfig, part: ProcessRole) -> Said:
     choice = isolation_of(config, part.role == "both")
     for name in config.containerizers:
         find(name)
-    yield ("warning", choice.warning) if choice.warning else ("ok", choice.name)
+    yield (
+        ("warning", f"tasks get no limits or containers, because {choice.cause}")
+        if choice.warning
+        else ("ok", choice.name)
+    )
 
 
 def _disk_image(config: StartConfig, part: ProcessRole) -> Said:

@@ -97,11 +97,12 @@ class Listener:
 
     def _open_at(self, deliver: Deliver, lost: LinkLost, listen: str, advertise: str) -> ZmqTransport:
         behind = ""
-        if self.config.http and self.part.role != "agent":
+        # Without HTTP, only a one-host cluster pays for the relay, to tell a browser what to do.
+        if self.part.role == "both" or (self.config.http and self.part.role == "master"):
             from ...features.gateway.shell.port_sharing.shared_port import SharedPort
 
             self.close_shared_port()  # left over from a start that failed on a full disk
-            self.shared_port = SharedPort(listen, self.log)
+            self.shared_port = SharedPort(listen, self.log, serves_http=self.config.http)
             listen, behind = f"{listen.rpartition(':')[0]}:{self.shared_port.port}", self.shared_port.inner
         self.transport = ZmqTransport(
             security=self.keys,

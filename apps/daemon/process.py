@@ -11,6 +11,7 @@ import errno
 import gc
 import json
 import os
+import shlex
 import signal
 import socket
 from collections.abc import Callable
@@ -20,11 +21,13 @@ from typing import TYPE_CHECKING
 from mesos_actor._version import __version__
 
 from ...actors.agent_parts.registration import IDENTITY_KEY
+from ...actors.problems.problem import counted
 from ...actors.reservations.agent_resources import RESOURCES_KEY
 from ...isolation.disk.space import DiskSpacePort
 from ...protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
 from ...protocol.ids import Address, local
-from ...runtime.logs import Log
+from ...runtime.credentials import DEFAULT_MASTERS
+from ...runtime.logs import Level, Log
 from ...runtime.loop import Runtime, RuntimeSettings
 from ...runtime.loop_signals import loop_signals
 from ...runtime.reserve import REFUSED, Reserve, remedy
@@ -44,7 +47,7 @@ from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
 from .listener import Listener, check_certificate
 from .reload import SettingsPort
-from .start_config import ProcessRole, StartConfig, own_hosts, role_of
+from .start_config import KINDS, ProcessRole, StartConfig, own_hosts, role_of
 
 if TYPE_CHECKING:
     from .agent_assembly import AgentAssembly
@@ -80,8 +83,8 @@ class Daemon:
     ) -> None:
         self.config = config
         self.ready_file = ready_file
-        self.log = Log(json=config.log_json, level=config.log_level)
         self.part: ProcessRole = role_of(config, () if config.role_as == "agent" else own_hosts(config.masters))
+        self.log = Log(json=config.log_json, level=self._log_level())
         self.keys = self._keys()
         self.master: MasterAssembly | None = None
         self.agent: AgentAssembly | None = None
@@ -89,11 +92,16 @@ class Daemon:
         self.listener = Listener(config, self.part, self.keys, self.log, self.reserve)
         self.settings = SettingsPort(config, self.part.role, load or (lambda: config), self._on_reload)
         self.disk: DiskSpacePort | None = None
-        self.stop_requested = False
+        self.stop_requested = self._was_interrupted = False
         self._notify_socket = take_notify_socket()
         self._had_terminal = os.isatty(2)
 
     # -- what follows from the settings -----------------------------------------------------------------------------
+
+    def _log_level(self) -> Level:
+        """A one-host cluster on a terminal logs only warnings by default, so that its greeting stays in sight."""
+        is_quiet = self.part.role == "both" and os.isatty(2) and "log_level" not in self.config.sources
+        return "warning" if is_quiet else self.config.log_level
 
     def _keys(self) -> Keys | None:
         """Return the cluster's keys, or None with a warning if security is off. Raises SecurityError."""
@@ -177,7 +185,7 @@ class Daemon:
 
     def _on_reload(self, config: StartConfig) -> None:
         self.config = config
-        self.log.set_level(config.log_level)
+        self.log.set_level(self._log_level())
         if self.disk is not None:
             self.disk.low_bytes = self._disk_low_bytes()
         if self.agent is not None:
@@ -221,6 +229,8 @@ class Daemon:
             self.log.close()
             if self.ready_file is not None:
                 self.ready_file.unlink(missing_ok=True)
+        if self._was_interrupted:
+            self._say_farewell()
         return 0 if self.stop_requested else 1
 
     async def _start_runtime(self) -> Runtime:
@@ -279,7 +289,7 @@ class Daemon:
         if number == signal.SIGHUP and (os.isatty(2) or not self._had_terminal):
             self.settings.reload("SIGHUP")
             return
-        self.stop_requested = True
+        self.stop_requested, self._was_interrupted = True, number == signal.SIGINT
         runtime.request_stop()
 
     def _announce_ready(self) -> None:
@@ -297,7 +307,25 @@ class Daemon:
                 notify_ready(self._notify_socket)
             except OSError as error:
                 self.log.event("warning", "systemd_not_notified", {"socket": self._notify_socket, "text": str(error)})
-        kind = {"both": "a one-host cluster", "master": "a master", "agent": "an agent"}[self.part.role]
         # An agent accepts connections now, but joins the cluster only when a master admits it, which is logged.
         looking = ", looking for a master" if self.part.role == "agent" else ""
-        say(f"ready: {kind} at {where}{looking}")
+        say(f"ready: {KINDS[self.part.role]} at {where}{looking}")
+        say(f"next, in another terminal: {self._next_command(where)}")
+        say(f"to end it{' with its tasks' * (self.agent is not None)}: {self.config.stop_command()}")
+
+    def _next_command(self, where: str) -> str:
+        config, is_alone = self.config, self.part.role == "both"
+        masters = where if is_alone else ",".join(config.masters) or where
+        words = ["mesos-actor", "run" if is_alone else "status"]
+        words += ["--masters", masters] if masters != DEFAULT_MASTERS else []
+        words += ["--insecure"] if config.insecure else ["--key-dir", str(config.key_dir)] if config.key_dir else []
+        return shlex.join([*words, *(("--", "echo", "hello") if is_alone else ())])
+
+    def _say_farewell(self) -> None:
+        """Tell the person who pressed Ctrl-C what keeps running."""
+        if self.agent is None or self.agent.actor is None or not (count := len(self.agent.actor.workload.containers)):
+            say("\nstopped; no task runs on this host" if self.agent else "\nstopped")
+            return
+        keep, them = ("keeps", "it") if count == 1 else ("keep", "them")
+        say(f"\nstopped, but {counted(count, 'task')} {keep} running; the next start takes {them} over")
+        say(f"to end {them}: {self.config.stop_command()}")

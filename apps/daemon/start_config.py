@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib.util
+import shlex
 import socket
 from collections.abc import Collection
 from pathlib import Path
@@ -25,6 +26,8 @@ from ...runtime.config_values import (
 from ...runtime.logs import Level
 
 ENVIRONMENT_PREFIX = "MESOS_ACTOR_"
+
+KINDS = {"both": "a one-host cluster", "master": "a master", "agent": "an agent"}
 
 RoleAs = Literal["auto", "master", "agent", "both"]
 
@@ -124,6 +127,10 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     def directory(self, role: str) -> Path:
         """Return the state directory of a process, separate from other roles with the same work directory."""
         return self.work_dir if role == "both" else self.work_dir / role
+
+    def stop_command(self) -> str:
+        """Return the command that ends this process with its tasks."""
+        return "mesos-actor stop" + f" --work-dir {shlex.quote(str(self.work_dir))}" * ("work_dir" in self.sources)
 
     def values(self, role: str) -> dict[str, Any]:
         """Return the settings that a process in `role` uses, named as in `sources`: `master.max_agents`."""

@@ -67,7 +67,7 @@ class InstanceScheduler(CommandScheduler):
 
     def __init__(self, spec: BatchSpec, tell: Callable[[str], None]) -> None:
         (self.spec,) = spec.task
-        super().__init__(lambda why: None if self.spec.revocable else tell(why))
+        super().__init__(lambda why: tell(f"waiting: {why}"))
         self.name, self.roles, self.priority = spec.name, (spec.role,), spec.priority
         self.takes_revocable = bool(self.spec.revocable)
         self.labels = {"mesos-actor/kind": "batch"}

@@ -11,17 +11,15 @@ import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice, product
-from typing import Any
 
 from msgspec.structs import replace
 
 from ...actors.allocator.demand import MAX_SHAPES_PER_ROLE
-from ...actors.constraints import Constraint, first_unmet, site_of, with_constraints
+from ...actors.constraints import Constraint, site_of, with_constraints
 from ...actors.framework import Framework
-from ...protocol.errors import InvalidInput
-from ...protocol.ids import OfferId, Role
+from ...protocol.ids import Role
 from ...protocol.messages.values import Demand, Offer
-from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.resources.bundle import Resources
 from ..jobs.batch.order import Group
 from ..jobs.scoring import EXTRA_CANDIDATES, Placement
 from ..jobs.specs.jobs import TaskSpec
@@ -150,17 +148,19 @@ WAITS = "waits"
 """Name of the timer and of the query."""
 FIRST_LOOK_S = 5.0
 NEXT_LOOK_S = 30.0
+MAX_ASKED = 10
+"""Queues that are asked about, and reasons that are told."""
 
 
 class Waits:
-    """Calls `tell` with a reason, and again only when the reason changes."""
+    """Calls `tell` with each reason once."""
 
     def __init__(self, framework: Framework, queues: Queues, tell: Callable[[str], None]) -> None:
         self._framework = framework
         self._queues = queues
         self._tell = tell
         self._looking = False
-        self._told = ""
+        self.told: set[str] = set()
 
     def watch(self) -> None:
         """Begin to look at the queues, until they are empty."""
@@ -169,47 +169,25 @@ class Waits:
             self._framework.set_timer(WAITS, FIRST_LOOK_S)
 
     def on_timer(self) -> None:
-        """Ask for the agents if jobs still wait."""
+        """Ask the leader about the oldest job of each queue, if jobs still wait."""
         self._looking = bool(self._queues)
         if not self._looking:
-            self._told = ""
+            self.told.clear()
             return
         self._framework.set_timer(WAITS, NEXT_LOOK_S)
-        if self._framework.connected:
-            self._framework.query("agents", {"state": "active"}, WAITS)
-        else:
-            self._say("no master answers; is one running (mesos-actor start), and is this its key?")
-
-    def on_agents(self, rows: Iterable[str]) -> None:
-        """Report the oldest job that none of these agents could run even if it were idle."""
-        try:
-            agents = [_as_offer(json.loads(row)) for row in rows]
-        except InvalidInput as error:  # a newer master's row must not end the jobs
-            self._say(f"jobs wait, and the list of agents cannot be read: {error}")
+        if not self._framework.connected:
+            self.say("no master answers; see: mesos-actor status")
             return
-        for run, group in self._queues.fronts():
-            allowed = [agent for agent in agents if first_unmet(group.constraints, agent) is None]
-            if not agents:
-                self._say("there is no agent; start one with: mesos-actor start --masters HOST:PORT --as agent")
-            elif not allowed:
-                unmet = first_unmet(group.constraints, agents[0])
-                self._say(f"no agent meets the constraints of {run.job_id}, such as {unmet}")
-            elif not any(group.fill(agent.resources, 1)[0] for agent in allowed):
-                self._say(f"no agent is big enough for {run.job_id}, which needs {group.resources}; ask for less")
-            else:
-                continue
-            return
+        for run, _ in self._queues.fronts()[:MAX_ASKED]:
+            self._framework.query("fit", run.spec.needs(self._framework.roles[0]).match(), WAITS)
 
-    def _say(self, why: str) -> None:
-        if why != self._told:
-            self._told = why
+    def on_rows(self, rows: Iterable[str]) -> None:
+        """Report the leader's answer."""
+        for row in rows:
+            self.say(json.loads(row)["text"])
+
+    def say(self, why: str) -> None:
+        """Tell a reason, unless it was told since jobs began to wait."""
+        if why not in self.told and len(self.told) < MAX_ASKED:
+            self.told.add(why)
             self._tell(why)
-
-
-def _as_offer(row: dict[str, Any]) -> Offer:
-    """An offer of all that the agent in this row of the query has."""
-    resources, attributes = (
-        ";".join(f"{name}:{value}" for name, value in row[field].items()) for field in ("resources", "attributes")
-    )
-    where = (OfferId(""), row["agent_id"], row["hostname"], Role("*"))
-    return Offer(*where, Resources.parse(resources), Attributes.parse(attributes), isolation=row["isolation"])

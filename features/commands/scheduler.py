@@ -381,8 +381,7 @@ class CommandScheduler(Framework):
         self._after_event()
 
     def on_rows(self, result: QueryResult) -> None:
-        if not result.next:  # else a suitable agent may be on a later page
-            self._waits.on_agents(result.rows)
+        self._waits.on_rows(result.rows)
 
     def on_timer(self, name: str) -> None:
         if name == _DEMAND:

@@ -46,6 +46,9 @@ from ..outlet import Outlet
 from .records import ExecContext, ExecContexts
 from .threads import Threads
 
+_NO_CGROUPS = "because its agent does not use cgroup v2"
+_SEE_CHECK = "see what the host lacks: mesos-actor start --check --isolation cgroups"
+
 
 class IsolatorError(MesosActorError):
     """A launch or an update cannot be carried out. `reason` is a ContainerFailed reason; the message gives the rejected
@@ -232,8 +235,7 @@ class Isolation:
         if launch.limits != NO_LIMITS and not any(isolator.keeps_limits for isolator in self._isolators):
             raise IsolatorError(
                 "spawn",
-                "limits: this agent cannot keep any (it was started with --isolation process); start it with "
-                "--isolation cgroups, or launch the task without limits",
+                f"limits: this host cannot keep any, {_NO_CGROUPS}; leave the limits out, or {_SEE_CHECK}",
             )
 
     def _check_container(self, launch: LaunchContainer) -> None:
@@ -246,8 +248,8 @@ class Isolation:
         if launch.command.container is not None and not any(one.makes_containers for one in self._isolators):
             raise IsolatorError(
                 "spawn",
-                "container: this agent runs commands on its host only (it was started with --isolation process); start "
-                "it with --isolation cgroups, or leave the container out",
+                f"container: this host runs no images or containers, {_NO_CGROUPS}; leave that out, start it with "
+                f"--containerizers docker, or {_SEE_CHECK}",
             )
 
     def started(self, container_id: ContainerId, pid: int) -> None:

@@ -6,10 +6,15 @@ JSON text, because people and programs of other versions read them.
 
 from __future__ import annotations
 
+from typing import Annotated
+
+import msgspec
+
 from ..ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
+from ..resources.bundle import Resources
 from .access import ChangeAccess, PutSecret, RemoveSecret
 from .base import Message
-from .bounds import Data, Few, Id, Match, Row, Text
+from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id, Match, Row, Text
 from .hosts import ChangeMaintenance, CordonAgent, UncordonAgent
 from .operations import ChangeResources
 from .quotas import UpdateQuotas
@@ -25,7 +30,7 @@ class Query(Message, frozen=True):
     `match` filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`).
     Answer: QueryResult, or Refused.
 
-    `endpoints` lists the ready tasks of `{"service": …}`."""
+    `endpoints` lists the ready tasks of `{"service": …}`. `fit` says why no host can take a task; see `Needs`."""
 
     operation_id: Id[OperationId]
     what: Id[str]
@@ -33,6 +38,22 @@ class Query(Message, frozen=True):
     after: Text = ""
     """The `next` of the page before; empty: from the start."""
     limit: int = MAX_PAGE
+
+
+class Needs(msgspec.Struct, frozen=True):
+    """What one task needs of the cluster."""
+
+    role: Id[Role]
+    resources: Resources
+    """Scalars, and the ports that have fixed numbers."""
+    constraints: Annotated[tuple[Id[str], ...], msgspec.Meta(max_length=MAX_DEMAND_CONSTRAINTS)] = ()
+    ports: int = 0
+    """How many ports of any number."""
+    secrets: Few[Id[str]] = ()
+
+    def match(self) -> dict[str, str]:
+        """Return the `match` of the query `fit`."""
+        return {"needs": msgspec.json.encode(self).decode()}
 
 
 class QueryResult(Message, frozen=True):

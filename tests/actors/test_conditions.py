@@ -120,7 +120,7 @@ def test_operators_see_kind_text_and_age() -> None:
     assert " ".join([*problem_lines(status), *summary_lines(status, PLAIN)]).lower().count("it is full") == 1
     (refusal,) = (row for row in world.ask("why", framework_id=framework) if row["kind"] == "agent")
     assert refusal["reason"] == "agent-not-ready"
-    assert refusal["text"] == "the agent launches nothing: it is full (for 1 min)"
+    assert refusal["text"] == "the host starts nothing: it is full (for 1 min)"
 
 
 def test_what_is_kept_of_conditions_is_bounded() -> None:

@@ -40,9 +40,8 @@ def test_trial_goes_on_with_a_warning() -> None:
     choice = choose(None, trial=True, missing=MISSING)
 
     assert choice.name == "process"
-    assert choice.warning.startswith(
-        "tasks are not kept apart (isolation: process), because this host has no cgroup v2"
-    )
+    assert choice.warning.startswith("tasks are not kept apart") and len(choice.warning) < 120
+    assert "--isolation" not in choice.warning and choice.cause.startswith("this host has no cgroup v2")
 
 
 def test_confinement_is_refused_where_it_would_have_no_effect() -> None:

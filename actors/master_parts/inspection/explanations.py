@@ -77,7 +77,7 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     possible = [shape for shape in shapes if not _lack(shape, capacity)]
     if shapes and not possible:
         missing = _lack(shapes[0], capacity)
-        advice = f"even when empty, it lacks {_text(missing)}: ask for less, or add a larger agent"
+        advice = f"even when empty, it lacks {_text(missing)}: ask for less, or add a larger host"
         return {"missing": missing, "holders": [], "advice": advice}
 
     def share(some: dict[str, float]) -> float:
@@ -94,7 +94,7 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
         relevant = {kind: held[key].scalar(kind) / MILLI for kind in missing or capacity}
         who = f"{name} ({holder})" if view.viewer.sees(holder) else "another team"
         named.append(f"{who} holds {_text(relevant)} in {how}")
-    advice = f"free {_text(missing) or 'resources'}, or add an agent"
+    advice = f"free {_text(missing) or 'resources'}, or add a host"
     return {"missing": missing, "holders": holders, "advice": "; ".join((advice, *named))}
 
 
@@ -208,7 +208,7 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
     if agent.drain is None:
         return ""
     if not agent.connected:
-        return "waiting for the agent to reconnect"
+        return "waiting for the host to reconnect"
     if agent.drain.force or HANDLES_DRAINS not in framework.info.labels:
         return "being killed" if view.now_us >= agent.deadline_us else "may run until the deadline"
     if not framework.connected:
@@ -266,7 +266,7 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
     if framework is None:
         removed = view.cluster.removed.get(framework_id) if framework_id else None  # type: ignore[call-overload]
         if removed is not None:
-            yield {"kind": "framework", "text": f"It was removed: {removed.outcome or 'no outcome was given'}"} | (
+            yield {"kind": "framework", "text": f"It has ended: {removed.outcome or 'no outcome was given'}"} | (
                 framework_row(view, removed)
             )
         return
@@ -313,12 +313,12 @@ def _obstacle(view: View, framework: FrameworkEntry, agent: AgentEntry, refusal:
     if refusal.reason != "inactive-agent" or not agent.connected:
         return {}
     if agent.cordon is None and not agent.down:
-        text = f"the agent launches nothing: {obstacles(agent.all_conditions, view.now_us - agent.shift_us)}"
+        text = f"the host starts nothing: {obstacles(agent.all_conditions, view.now_us - agent.shift_us)}"
         return {"reason": "agent-not-ready", "text": text}
     mode, reason = agent_mode(view.cluster, agent), agent.cordon.reason if agent.cordon else ""
     return {
         "reason": mode,
-        "text": f"the agent is {mode}" + (f": {reason}" if reason else ""),
+        "text": f"the host is {mode}" + (f": {reason}" if reason else ""),
         "advice": f"mesos-actor {'maintenance up' if agent.down else 'uncordon'} {agent.info.hostname}",
     }
 
@@ -343,8 +343,8 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
             " all back at once and uses nothing"
         )
     if not any(agent.connected for agent in view.cluster.agents.values()):
-        return "No agent is active"
-    return "It takes part; see each agent for what stands in the way"
+        return "No host is connected"
+    return "It asks for more resources"
 
 
 SOURCES: queries.Sources = {

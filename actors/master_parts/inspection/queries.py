@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict
 
+from ....protocol.errors import InvalidInput
 from ....protocol.ids import Address, ClusterId, FrameworkId, MasterId, Term, id_number
 from ....protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ....protocol.messages.registry import AgentRecord, FrameworkRecord
@@ -87,7 +88,10 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
         start = place_of(query.after)
     except ValueError:
         return f"Query.after must be the 'next' of a page before, not {query.after!r}"
-    candidates = source(view, query.match, start)
+    try:
+        candidates = source(view, query.match, start)
+    except InvalidInput as error:
+        return f"Query.match: {error}"
     limit = min(query.limit, MAX_PAGE)
     rows: list[str] = []
     last, scanned, size = "", 0, 0
@@ -98,7 +102,7 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
         scanned += work
         row = view.viewer.visible(build()) if build is not None else None
         if row is not None and (
-            query.what in ("why", "endpoints")
+            query.what in ("why", "endpoints", "fit")
             or all(_text(row.get(key)) == value for key, value in query.match.items())
         ):
             rows.append(_encoded(row))
@@ -431,20 +435,18 @@ def status_row(view: View) -> Row:
             *(f"{one.text} ({lasting(one.since_us, view.now_us)})" for one in view.conditions),
             *_warnings(here, view.now_us),
         ],
-        "other_warnings": _warnings(here, view.now_us, with_conditions=False),
         "now_us": view.now_us,
     }
 
 
-def _warnings(agents: Iterable[AgentEntry], now_us: int, with_conditions: bool = True) -> list[str]:
-    """The agents' warnings for operators: each text once, with the hosts that report it. Conditions are also
-    problems, so `other_warnings`, which `status` prints below its problems, is without them."""
+def _warnings(agents: Iterable[AgentEntry], now_us: int) -> list[str]:
+    """The agents' warnings for operators: each text once, with the hosts that report it."""
     hosts: dict[str, list[str]] = {}
     since_us: dict[str, int] = {}
     for agent in agents:
         if agent.info.warning:
             hosts.setdefault(agent.info.warning, []).append(agent.info.hostname)
-        for condition in agent.conditions if with_conditions else ():
+        for condition in agent.conditions:
             hosts.setdefault(condition.text, []).append(agent.info.hostname)
             begun_us = condition.since_us + agent.shift_us
             since_us[condition.text] = min(begun_us, since_us.get(condition.text, now_us))

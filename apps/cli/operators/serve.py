@@ -1,4 +1,4 @@
-"""The commands `start` and `init`."""
+"""The commands `start`, `stop` and `init`."""
 
 from __future__ import annotations
 
@@ -11,8 +11,11 @@ from typing import Annotated, Any
 
 import typer
 
+from ....runtime.progress import activity
+from ....runtime.work_directory import STORE_FILE, check_owner, daemon_in
 from ...daemon.config import load_config
-from ...daemon.start_config import own_hosts, own_master, role_of
+from ...daemon.start_config import KINDS, own_hosts, own_master, role_of
+from ..output import fail
 
 SWITCH, NUMBER = "switch", "number"
 START_OPTIONS = {
@@ -78,7 +81,10 @@ START_OPTIONS = {
     ),
     "insecure": (SWITCH, "No encryption and no authentication at all."),
     "log-json": (SWITCH, "Logs as one JSON object a line."),
-    "log-level": ("debug|info|warning|error", "What to log."),
+    "log-level": (
+        "debug|info|warning|error",
+        "What to log. Without it: info; warning for a one-host cluster on a terminal.",
+    ),
     "ready-file": ("FILE", "Gets a JSON object with our address once we take part."),
     "check": (SWITCH, "Start nothing: print the settings, and check keys, port, directory and isolation."),
 }
@@ -119,6 +125,11 @@ def start(**options: Any) -> None:
 
         print_check(checked, part)
         return
+    if pid := daemon_in(directory := checked.directory(part.role)):
+        fail(
+            f"{KINDS[part.role]} runs already: {directory} is in use by process {pid}; use that one, give this one "
+            f"another --work-dir and --port, or end it with: {checked.stop_command()}"
+        )
     if ready_file is not None:
         given["ready_file"] = str(Path(ready_file).absolute())
         Path(ready_file).unlink(missing_ok=True)
@@ -128,6 +139,49 @@ def start(**options: Any) -> None:
 
 
 vars(start)["__signature__"] = Signature([_parameter(option, *how) for option, how in START_OPTIONS.items()])
+
+
+def stop(
+    work_dir: Annotated[
+        str | None, typer.Option(metavar="DIR", help="The work directory that start was given.")
+    ] = None,
+    config: Annotated[str | None, typer.Option(metavar="FILE.toml", help="The file that start was given.")] = None,
+) -> None:
+    """End this host's cluster, master or agent with all its tasks, also those that an ended `start` has left.
+
+    Tasks get SIGTERM, and SIGKILL after their grace period. Nothing is deleted: at the next `start`, services, cron
+    jobs and unfinished batches go on. Other hosts are not touched; to move a host's tasks away first, use `drain`.
+    """
+    from ....actors.problems.problem import counted, named
+    from ...daemon.stopping import end_daemon, end_tasks
+
+    settings = load_config({"work_dir": work_dir, "config": config})
+    has_ended = False
+    for role in ("both", "agent", "master"):
+        directory, ended = settings.directory(role), []
+        try:
+            if not directory.exists():
+                continue
+            check_owner(directory)  # whoever can write there chooses the processes that get a signal
+            with activity(f"waiting for {KINDS[role]} and its tasks to end"):
+                if pid := end_daemon(directory):
+                    print(f"stopped {KINDS[role]} (process {pid})", flush=True)
+                if (directory / STORE_FILE).exists() and (ended := end_tasks(directory)):
+                    print(f"ended {counted(len(ended), 'task')}: {named(ended)}")
+        except OSError as error:
+            fail(f"{directory}: {error.strerror}; run this as the user who ran start")
+        if pid or ended:
+            has_ended = True
+            print(AFTER_STOP[role])
+    if not has_ended:
+        print(f"nothing runs in {settings.work_dir}; if start was given a --work-dir or --config, give the same here")
+
+
+AFTER_STOP = {
+    "both": "at the next start, its services, cron jobs and unfinished batches go on",
+    "agent": "other hosts keep running, and take over its jobs once the masters mark this one unreachable",
+    "master": "other hosts keep running; new tasks start only while a majority of the masters runs",
+}
 
 
 def init(

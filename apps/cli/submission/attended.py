@@ -10,6 +10,7 @@ from types import FrameType
 from typing import Annotated
 
 import typer
+from msgspec.structs import replace
 
 from ....features.commands.instances import INTERRUPT, MAX_FOLLOWED, InstanceScheduler
 from ....features.commands.reads import STREAMS
@@ -28,6 +29,7 @@ from ....runtime.session import run
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER
 from ..output import dropped_text, note, truncated_text
+from . import advice
 from .local_files import with_local_files
 from .one_command import (
     Given,
@@ -76,6 +78,10 @@ class Foreground(InstanceScheduler):
         #: Output file -> the task that writes it, which is its instance's latest; empty after a write has failed.
         self._writers: dict[str, str] = {}
 
+    def wait_because(self, why: str) -> None:
+        """Tell the user why nothing starts, unless that was said."""
+        self._waits.say(why)
+
     def on_start(self) -> None:
         self._activity = self.before_launch.enter_context(activity("waiting for a leading master"))
         self.set_timer(NO_MASTER, self.timeout_s)
@@ -84,7 +90,7 @@ class Foreground(InstanceScheduler):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.cancel_timer(NO_MASTER)
-        self._activity.text = "waiting for an agent that fits"
+        self._activity.text = "waiting for a host with room"
         self.set_timer(NOTHING_FITS, NOTHING_FITS_S)
         super().on_registered(framework_id)
 
@@ -104,8 +110,8 @@ class Foreground(InstanceScheduler):
             self.set_timer(SHOW, SHOW_AGAIN_S)
         elif name != NOTHING_FITS:
             super().on_timer(name)
-        elif not self._has_launched and not self.abort:
-            _tell(f"waiting for an agent that fits; see: mesos-actor why {self.framework_id}")
+        elif not self._has_launched and not self.abort and not self._waits.told:
+            _tell(f"waiting for a host with room; see: mesos-actor why {self.framework_id}")
 
     def on_disconnected(self) -> None:
         told = "none of its tasks runs now" if self._has_launched else "nothing of this run was launched yet"
@@ -138,7 +144,7 @@ class Foreground(InstanceScheduler):
         task_id = attempt.location.task_id
         if chunk.error and not (attempt.end is not None and attempt.end.state is JobState.LOST):
             self.output_lost = True
-            _tell(f"the rest of {task_id}'s {stream} cannot be read from its agent: {chunk.error.partition(': ')[2]}")
+            _tell(f"the rest of {task_id}'s {stream} cannot be read from its host: {chunk.error.partition(': ')[2]}")
         if chunk.skipped_bytes:
             self.output_lost = self.output_lost or not self.spec.output
             note(dropped_text(task_id, stream, chunk.skipped_bytes))
@@ -208,6 +214,8 @@ class Foreground(InstanceScheduler):
 def run_attended(spec: BatchSpec, cluster: Connection) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
     batch, own_input = Foreground(spec, cluster.timeout_s), TaskInput()
+    if text := advice.obstacle(cluster, spec.role, [replace(batch.spec, secrets=())]):  # a launch names a missing one
+        batch.wait_because(text)
     if batch.count > 1:
         if own_input.waits():
             _tell("the standard input is not read: with several instances that of each is empty")
@@ -239,7 +247,9 @@ def run_attended(spec: BatchSpec, cluster: Connection) -> int:
     if batch.unanswered and batch.refusal:
         raise Unavailable(f"not taken {within}: {batch.refusal}")
     if batch.unanswered:
-        raise Unavailable(f"no master answered {within}; is one running (mesos-actor start), and is this its key?")
+        raise Unavailable(f"no master answered {within}; see: mesos-actor status")
+    if batch.failed and (text := advice.unsent_file(batch.spec, by_options=True)):
+        _tell(text)
     if not batch.follows:
         _tell(f"{batch.count} tasks in {time.monotonic() - started:.2f} s, {batch.outcome}")
     return Exit.SIGNAL + signal.SIGPIPE if batch.output.unread else batch.exit_status()

@@ -17,7 +17,7 @@ from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ..options import AFTER_DASHES, SLOWEST_CLUSTER
-from . import jobs
+from . import advice, jobs
 from . import local_files as spec_files
 from .job_file import JobFile
 from .jobs import AGAIN_LABEL
@@ -197,6 +197,7 @@ def submit(
     except InvalidInput as error:
         raise (without_spec_location(error, data, "submit") if by_options else error) from None
     _check_others(cluster, spec)
+    advice.warn(cluster, spec.name, spec.role, spec.task, bool(by_options))
     submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
     print(submit_batch(cluster, spec, submission, again and f"again-{predecessor}"))

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 from ...daemon.check import check
 from ...daemon.reload import shown_value
-from ...daemon.start_config import ProcessRole, StartConfig
+from ...daemon.start_config import KINDS, ProcessRole, StartConfig
 from ..exit_status import Exit
 from ..output import Column, fail, print_rows
 
 SETTINGS = (Column("SETTING", "name"), Column("FROM", "source"), Column("VALUE", "value", prose=True))
 FINDINGS = (Column("CHECK", "subject"), Column("RESULT", "result"), Column("TEXT", "text", prose=True))
-KINDS = {"both": "a one-host cluster", "master": "a master", "agent": "an agent"}
 
 
 def _kind_of(source: str) -> str:

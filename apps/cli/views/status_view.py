@@ -56,14 +56,14 @@ def print_status(cluster: Connection, as_json: bool) -> None:
     """Ask the leader and print its answer. Raises MesosActorError."""
 
     (row,) = cluster.query("status")
-    if row["frameworks"]["disconnected"]:
-        gone = cluster.query("frameworks", {"state": "disconnected"})
-        row = {**row, **{name: [*row[name], *_missing(gone)] for name in ("warnings", "other_warnings")}}
+    missing = (
+        _missing(cluster.query("frameworks", {"state": "disconnected"})) if row["frameworks"]["disconnected"] else []
+    )
     if as_json:
-        print_object(row, True)
+        print_object({**row, "warnings": [*row["warnings"], *missing]}, True)
         return
     style = Style.of(sys.stdout)
-    print(*problem_lines(row, style), *summary_lines(row, style), sep="\n")
+    print(*problem_lines(row, style), *summary_lines(row, style, missing), sep="\n")
 
 
 def _missing(frameworks: Sequence[Row]) -> list[str]:
@@ -73,15 +73,15 @@ def _missing(frameworks: Sequence[Row]) -> list[str]:
     return [*texts[:MAX_MISSING], *([more] if len(texts) > MAX_MISSING else ())]
 
 
-def summary_lines(status: Row, style: Style) -> Iterator[str]:
+def summary_lines(status: Row, style: Style, warnings: Sequence[str] = ()) -> Iterator[str]:
     """Yield the lines for the row of the query `status`."""
     modes = f"; {_counts(status['agent_modes'])}" if status.get("agent_modes") else ""
     fields = [
         ("leader", f"{status['leader'].removeprefix('tcp://').removesuffix('/master')}, term {status['term']}"),
         ("cluster", status["cluster_id"]),
-        ("agents", _counts(status["agents"]) + modes),
-        *((name, _counts(status[name])) for name in ("frameworks", "tasks")),
-        ("offers", status["offers"]),
+        ("hosts", _counts(status["agents"]) + modes),
+        ("jobs", _counts({name.replace("removed", "ended"): count for name, count in status["frameworks"].items()})),
+        ("tasks", _counts(status["tasks"])),
     ]
     total, used = scalars(status["resources"]), scalars(status["used"])
     indent = max(len(name) for name in (*total, *dict(fields))) + 2
@@ -94,7 +94,7 @@ def summary_lines(status: Row, style: Style) -> Iterator[str]:
         fraction = used.get(name, 0) / total[name]
         bar = f"{style.bar(fraction, BAR_LENGTH)} " if style.width >= 3 * BAR_LENGTH else ""
         yield f"{printable(name):<{indent}}{bar}{usage(name, used.get(name, 0), total[name])} used ({fraction:.0%})"
-    yield from (wrapped("warning", text) for text in status["other_warnings"])
+    yield from (wrapped("warning", text) for text in warnings)
 
 
 def _counts(counts: dict[str, int]) -> str:

@@ -31,7 +31,7 @@ def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[st
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
     if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
         if in_full or len(refusals) <= MAX_LISTED:
-            print_rows(refusals, REFUSALS, False, "no agent refuses it now")
+            print_rows(refusals, REFUSALS, False, "no host refuses it now")
         else:
             _print_by_reason(refusals, style)
     if recent := [event for row in rows for event in row.get("events", ())]:
@@ -69,8 +69,8 @@ def _progress(framework: Row, is_content: bool) -> Iterator[str]:
 def _sentences(row: Row, is_content: bool, quota: str) -> Iterator[str]:
     match row["kind"]:
         case "framework":
-            text = "It asks for no resources now" if is_content and "job" in row else row["text"]
-            yield f"framework {row['framework_id']} ({row['name']}) is {row['state']}. {text}."
+            text = "It asks for no resources now" if is_content and "mesos-actor/kind" in row["labels"] else row["text"]
+            yield f"job {row['name']} ({row['framework_id']}): {text[:1].lower()}{text[1:]}."
             yield from _progress(row, is_content)
             if quota:
                 yield f"A quota holds it back: {quota}."
@@ -83,7 +83,7 @@ def _sentences(row: Row, is_content: bool, quota: str) -> Iterator[str]:
                 yield "  " + " ".join(filter(None, words))
         case "host":
             reason = f" ({row['cordon']['reason']})" if "reason" in (row["cordon"] or {}) else ""
-            where = f"agent {row['agent_id']} on {row['hostname']}"
+            where = f"host {row['hostname']} ({row['agent_id']})"
             tasks = row.get("tasks", 0)
             yield f"{where} is {agent_state(row)}{reason} and has {tasks} task{'s' * (tasks != 1)}"
         case "holder":

@@ -70,9 +70,7 @@ class CallWaits:
         if self._framework.connected:
             self._framework.query("agents", {"state": "active"}, WAITS)
         else:
-            self._report(
-                f"no master answers at {self._masters}; is one running (mesos-actor start), and is this its key?"
-            )
+            self._report(f"no master answers at {self._masters}; see: mesos-actor status")
 
     def on_agents(self, result: QueryResult) -> None:
         """Report the reason, given the list of active agents."""

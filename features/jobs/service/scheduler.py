@@ -25,7 +25,7 @@ from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Offer, Status, Task
-from ....protocol.task_state import must_be_killed
+from ....protocol.task_state import Source, TaskState, must_be_killed
 from ..placement import take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, Sites, has_zone
 from ..specs.jobs import ServiceSpec, service_spec
@@ -181,6 +181,8 @@ class Service(Framework):
         self.declared: list[tuple[int, int]] | None = None
         #: The deadline of the wake-up timer; 0 if it is not set.
         self.wake_us = 0
+        #: Why the master refused the latest launch; empty after any other update.
+        self.refusal = ""
         self.sites = Sites({})
         self.spread_wait = SpreadWait()
         self.volumes = ServiceVolumes(self.state, {}, self.persist)
@@ -252,6 +254,7 @@ class Service(Framework):
         known = self.state.note(status, self._now_us())
         self._keep()
         if known:
+            self.refusal = status.message if status.source is Source.MASTER and status.state is TaskState.ERROR else ""
             self.on_progress(status)
         elif status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
@@ -331,6 +334,7 @@ class Service(Framework):
             "update": self.state.progress(now_us),
             "moving": list(self.state.moving),
             "removing": self.state.removing,
+            "refusal": self.refusal,
             "spec": msgspec.to_builtins(self.state.spec),
             "copies": [
                 {

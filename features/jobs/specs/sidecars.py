@@ -14,9 +14,10 @@ from msgspec.structs import asdict, replace
 from ....actors.constraints import KEEPS_LIMITS, Constraint
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import SIDECAR_NAME, TaskId
+from ....protocol.ids import SIDECAR_NAME, Role, TaskId
+from ....protocol.messages.clients import Needs
 from ....protocol.messages.values import Command, Launch, Task
-from ....protocol.resources.bundle import Resources
+from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
 from .fields import Amount
@@ -27,6 +28,10 @@ MAX_GROUPS_PER_VERSION = 300
 """Copies with sidecars of one version in one Accept, which has at most 1,000 operations."""
 _INHERITED = re.compile(r"PORT\d+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
 OF_THE_MAIN_TASK = ("ports", "constraints", "placement", "max_agent_losses", "readiness_check")
+
+
+MAX_ASKED = 25
+"""Constraints and secrets of a task in the query `fit`."""
 
 
 class SidecarSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -72,6 +77,13 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     sidecar: tuple[SidecarSpec, ...] = ()
     """Up to 10 further commands that start and end with each task, on its host. If one fails, the task fails."""
+
+    def needs(self, role: str) -> Needs:
+        """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""
+        fixed = total(Resources.parse(f"ports:[{port}-{port}]") for port in set(self.fixed_ports()))
+        constraints = tuple(map(str, self.parsed_constraints("task")))[:MAX_ASKED]
+        resources = self.total_resources("task") + fixed
+        return Needs(Role(role), resources, constraints, self.ports, self.secrets[:MAX_ASKED])
 
     def total_resources(self, where: str) -> Resources:
         """Return the resources of the task and its sidecars, without ports. Raises InvalidInput."""

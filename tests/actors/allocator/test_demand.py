@@ -57,7 +57,7 @@ def test_an_agent_that_holds_no_task_of_any_shape_is_not_offered() -> None:
 
     assert agents(allocator) == ["a2"]
     assert reasons(allocator, F1) == [("a1", "too-small"), ("a2", "taken")]
-    assert "holds no task that it still asks for" in allocator.explain(F1, 0)[0].text
+    assert "too little is free for any of its waiting tasks" in allocator.explain(F1, 0)[0].text
 
 
 def test_no_more_agents_are_offered_than_the_demand_takes() -> None:

@@ -73,7 +73,7 @@ def test_what_operators_should_know_is_shown_for_as_long_as_it_is_so() -> None:
         world.agent(name)
 
     [row] = world.ask("status")
-    assert row["other_warnings"][0] == row["warnings"][0] == "h1, h2, h3 and 1 more: tasks are not kept apart"
+    assert row["warnings"][0] == "h1, h2, h3 and 1 more: tasks are not kept apart"
     assert (len(row["warnings"]), row["warnings"][-1]) == (11, "and 1 other warnings: see `agents --json`")
     assert {agent["isolation"] for agent in world.ask("agents")} == {"process"}
     for name in ("h1", "h2", "h3", "h4"):
@@ -223,7 +223,8 @@ def test_paging_ends_for_every_question(what: str) -> None:
     [
         (
             Query(OperationId("q"), "moon"),
-            "Query.what must be one of status, problems, agents, frameworks, tasks, offers, endpoints, roles, access, "
+            "Query.what must be one of status, problems, fit, agents, frameworks, tasks, offers, endpoints, roles,"
+            " access, "
             "why, events, audit, secrets, maintenance, quotas, resources, volumes, not 'moon'",
         ),
         (Query(OperationId("q"), "tasks", limit=0), "Query.limit must be positive, not 0"),
@@ -281,9 +282,9 @@ def test_why_tells_what_stands_in_a_frameworks_way() -> None:
     standing.append(world.ask("why", framework_id=framework)[0]["text"])
 
     assert standing == [
-        "No agent is active",
+        "No host is connected",
         "It has 1 offers to answer",
-        "It takes part; see each agent for what stands in the way",
+        "It asks for more resources",
         "It has suppressed offers for all its roles: it must revive to get some",
         "It is not connected: nothing is offered until it subscribes again",
     ]
@@ -302,8 +303,8 @@ def test_why_tells_why_a_framework_declined() -> None:
         world.advance(6_000)
         return str(row["text"])
 
-    assert decline("x" * 1_000) == f"it declined this agent; asked again in 5.0 s ({'x' * MAX_WHY})"
-    assert decline("") == "it declined this agent; asked again in 5.0 s"
+    assert decline("x" * 1_000) == f"the job turned this host down, and is asked again in 5.0 s ({'x' * MAX_WHY})"
+    assert decline("") == "the job turned this host down, and is asked again in 5.0 s"
 
 
 def test_why_a_framework_without_roles_gets_nothing_and_a_removed_one_ended() -> None:
@@ -313,7 +314,7 @@ def test_why_a_framework_without_roles_gets_nothing_and_a_removed_one_ended() ->
 
     world.deliver(F, Teardown(framework, outcome="failed: disk"))
 
-    assert world.ask("why", framework_id=framework)[0]["text"] == "It was removed: failed: disk"
+    assert world.ask("why", framework_id=framework)[0]["text"] == "It has ended: failed: disk"
 
 
 # -- instructions

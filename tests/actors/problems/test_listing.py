@@ -11,9 +11,12 @@ import pytest
 
 from mesos_actor.actors.actor import Context, Send
 from mesos_actor.actors.problems.problem import command
+from mesos_actor.apps.cli.services import why_blocked
 from mesos_actor.apps.cli.views.status_view import problem_lines
+from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.ids import Address, Node, OperationId, Role
 from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, submit
@@ -167,3 +170,46 @@ def test_a_problem_quotes_only_the_start_of_long_constraints() -> None:
 
     (problem,) = rows(sim, "problems")
     assert "hostname==0xxx" in problem["text"] and len(problem["text"]) < 1_000
+
+
+@pytest.mark.parametrize(
+    ("fields", "text"),
+    [
+        ({"cpus": 64}, "no host has 64 cpus: the largest has 4 cpus"),
+        ({"mem": "1024GiB"}, "no host has 1048576 MiB of mem: the largest has "),
+        ({"gpus": 1}, "no host has any gpus"),
+        ({"constraints": ["rack==r9"]}, "no host meets the constraint rack==r9"),
+        ({"cpus": 2, "role": "small"}, "a task needs 2 cpus, and the quota of the role 'small' allows 1 cpus in all"),
+    ],
+)
+def test_what_no_host_can_ever_hold_is_told_before_and_is_a_problem_at_once(fields: dict[str, Any], text: str) -> None:
+    sim = cluster(agents=2)
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("small"), limits={"cpus": 1_000}),)), "cluster")
+    spec = service_spec(WEB | fields)
+    (told,) = rows(sim, "fit", **spec.needs(spec.role).match())
+    submit(sim, "service", WEB | fields)
+    sim.run(2)
+
+    (problem,) = rows(sim, "problems")
+    assert told["text"].startswith(text) and problem["text"].lower().startswith(text.lower())
+    assert rows(sim, "fit", **service_spec(WEB).needs("*").match()) == []
+
+
+def test_the_advice_comes_from_the_known_cause() -> None:
+    sim = cluster(agents=1, resources="cpus:4;mem:1024;disk:1024")
+    ask(sim, UpdateQuotas(OperationId("q"), (Quota(Role("eng"), limits={"cpus": 1_000}),)), "cluster")
+    submit(sim, "service", WEB | {"name": "limited", "role": "eng"})
+    secret = submit(sim, "service", WEB | {"name": "secret", "instances": 1, "secrets": ["password"]})
+    submit(sim, "service", WEB | {"name": "db", "instances": 1, "volume": {"name": "data", "size": "10MiB"}})
+    sim.run(15)
+    limited, missing = rows(sim, "problems")
+    assert "role 'eng' consumes cpus:1 of its limit of 1" in limited["text"] and "quota" in limited["command"]
+    assert "has no secret 'password'" in missing["text"] and "logs" not in missing["command"]
+    assert "has no secret 'password'" in why_blocked(instruct(sim, secret, "show"))
+
+    (host,) = rows(sim, "agents")
+    ask(sim, CordonAgent(OperationId("d"), host["agent_id"], drain=Drain(force=True)), "cluster")
+    sim.run(20)
+    (problem,) = (row for row in rows(sim, "problems") if row["title"].startswith("db "))
+    assert problem["text"] == f"Its volume is on {host['hostname']}, which is drained."
+    assert problem["command"] == f"mesos-actor uncordon {host['hostname']}"

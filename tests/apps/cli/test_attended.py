@@ -110,7 +110,7 @@ def test_output_that_went_with_its_agent_is_no_success(capfd: Capture) -> None:
     bench.sim.agents[0].crash()
 
     assert (bench.status(), bench.run.outcome) == (Exit.OUTPUT_LOST, "finished")
-    assert "the rest of t.0's stdout cannot be read from its agent" in capfd.readouterr().err
+    assert "the rest of t.0's stdout cannot be read from its host" in capfd.readouterr().err
 
 
 def test_the_output_of_a_task_that_never_ran_is_not_missed(capfd: Capture) -> None:
@@ -243,3 +243,15 @@ def test_one_interrupt_ends_a_run_whose_master_stays_away(capfd: Capture) -> Non
 
     assert bench.status() == Exit.INTERRUPTED
     assert "interrupted while no master answers: t.0 on " in capfd.readouterr().err
+
+
+def test_a_run_on_a_busy_cluster_says_how_to_find_out_why(capfd: Capture) -> None:
+    bench = Bench(lambda _: LONG, cpus=4)
+    bench.until_running()
+    second = Foreground(batch_spec({"name": "c", "task": [{"name": "u", "command": ["x"]}]}), 60)
+    bench.sim.add_framework(lambda: second)
+    bench.sim.run(10)
+
+    assert capfd.readouterr().err.endswith(
+        f"waiting for a host with room; see: mesos-actor why {second.framework_id}\n"
+    )

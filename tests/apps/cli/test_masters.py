@@ -396,7 +396,9 @@ def test_stale_asks_any_and_says_how_old_it_is(cli: Cli, replicas: Replicas) -> 
 def test_without_a_leader_only_stale_answers_come(cli: Cli, replicas: Replicas) -> None:
     replicas.state = {"h2:5050": "follower"}
 
-    failed(cli("registry", "show", "--masters", "h2:5050", *BRIEFLY), 69, "or with --stale what any of them has")
+    failed(
+        cli("registry", "show", "--masters", "h2:5050", *BRIEFLY), 69, "with --stale, any master that runs may answer"
+    )
     assert cli("registry", "show", "--stale", "--masters", "h2:5050").status == 0
 
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli import app
-from mesos_actor.apps.cli.submission import jobs
+from mesos_actor.apps.cli.submission import advice, jobs
 from mesos_actor.apps.cli.submission.one_command import command_lines, is_spec, item_lines, one_command, split_items
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
@@ -123,6 +123,7 @@ def test_standard_input_has_commands_or_a_spec(
 ) -> None:
     started: list[Any] = []
     monkeypatch.setattr("sys.stdin", SimpleNamespace(buffer=io.BytesIO(text)))
+    monkeypatch.setattr(advice, "obstacle", lambda *_: "")
     monkeypatch.setattr(jobs, "submit", lambda cluster, submission, *_: started.append(submission.spec))
 
     with pytest.raises(SystemExit):

@@ -16,7 +16,7 @@ from mesos_actor.apps.cli import app, services
 from mesos_actor.apps.cli.operators import access
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.services import SERVICES, why_blocked
-from mesos_actor.apps.cli.submission import jobs
+from mesos_actor.apps.cli.submission import advice, jobs
 from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
@@ -87,7 +87,7 @@ def test_a_copy_that_is_not_there_is_explained() -> None:
     failed = {"index": 1, "task_id": "", "last_task_id": "web.1.7", "failures": 7}
     again = {"index": 0, "task_id": "web.0.4", "last_task_id": "web.0.4", "failures": 3}
 
-    assert "web: 2 of 3 copies wait for an agent" in why_blocked(updating(behind=0, missing=2))
+    assert "web: 2 of 3 copies wait for a host" in why_blocked(updating(behind=0, missing=2))
     assert "mesos-actor why c-0000" in why_blocked(updating(behind=0, missing=2))
     told = why_blocked(updating(behind=0) | {"copies": [again, failed]})
     assert told.startswith("web: copy 1 has ended 7 times in a row; see: mesos-actor logs --stderr web.1.7.")
@@ -111,6 +111,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
         return list(there)
 
     monkeypatch.setattr(Connection, "query", query)
+    monkeypatch.setattr(advice, "obstacle", lambda *_: "")
     monkeypatch.setattr(jobs, "instruct", instruct)
     monkeypatch.setattr(jobs, "submit", lambda *_: "c-0001")
     (tmp_path / "web.toml").write_text('name = "web"\nshell = "true"\n')

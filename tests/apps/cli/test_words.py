@@ -303,7 +303,7 @@ def test_nobody_answers(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped
     ended = cli("status", "--masters", "127.0.0.1:1", "--timeout", "0.1", "--key-dir", str(tmp_path / "keys"))
 
     assert (ended.status, ended.out) == (69, ""), ended
-    assert "no leading master answered within 0.1 s at tcp://127.0.0.1:1/master" in ended.err
+    assert "no leading master answered within 0.1 s" in ended.err and "at 127.0.0.1:1;" in ended.err
     assert len(ended.err.splitlines()) == 1
 
 

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import json
 import signal
+import urllib.error
+import urllib.request
 from pathlib import Path
+
+import pytest
 
 from tests.cluster.real_cluster import RESOURCES, Cluster, gate, is_alive, until
 
@@ -16,7 +20,7 @@ def test_status_of_a_cluster(shared: Cluster) -> None:
     assert row["leader"] == f"tcp://{shared.masters}/master"
     assert row["agents"]["active"] == 2
     assert row["resources"]["cpus"] == 8
-    assert f"leader      {shared.masters}, term 1" in words
+    assert f"leader {shared.masters}, term 1" in " ".join(words.split())
     assert "2 active" in words
 
 
@@ -128,7 +132,7 @@ def test_why_a_framework_does_not_run(shared: Cluster) -> None:
     rows = shared.json("why", framework_id)
     shared.ok("teardown", framework_id)
 
-    assert f"framework {framework_id} (nowhere) is active." in words
+    assert f"job nowhere ({framework_id}): it asks for more resources." in words
     assert {row["hostname"] for row in rows if row["kind"] == "agent"} == {"h1", "h2"}
 
 
@@ -202,11 +206,19 @@ def test_a_one_host_cluster_is_one_command(bare: Cluster) -> None:
     bare.masters = ready["address"]
     until(lambda: bare.rows("agents", state="active"), "its own agent takes part")
     ended = bare.cli("run", "--", "echo", "hello")
+    with pytest.raises(urllib.error.HTTPError) as answer:
+        urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{bare.masters}/", timeout=30)
+    with answer.value:
+        assert (answer.value.status, b"mesos-actor start --http on" in answer.value.read()) == (501, True)
     both.signal(signal.SIGINT)
 
     assert ready["as"] == "both"
     assert (ended.status, ended.out) == (0, "hello\n"), ended
-    assert both.out() == f"ready: a one-host cluster at {bare.masters}\n"
+    assert both.out().splitlines()[:3] == [
+        f"ready: a one-host cluster at {bare.masters}",
+        f"next, in another terminal: mesos-actor run --masters {bare.masters} --key-dir {bare.key_dir} -- echo hello",
+        f"to end it with its tasks: mesos-actor stop --work-dir {bare.directory / 'work'}",
+    ]
     assert "name=port from=MESOS_ACTOR_PORT" in both.err()
     assert both.ended().status == 0
 

@@ -7,6 +7,8 @@ import signal
 import subprocess
 import sys
 
+import pytest
+
 from tests.cluster.real_cluster import LIMIT_S, Cluster, is_alive, until
 
 
@@ -112,22 +114,52 @@ def test_ctrl_c_ends_the_task(shared: Cluster) -> None:
     assert not is_alive(pid)
 
 
+@pytest.mark.parametrize("words", [("run", "--", "true"), ("submit", "--", "true"), ("status",)])
+def test_no_cluster_is_told_long_before_the_timeout_and_not_blamed_on_a_key(
+    shared: Cluster, words: tuple[str, ...]
+) -> None:
+    waiting = shared.spawn(words[0], "--masters", "127.0.0.1:1", "--timeout", "600", *words[1:])
+    until(lambda: waiting.err().endswith("\n"), "it says why it waits")
+    waiting.signal(signal.SIGINT)
+
+    told = "mesos-actor: no cluster runs at 127.0.0.1:1; start one with: mesos-actor start (trying for 600 s)\n"
+    assert (waiting.ended().status, waiting.err()) == (130, told)
+
+
 def test_run_without_a_cluster_gives_up_in_one_line(shared: Cluster) -> None:
     ended = shared.cli("run", "--masters", "127.0.0.1:1", "--timeout", "0.5", "--", "true")
 
-    assert ended.status == 69, ended
-    assert "no master answered within 0.5 s" in ended.err
-    assert "Traceback" not in ended.err
+    assert (ended.status, len(ended.err.splitlines())) == (69, 1), ended
+    assert "no leading master answered within 0.5 s" in ended.err and "key" not in ended.err
 
 
-def test_a_run_that_fits_nowhere_says_how_to_find_out_why(shared: Cluster) -> None:
+def test_a_script_that_was_not_sent_gets_a_hint_that_works(shared: Cluster) -> None:
+    shared.file("hello.sh", "echo hello")
+    without = shared.cli("run", "--cpus", "0.1", "--", "sh", "hello.sh")
+    sent = shared.cli("run", "--cpus", "0.1", "--uri", "hello.sh", "--", "sh", "hello.sh")
+
+    assert without.status != 0 and "send it along with --uri hello.sh" in without.err, without
+    assert (sent.status, sent.out, "--uri" in sent.err) == (0, "hello\n", False), sent
+
+
+def test_every_way_to_start_work_tells_at_once_that_no_host_is_large_enough(shared: Cluster) -> None:
+    task, cause = 'cpus = 1000\nshell = "true"\n', "no host has 1000 cpus: the largest has 4 cpus"
+    cron = f'name = "huge-cron"\nschedule = "0 0 29 2 *"\n[[task]]\nname = "t"\n{task}'
+    for words in (
+        ("submit", "--cpus", "1000", "--", "true"),
+        ("service", "apply", shared.file("huge.toml", f'name = "huge"\n{task}')),
+        ("cron", "apply", shared.file("huge-cron.toml", cron)),
+    ):
+        ended = shared.cli(*words)
+        shared.ok("teardown", ended.out.strip())
+        assert cause in ended.err, ended
     run = shared.spawn("run", "--cpus", "1000", "--", "true")
-    line = until(lambda: [x for x in run.err().splitlines() if "mesos-actor why " in x], "the line about why")[0]
-    rows = shared.json("why", line.split()[-1])
+    (problem,) = until(lambda: shared.rows("problems", kind="job-unfit"), "it is a problem")
+    rows = shared.json("why", problem["framework_id"])
     run.signal(signal.SIGINT)
 
     assert [row["reason"] for row in rows if row["kind"] == "agent"] == ["too-small", "too-small"]
-    assert run.ended().status == 130
+    assert (run.ended().status, run.err().count(cause)) == (130, 1)
 
 
 def test_a_run_that_is_killed_takes_its_task_with_it(shared: Cluster) -> None:

@@ -159,7 +159,7 @@ def test_an_agent_with_another_clusters_key_keeps_out_and_says_so(shared: Cluste
     assert f"{tmp_path / 'other'} does not hold this master's key" in line
     assert "start it with the --key-dir" in line
     assert agent.out().startswith("ready: an agent at ")
-    assert agent.out().endswith(", looking for a master\n")
+    assert agent.out().splitlines()[0].endswith(", looking for a master")
     assert [row for row in shared.rows("agents") if row["hostname"] == "intruder"] == []
     agent.kill()
 

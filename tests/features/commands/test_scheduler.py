@@ -123,9 +123,9 @@ def test_more_kinds_than_a_demand_holds_and_more_bytes_than_an_accept_holds() ->
 @pytest.mark.parametrize(
     ("agents", "fields", "text"),
     [
-        (0, {}, "there is no agent"),
-        (1, {"cpus": 5}, "no agent is big enough"),
-        (1, {"constraints": ("rack==r2",)}, "rack==r2: the agent has rack r1"),
+        (0, {}, "the cluster has no hosts"),
+        (1, {"cpus": 5}, "no host has 5 cpus: the largest has 4 cpus"),
+        (1, {"constraints": ("rack==r2",)}, "no host meets the constraint rack==r2"),
     ],
 )
 def test_a_job_that_cannot_start_is_explained_once(agents: int, fields: dict[str, Any], text: str) -> None:

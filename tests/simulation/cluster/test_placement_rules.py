@@ -124,7 +124,7 @@ def test_why_names_the_constraint_also_for_a_host_that_is_too_small() -> None:
 
     refusals = sorted(sim.leader.allocator.explain(mine.framework_id, 0), key=lambda one: one.reason)
 
-    assert [(one.reason, one.text) for one in refusals[:3]] == [("constraint", "zone==b: the agent has zone a")] * 3
+    assert [(one.reason, one.text) for one in refusals[:3]] == [("constraint", "zone==b: the host has zone a")] * 3
     assert refusals[3].reason == "too-small"
 
 

@@ -30,11 +30,13 @@ REPORT_S = 10.0
 """Interval at which closed connections are reported to the master."""
 ACCEPTS_A_TURN = 64
 _NO_ROOM = (errno.EAGAIN, errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM, errno.ETOOMANYREFS)
-_TEXT = b"this master's HTTP gateway is not running\n"
-_UNAVAILABLE = (
-    b"HTTP/1.1 503 Service Unavailable\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nRetry-After: 5\r\n"
-    b"Connection: close\r\n\r\n%s"
-) % (len(_TEXT), _TEXT)
+_ANSWER = b"HTTP/1.1 %s\r\nContent-Type: text/plain\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s"
+_UNAVAILABLE = b"503 Service Unavailable\r\nRetry-After: 5", b"this master's HTTP gateway is not running\n"
+_HTTP_IS_OFF = (
+    b"501 Not Implemented",
+    b"This is mesos-actor, started without HTTP.\nFor the web page, run: mesos-actor page\n"
+    b"For the HTTP API on this port, start it with: mesos-actor start --http on\n",
+)
 
 
 class Newcomer:
@@ -65,7 +67,9 @@ class SharingProcess:
         master: str,
         limit: int,
         received_bytes: memoryview,
+        serves_http: bool = True,
     ) -> None:
+        self._serves_http = serves_http
         self._public = public
         self._gateways_in = gateways
         self._control = control
@@ -183,6 +187,9 @@ class SharingProcess:
         return True
 
     def _pass_to_gateway(self, newcomer: Newcomer) -> bool:
+        if not self._serves_http:
+            self._answer(newcomer, *_HTTP_IS_OFF)
+            return True
         for descriptor, gateway in list(self._gateways.items()):
             try:
                 socket.send_fds(gateway, [b"\0"], [newcomer.socket.fileno()])
@@ -253,13 +260,16 @@ class SharingProcess:
 
     def _close_timed_out(self, newcomer: Newcomer) -> None:
         """Close a connection that timed out. An HTTP client gets 503 first."""
-        connection = self._forget(newcomer)
         if newcomer.first:
             self._count("master" if newcomer.first == ZMTP else "gateway")
-        with connection, contextlib.suppress(OSError):
+        self._answer(newcomer, *_UNAVAILABLE)
+
+    def _answer(self, newcomer: Newcomer, status: bytes, text: bytes) -> None:
+        """Close a connection, after this answer if it speaks HTTP."""
+        with self._forget(newcomer) as connection, contextlib.suppress(OSError):
             if newcomer.first.isalpha():
                 connection.recv(1 << 16)  # unread input would make the kernel reset the connection
-                connection.send(_UNAVAILABLE)
+                connection.send(_ANSWER % (status, len(text), text))
                 connection.shutdown(socket.SHUT_WR)
 
     # -- the end ----------------------------------------------------------------------------------------------------
@@ -283,7 +293,7 @@ class SharingProcess:
 
 
 def main() -> None:
-    """Run as `PUBLIC GATEWAYS CONTROL COUNTERS MASTER`: four descriptors and the name of a unix socket."""
+    """Run as `PUBLIC GATEWAYS CONTROL COUNTERS MASTER [off]`: four descriptors, a unix socket; `off`: no HTTP."""
     import gc
     import resource
 
@@ -294,4 +304,5 @@ def main() -> None:
         os.set_inheritable(one.fileno(), False)
     gc.freeze()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
-    SharingProcess(public, gateways, control, "\0" + sys.argv[5], limit, shared_counters(int(sys.argv[4]))).run()
+    counters = shared_counters(int(sys.argv[4]))
+    SharingProcess(public, gateways, control, "\0" + sys.argv[5], limit, counters, sys.argv[6:] != ["off"]).run()

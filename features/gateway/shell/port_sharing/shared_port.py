@@ -46,10 +46,13 @@ _CLOSED = {
 class SharedPort:
     """Listens on a master's public `port`. The master's ZeroMQ socket must bind to `inner`."""
 
-    def __init__(self, listen: str, log: Log, settings: TransportSettings | None = None) -> None:
+    def __init__(
+        self, listen: str, log: Log, settings: TransportSettings | None = None, serves_http: bool = True
+    ) -> None:
         """`listen`: `tcp://host:port`, port 0: any free one. Raises ConfigError when it cannot be used."""
         settings = settings or TransportSettings()
         self._log = log
+        self._serves_http = serves_http
         self._public = _listening(listen, settings)
         self.port: int = self._public.getsockname()[1]
         # An abstract socket needs no path or cleanup. ZeroMQ admits only this user to it.
@@ -110,9 +113,13 @@ class SharedPort:
         packages = str(Path(mesos_actor.__file__).parents[1])
         program = f"import sys; sys.path.append({packages!r}); from {__package__}.process import main; main()"
         command = [sys.executable, "-I", "-S", "-X", "utf8", "-c", program, *map(str, descriptors), self._name]
+        command += [] if self._serves_http else ["off"]
         try:
             with theirs:
-                self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, pass_fds=descriptors)
+                # In a group of its own, Ctrl-C does not reach it before it ignores that.
+                self._process = subprocess.Popen(
+                    command, stdin=subprocess.DEVNULL, pass_fds=descriptors, process_group=0
+                )
         except OSError as error:  # no memory or no process left on this host
             self._close_control()
             self._log.event("error", "port_sharing_failed", {"port": self.port, "text": str(error)})

@@ -205,7 +205,7 @@ def test_constraints_and_ports_are_kept() -> None:
     batch = state({"name": "t", "constraints": ["rack==r1"], "ports": 2})
 
     assert batch.place(offer(attributes="rack:r2")) == []
-    assert batch.refusal(offer(attributes="rack:r2")) == "rack==r1: the agent has rack r2"
+    assert batch.refusal(offer(attributes="rack:r2")) == "rack==r1: the host has rack r2"
     (task,) = batch.place(offer(attributes="rack:r1"))
     assert task.command is not None
     assert task.command.env == {INDEX: "0", "PORT0": "100", "PORT1": "101"}
@@ -217,7 +217,7 @@ def test_limits_are_kept_for_an_agent_that_keeps_them() -> None:
     bare, all_filtered_at = (replace(offer(), isolation=isolation) for isolation in ("process", "cgroups"))
 
     assert ids(batch.place(bare)) == ["free.0"]
-    assert batch.refusal(bare) == "isolation!=process: the agent has isolation process"
+    assert batch.refusal(bare) == "isolation!=process: the host has isolation process"
     assert ids(batch.place(all_filtered_at)) == ["t.0"]
 
 

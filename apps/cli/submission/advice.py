@@ -1,0 +1,60 @@
+"""Tells the user at once what will keep a job from running: a task that no host can hold, a file that was not sent."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+from collections.abc import Iterable
+from pathlib import Path
+
+from ....features.jobs.specs.sidecars import GroupShape
+from ....protocol.errors import InvalidInput
+from ....runtime.client import Client
+from ....runtime.connection import Connection
+from ..output import note
+
+MAX_ASKED = 20
+"""Groups of a batch that are compared with the hosts."""
+MAX_WORDS = 20
+"""Words of a command that are looked up as files."""
+
+
+def obstacle(cluster: Connection, role: str, shapes: Iterable[GroupShape]) -> str:
+    """Return why the cluster cannot start one of these tasks, and what would help; or an empty text. Raises
+    Unavailable."""
+
+    async def ask(client: Client) -> str:
+        with contextlib.suppress(InvalidInput):  # an older master lacks the query, and still runs the job
+            for needs in list(dict.fromkeys(shape.needs(role) for shape in shapes))[:MAX_ASKED]:
+                for row in await client.query("fit", needs.match()):
+                    return str(row["text"])
+        return ""
+
+    return cluster.call(ask)
+
+
+def unsent_file(shape: GroupShape, by_options: bool) -> str:
+    """Return advice if the command names a file of this directory that the task will not have; or an empty text."""
+    if shape.cwd or (shape.container is not None and shape.container.image):
+        return ""
+    sent = {*(file.name for file in shape.files), *(Path(uri.partition("#")[0]).name for uri in shape.uris)}
+    for word in (shape.command or shape.shell.partition(">")[0].split())[:MAX_WORDS]:
+        top = next(iter(Path(word).parts), "/")
+        if top not in (*sent, "/", "..") and os.path.isfile(word):  # noqa: PTH113 - also takes overlong words
+            send = f"--uri {shlex.quote(top)}" if by_options else f'uris = ["{top}"]'
+            stay = '--cwd "$PWD"' if by_options else f'cwd = "{Path.cwd()}"'
+            return (
+                f"{word} is a file here, but a task starts in an empty directory; send it along with {send}, or use "
+                f"{stay} if the hosts share this directory"
+            )
+    return ""
+
+
+def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape], by_options: bool = False) -> None:
+    """Print what is known against a job that is about to be submitted. Raises Unavailable."""
+    shapes = list(shapes)
+    if text := obstacle(cluster, role, shapes):
+        note(f"mesos-actor: {name} cannot start yet: {text}")
+    if text := next(filter(None, (unsent_file(shape, by_options) for shape in shapes)), ""):
+        note(f"mesos-actor: {text}")

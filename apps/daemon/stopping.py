@@ -1,0 +1,138 @@
+"""Ends what `start` has begun in a work directory: the master or agent, then the tasks and their launcher.
+
+No pid is believed because a file names it. A daemon is recognised by the lock that it holds. Tasks are ended by their
+containerizers, which identify them as they do for a restarted agent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import signal
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import TypeVar
+
+from ...actors.agent_parts.registration import IDENTITY_KEY
+from ...isolation.composing import find
+from ...isolation.containerizer import ContainerizerConfig
+from ...isolation.launcher.process_tree import signal_if_same, stat_of
+from ...isolation.launcher.wire import LOCK_NAME
+from ...protocol.errors import ConfigError, MesosActorError
+from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.location import copied
+from ...protocol.messages.base import Message
+from ...protocol.messages.containers import (
+    ContainerExited,
+    ContainersRecovered,
+    ForgetContainer,
+    KillContainer,
+    RecoverContainers,
+)
+from ...protocol.messages.records import AgentIdentityRecord, ExecutorRecord, TaskRecord
+from ...protocol.ports import Outlet
+from ...runtime.logs import Log
+from ...runtime.loop import Runtime
+from ...runtime.work_directory import LAUNCHER_DIRECTORY, STORE_FILE, daemon_in, location_of, lock_holder
+from .agent_assembly import CONTAINERIZERS_FILE, open_agents_store
+
+PATIENCE_S = 20.0
+"""How long a process may take to exit or to answer, beyond the grace periods of tasks."""
+LOOK_AGAIN_S = 0.02
+M = TypeVar("M", bound=Message)
+
+
+def end_daemon(directory: Path) -> int:
+    """End the process of `start` that uses this state directory: with SIGTERM, or else SIGKILL. Returns its pid, or 0
+    if none runs. Raises MesosActorError if it stays."""
+    pid = daemon_in(directory)
+    stat = stat_of(pid)
+    if stat is None or daemon_in(directory) != pid:
+        return 0
+    for number in (signal.SIGTERM, signal.SIGKILL):
+        if not signal_if_same(pid, stat, number) or _has_exited(pid):
+            return pid
+    raise MesosActorError(f"process {pid} does not end even by SIGKILL; check the disk of {directory}")
+
+
+def _has_exited(pid: int) -> bool:
+    deadline_s, first = time.monotonic() + PATIENCE_S, stat_of(pid)
+    while first and (now := stat_of(pid)) and now.alive and now.start_ticks == first.start_ticks:
+        if time.monotonic() > deadline_s:
+            return False
+        time.sleep(LOOK_AGAIN_S)
+    return True
+
+
+def end_tasks(directory: Path) -> list[str]:
+    """End the tasks and the launcher of an agent that does not run. Returns the names of the tasks and executors that
+    ran. Raises MesosActorError.
+
+    Their exits are dropped, as a reboot drops them. So the next agent reports them as lost and not as failed, and they
+    run again without using a retry. The exit status of a task that had ended by itself is kept.
+    """
+    # The store's lock keeps an agent from starting meanwhile.
+    with contextlib.closing(open_agents_store(directory / STORE_FILE, directory / LAUNCHER_DIRECTORY)) as store:
+        records = store.load("agent")
+        identity = records.get(IDENTITY_KEY)
+        if isinstance(identity, AgentIdentityRecord) and (why := copied(identity.location, location_of(directory))):
+            raise ConfigError(f"{directory} is a copy ({why}), so its tasks may be another agent's; name the original")
+        known: dict[ContainerId, tuple[str, int]] = {}
+        for one in records.values():
+            if isinstance(one, ExecutorRecord):
+                known[one.container_id] = one.executor.executor_id, one.executor.shutdown_grace_ms
+            elif isinstance(one, TaskRecord) and one.task.executor is None:
+                known[one.container_id] = one.task.task_id, one.task.kill_grace_ms
+        listed = directory / CONTAINERIZERS_FILE
+        kinds = ("process", *(listed.read_text().split() if listed.exists() else ()))
+        ended = [name for kind in kinds for name in asyncio.run(_end_containers(kind, directory, known))]
+        if (pid := lock_holder(directory / LAUNCHER_DIRECTORY / LOCK_NAME)) and not _has_exited(pid):
+            raise MesosActorError(f"the launcher (process {pid}) does not end; see its log in {directory}/launcher")
+    return ended
+
+
+class _Agent:
+    """The mailbox that takes the agent's place for a containerizer."""
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet, self._answers = outlet, asyncio.Queue[Message]()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        self._answers.put_nowait(message)
+
+    def send(self, message: Message) -> None:
+        self._outlet.send(local("containerizer"), message)
+
+    async def next(self, kind: type[M]) -> M:
+        while not isinstance(answer := await self._answers.get(), kind):
+            pass
+        return answer
+
+    def close(self) -> None:
+        pass
+
+
+async def _end_containers(kind: str, directory: Path, known: Mapping[ContainerId, tuple[str, int]]) -> list[str]:
+    """`known` has the name and the grace period in ms of each container. The containerizer kills all others itself."""
+    runtime, agent = Runtime(log=Log(level="error")), _Agent()
+    config = ContainerizerConfig(work_dir=directory, executor_environment=lambda _: {})
+    runtime.add_port("containerizer", find(kind)(config))
+    runtime.add_port("agent", agent)
+    limit_s = PATIENCE_S + max((grace_ms for _, grace_ms in known.values()), default=0) / 1_000
+    try:
+        async with runtime, asyncio.timeout(limit_s):
+            agent.send(RecoverContainers(tuple(known)))
+            running = {one.container_id for one in (await agent.next(ContainersRecovered)).containers if one.running}
+            names = sorted(known[one][0] for one in running)
+            for one in running:
+                agent.send(KillContainer(one, max(0, known[one][1])))
+            while running:
+                if (exited := (await agent.next(ContainerExited)).container_id) in running:
+                    running.remove(exited)
+                    agent.send(ForgetContainer(exited))
+            agent.send(RecoverContainers(tuple(known)))  # answered after the orders before it
+            await agent.next(ContainersRecovered)
+    except TimeoutError:
+        raise MesosActorError(f"tasks still run after {limit_s:g} s; see the log in {directory}/launcher") from None
+    return names

@@ -1,0 +1,73 @@
+"""`mesos-actor stop` ends all that `start` has begun, however that has ended, and nothing else."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import subprocess
+import sys
+
+from tests.cluster.real_cluster import Cluster, Process, until
+
+
+def test_stop_ends_the_tasks_after_any_end_of_start_and_the_next_start_runs_them_again(bare: Cluster) -> None:
+    work = str(bare.directory / "work")
+
+    def start() -> Process:
+        bare.masters = ""
+        process = bare.start("both", "--port", "0", "--work-dir", work, "--resources", "cpus:2;mem:512")
+        bare.masters = bare.ready("both")["address"]
+        return process
+
+    def until_running(task_id: str) -> None:
+        until(lambda: bare.rows("tasks", task_id=task_id, state="RUNNING"), f"{task_id} runs")
+
+    def stop() -> str:
+        said = bare.ok("stop", "--work-dir", work)
+        until(lambda: not bare.living(), "no process is left, not even the launcher")
+        return said
+
+    both = start()
+    bare.batch("long", shell="exec sleep 86411")  # without retries
+    until_running("t.0")
+    both.signal(signal.SIGINT)
+    assert "1 task keeps running" in both.ended().out and both.out().endswith(f"mesos-actor stop --work-dir {work}\n")
+    shutil.copytree(work, copy := bare.directory / "copy", ignore=shutil.ignore_patterns("*.sock"))
+    assert "is a copy" in bare.cli("stop", "--work-dir", str(copy)).err and bare.pids_with("sleep 86411")
+    assert stop().startswith("ended 1 task: t.0\n")
+
+    both = start()
+    until_running("t.0.1")
+    both.kill()
+    assert stop().startswith("ended 1 task: t.0.1\n")
+
+    both = start()
+    until_running("t.0.2")
+    assert stop().startswith(f"stopped a one-host cluster (process {both.pid})\nended 1 task: t.0.2\n")
+    assert both.ended().status == 0
+    assert stop().startswith("nothing runs in ")
+
+
+def test_stop_on_one_host_leaves_the_others(cluster: Cluster) -> None:
+    said = cluster.ok("stop", "--work-dir", str(cluster.directory / "h1"))
+    assert said.startswith(f"stopped an agent (process {cluster.agent.pid})\nother hosts keep running")
+    assert cluster.master.is_alive()
+
+    config = cluster.file("master.toml", f'work_dir = "{cluster.directory / "master"}"')
+    assert cluster.ok("stop", "--config", config).startswith(f"stopped a master (process {cluster.master.pid})")
+
+
+def test_a_pid_in_a_stale_lock_file_gets_no_signal(bare: Cluster) -> None:
+    lock = bare.directory / "work" / "master" / "registry" / "lock"
+    lock.parent.mkdir(parents=True, mode=0o700)
+    lock.touch()
+    looks_like_one = [sys.executable, "-S", "-c", "import os; os.read(0, 1)", "mesos_actor.apps.daemon"]
+    with (
+        lock.open() as opened,
+        subprocess.Popen(looks_like_one, stdin=subprocess.PIPE, pass_fds=[opened.fileno()]) as other,
+    ):
+        for pid in (other.pid, os.getpid(), 0, -1):
+            lock.write_text(f"{pid}\n")
+            assert bare.ok("stop", "--work-dir", str(bare.directory / "work")).startswith("nothing runs in ")
+        assert other.poll() is None

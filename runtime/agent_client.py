@@ -13,8 +13,8 @@ from ..protocol.messages.base import Message
 from ..protocol.messages.containers import DirectoryEntry, FileData, FileList, ListFiles, ReadFile
 from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ..protocol.messages.scheduler import Refused
-from ..protocol.task_state import TERMINAL
-from .client import Client, Row, find_task, new_id
+from ..protocol.task_state import TERMINAL, TaskState
+from .client import Client, Row, new_id
 
 CHUNK_BYTES = 256 * 1024
 FOLLOW_LEAST_S, FOLLOW_MOST_S = 0.05, 1.0
@@ -30,19 +30,21 @@ def check_path(path: str, option: str) -> None:
 
 
 class SandboxClient:
-    """The sandbox of `task`, a row of `find_task`. Raises NotFound if the sandbox or a path does not exist, Unavailable
-    if the agent does not answer, and MesosActorError if the agent refuses."""
+    """The sandbox of `task`, a row of the query `tasks`. Raises NotFound if the sandbox or a path does not exist,
+    Unavailable if the agent does not answer, and MesosActorError if the agent refuses."""
 
     def __init__(self, client: Client, task: Row) -> None:
         self.task_id: str = task["task_id"]
         self.framework_id: FrameworkId = task["framework_id"]
         if not task["agent_address"] or not task["container_id"]:
-            raise NotFound(f"task {self.task_id!r} has no sandbox to read from; it is {task['state']}")
+            why = f"it is {task['state']}" if task["agent_address"] else f"its host {task['hostname']} has left"
+            raise NotFound(f"task {self.task_id!r} has no sandbox to read from; {why}")
         self.client = client
         self._task = task
 
     async def _refresh(self) -> None:
-        self._task = await find_task(self.client, self.task_id, self.framework_id)
+        task = await read_task(self.client, self.task_id, self.framework_id)
+        self._task = task or self._task | {"state": TaskState.GONE}
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
         agent, timeout_s = self._task["agent_address"], self.client.timeout_s
@@ -102,7 +104,7 @@ class SandboxClient:
         """Yield a file's content from an offset on; with `follow`, until the task has ended. `on_dropped` gets the
         number of bytes in a gap that rotation has left. `on_truncated` is called before a file that has shrunk is read
         again from its start."""
-        waits_s, ended = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S), not follow
+        waits_s, ended = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S), not follow or self._task["state"] in TERMINAL
         end_bytes = 0
         while True:
             piece = await self.read(path, offset_bytes)
@@ -127,48 +129,30 @@ class SandboxClient:
                 await asyncio.sleep(0 if ended else waits_s.next())
 
 
-async def send_signal(client: Client, task_id: str, framework_id: str, number: int) -> None:
-    """Signal the task's command, at most once.
+async def send_signal(client: Client, task: Row, number: int) -> None:
+    """Signal the command of `task`, a row of the query `tasks`, at most once.
 
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, InvalidInput for an executor's
     task, and MesosActorError for a refusal.
     """
-    task = await running_task(client, task_id, framework_id)
-    if task["executor_id"]:
-        raise InvalidInput(f"task {task_id!r} has no process of its own: executor {task['executor_id']!r} runs it")
-    agent, request = Address(task["agent_address"]), SignalContainer(new_id(), task["container_id"], number)
+    agent, request = agent_of(task), SignalContainer(new_id(), task["container_id"], number)
+    if executor := task["executor_id"]:
+        raise InvalidInput(f"task {task['task_id']!r} has no process of its own: executor {executor!r} runs it")
     if result_of(await client.ask(agent, request, request.operation_id, client.timeout_s)) is None:
         raise Unavailable(f"the agent at {agent} did not answer; the signal may or may not have been sent")
 
 
-async def running_task(client: Client, task_id: str, framework_id: str) -> Row:
-    """Return the task's row. `task_id` may also be a service's copy, such as `web.0`.
-
-    Raises NotFound if the task does not run, and InvalidInput if several tasks have that name.
-    """
-    try:
-        task = await find_task(client, task_id, framework_id)
-    except NotFound:
-        if not (attempts := await _running_attempts(client, task_id, framework_id)):
-            raise
-        if len(attempts) > 1:  # during an update, or in the services of two teams
-            names = ", ".join(f"{row['task_id']} of {row['framework_id']}" for row in attempts)
-            raise InvalidInput(f"{task_id!r} has several running tasks; give the id of one: {names}") from None
-        (task,) = attempts
+def agent_of(task: Row) -> Address:
+    """Return the address of a running task's agent. Raises NotFound if the task does not run."""
     if task["state"] in TERMINAL or not task["agent_address"] or not task["container_id"]:
-        raise NotFound(f"task {task_id!r} is {task['state']}; this command needs a running task")
-    return task
+        raise NotFound(f"task {task['task_id']!r} is {task['state']}; this command needs a running task")
+    return Address(task["agent_address"])
 
 
-async def _running_attempts(client: Client, copy: str, framework_id: str) -> list[Row]:
-    """The running tasks `SERVICE.INDEX.ATTEMPT` of the copy `SERVICE.INDEX`."""
-    service, _, index = copy.rpartition(".")
-    found: list[Row] = []
-    for framework in await client.query("frameworks", {"name": service}) if service and index.isdigit() else ():
-        if framework.get("job", {}).get("kind") == "service" and framework_id in ("", framework["framework_id"]):
-            rows = await client.query("tasks", {"framework_id": framework["framework_id"], "state": "RUNNING"})
-            found += (row for row in rows if row["task_id"].removeprefix(f"{copy}.").isdigit())
-    return found
+async def read_task(client: Client, task_id: str, framework_id: str) -> Row | None:
+    """Return the row of a task's latest launch; None if the leader does not remember the task."""
+    rows = await client.query("tasks", {"task_id": task_id, "framework_id": framework_id})
+    return max(rows, key=lambda row: row["launched_us"], default=None)
 
 
 def result_of(answer: Message | None) -> ExecResult | None:

@@ -305,15 +305,3 @@ def _refusal(reason: str, text: str) -> MesosActorError:
         return Unavailable(text or reason)
     kind = NotFound if reason in ("removed", "gone") or reason.startswith("unknown-") else InvalidInput
     return kind(text or reason)
-
-
-async def find_task(client: Client, task_id: str, framework_id: str) -> Row:
-    """The row of one task. Raises InvalidInput when there is none, or more than one and no framework named."""
-    match = {"task_id": task_id, **({"framework_id": framework_id} if framework_id else {})}
-    rows = await client.query("tasks", match)
-    if not rows:
-        raise NotFound(f"there is no task {task_id!r}; see: mesos-actor tasks")
-    if len({row["framework_id"] for row in rows}) > 1:
-        names = ", ".join(sorted({row["framework_id"] for row in rows}))
-        raise InvalidInput(f"task {task_id!r} exists in several frameworks; choose one with --framework: {names}")
-    return max(rows, key=lambda row: row["launched_us"])

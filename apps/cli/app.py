@@ -7,7 +7,7 @@ import inspect
 import os
 import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 import typer
@@ -38,19 +38,29 @@ class Commands(TyperGroup):
         return super().parse_args(ctx, args)
 
     def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        if ctx.parent is not None and args[0] not in self.commands and not ctx.resilient_parsing:
-            ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
+        if args[0] not in self.commands and not ctx.resilient_parsing:
+            if ctx.parent is not None:
+                ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
+            if args[0] in ELSEWHERE:
+                ctx.fail(f"No such command {args[0]!r}. Did you mean {ELSEWHERE[args[0]]!r}?")
         return super().resolve_command(ctx, args)
 
-    def format_commands(self, ctx: Any, formatter: Any) -> None:
-        if ctx.parent is None:
-            sections = {title: {name: one.summary for name, one in some.items()} for title, some in SECTIONS.items()}
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        if ctx.parent is None:  # its two options are named in its text, to save lines
+            self.format_commands(ctx, formatter)
         else:
-            sections = {"Commands": {name: summary(command) for name, command in self.commands.items()}}
-        width = max(len(name) for texts in sections.values() for name in texts)
-        for title, texts in sections.items():
+            super().format_options(ctx, formatter)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        sections = SECTIONS if ctx.parent is None else {"Commands": " ".join(self.commands)}
+        width = max(len(name) for names in sections.values() for name in names.split())
+        for title, names in sections.items():
             with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), text) for name, text in texts.items()])
+                formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in names.split()])
+
+    def _summary(self, ctx: Any, name: str) -> str:
+        is_entry = ctx.parent is None or self.name in GROUPS
+        return COMMANDS["tasks" if name == "list" else name].summary if is_entry else summary(self.commands[name])
 
 
 T = TypeVar("T")
@@ -68,74 +78,91 @@ class Entry(NamedTuple):
     """Whether all words from its first argument on are arguments."""
 
 
-SECTIONS = {
-    "Run work": {
-        "run": Entry(
-            "submission.attended.run_command",
-            "Run a command in the foreground, with its input and output.",
-            options_first=True,
-        ),
-        "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its id."),
-        "wait": Entry("work.wait", "Wait until batches have ended."),
-        "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
-        "cron": Entry("cron.cron", "Run a batch on a schedule."),
-        "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
-        "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
-        "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
-        "signal": Entry("exec_client.signal_command", "Send a signal to a running task."),
-        "kill": Entry("work.kill", "End one task."),
-        "teardown": Entry("work.teardown", "End a batch, a service or another framework, with its tasks."),
-    },
-    "Look": {
-        "status": Entry("show.status", "Show the cluster's problems, its leader and its usage."),
-        "why": Entry("show.why", "Explain the state of a task, a job or a host."),
-        "top": Entry("show.top", "Show the CPU and memory usage of running tasks, live."),
-        "page": Entry("page.page", "Serve the cluster's web page on this host."),
-        "agents": Entry("show.agents", "List the hosts, with their used and total resources."),
-        "tasks": Entry("show.tasks", "List running and recently ended tasks."),
-        "frameworks": Entry("show.frameworks", "List batches, services and other frameworks."),
-        "logs": Entry("files.logs", "Print a task's output."),
-        "files": Entry("files.files", "List, read and copy the files in a task's sandbox."),
-        "events": Entry("events.events", "List changes of masters, hosts and frameworks, and failures."),
-        "audit": Entry("operators.access.audit", "List who gave which order."),
-        "history": Entry("history.history", "List past tasks and batches, and usage by day."),
-        "trace": Entry("history.trace", "Show how long each step of a task took."),
-        "roles": Entry("show.roles", "List the roles, with their weights and shares."),
-        "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
-        "offers": Entry("show.offers", "List the offers that are not answered yet."),
-        "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
-        "masters": Entry("operators.masters.masters", "List the masters with their lag, or transfer leadership."),
-    },
-    "Operate": {
-        "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
-        "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
-        "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
-        "keys": Entry("operators.keys.keys", "Rotate the cluster's key, and make keys for agents."),
-        "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),
-        "cordon": Entry("operators.hosts.cordon", "Start no new tasks on a host."),
-        "drain": Entry("operators.hosts.drain", "Cordon a host and move its tasks away."),
-        "uncordon": Entry("operators.hosts.uncordon", "Let a host take tasks again."),
-        "maintenance": Entry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
-        "gone": Entry("operators.hosts.gone", "Remove an agent for good."),
-        "access": Entry("operators.access.access", "Set what users and groups may do."),
-        "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
-        "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
-        "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
-        "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
-        "unreserve": Entry("operators.volumes.unreserve", "Undo a reservation."),
-        "volume": Entry("operators.volumes.volume", "Create, resize and destroy persistent volumes."),
-        "dns": Entry("discovery.dns", "Serve the endpoints of services by DNS."),
-        "registry": Entry("operators.registry.registry", "Show, back up and restore the masters' state."),
-        "completion": Entry("completion.completion", "Print the completion script for your shell."),
-    },
-    "Test": {
-        "sim": Entry("simulate.sim", "Run simulated clusters with random faults."),
-        "replay": Entry("simulate.replay", "Run a failed simulation again."),
-        "chaos": Entry("chaos.chaos", "Inject faults into a real cluster of local processes."),
-    },
+COMMANDS = {
+    "run": Entry(
+        "submission.attended.run_command",
+        "Run a command in the foreground, with its input and output.",
+        options_first=True,
+    ),
+    "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its id."),
+    "wait": Entry("work.wait", "Wait until jobs have ended."),
+    "cancel": Entry("work.cancel", "End jobs, with their tasks."),
+    "jobs": Entry("show.jobs", "List the jobs, with their states and progress."),
+    "show": Entry("show.show", "Show a job's or a task's definition, addresses and use."),
+    "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
+    "cron": Entry("cron.cron", "Run a batch on a schedule."),
+    "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
+    "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
+    "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
+    "signal": Entry("exec_client.signal_command", "Send a signal to a task, or to all tasks of a job."),
+    "kill": Entry("work.kill", "End one task."),
+    "teardown": Entry("work.teardown", "End a framework at once, with its tasks."),
+    "status": Entry("show.status", "Show the cluster's problems, its leader and its usage."),
+    "why": Entry("show.why", "Explain the state of a task, a job or a host."),
+    "top": Entry("show.top", "Show the CPU and memory usage of running tasks, live."),
+    "page": Entry("page.page", "Serve the cluster's web page on this host."),
+    "hosts": Entry("show.agents", "List the hosts, with their used and total resources."),
+    "agents": Entry("show.agents", "List the hosts, with their used and total resources."),
+    "tasks": Entry("show.tasks", "List running and recently ended tasks."),
+    "frameworks": Entry("show.frameworks", "List the frameworks, with their connections and offers."),
+    "logs": Entry("logs.logs", "Print the output of a job or a task."),
+    "files": Entry("files.files", "List, read and copy the files in a task's sandbox."),
+    "events": Entry("events.events", "List changes of masters, hosts and jobs, and failures."),
+    "audit": Entry("operators.access.audit", "List who gave which order."),
+    "history": Entry("history.history", "List past tasks and jobs, and usage by day."),
+    "trace": Entry("history.trace", "Show how long each step of a task took."),
+    "roles": Entry("show.roles", "List the roles, with their weights and shares."),
+    "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
+    "offers": Entry("show.offers", "List the offers that are not answered yet."),
+    "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
+    "masters": Entry("operators.masters.masters", "List the masters with their lag, or transfer leadership."),
+    "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
+    "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
+    "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
+    "keys": Entry("operators.keys.keys", "Rotate the cluster's key, and make keys for agents."),
+    "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),
+    "cordon": Entry("operators.hosts.cordon", "Start no new tasks on a host."),
+    "drain": Entry("operators.hosts.drain", "Cordon a host and move its tasks away."),
+    "uncordon": Entry("operators.hosts.uncordon", "Let a host take tasks again."),
+    "maintenance": Entry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
+    "gone": Entry("operators.hosts.gone", "Remove an agent for good."),
+    "access": Entry("operators.access.access", "Set what users and groups may do."),
+    "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
+    "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
+    "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
+    "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
+    "unreserve": Entry("operators.volumes.unreserve", "Undo a reservation."),
+    "volume": Entry("operators.volumes.volume", "Create, resize and destroy persistent volumes."),
+    "dns": Entry("discovery.dns", "Serve the endpoints of services by DNS."),
+    "registry": Entry("operators.registry.registry", "Show, back up and restore the masters' state."),
+    "completion": Entry("completion.completion", "Print the completion script for your shell."),
+    "sim": Entry("simulate.sim", "Run simulated clusters with random faults."),
+    "replay": Entry("simulate.replay", "Run a failed simulation again."),
+    "chaos": Entry("chaos.chaos", "Inject faults into a real cluster of local processes."),
 }
-"""The sections of `--help`, with their commands in order."""
-COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
+"""Every command. Each can be called by itself, also if `--help` lists it only in its group."""
+GROUPS = {
+    "task": "tasks kill signal attach trace",
+    "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
+    "cluster": "init masters keys reload registry events audit endpoints dns",
+    "team": "access secret quota weight roles",
+    "dev": "frameworks offers teardown sim replay chaos completion",
+}
+"""The members of each group. In its group, `tasks` is `list`."""
+COMMANDS |= {
+    "task": Entry("", "List, kill, signal and trace single tasks."),
+    "host": Entry("", "Drain hosts, plan maintenance, and manage reservations and volumes."),
+    "cluster": Entry("", "Manage masters, keys, settings, backups, events and DNS."),
+    "team": Entry("", "Manage access, secrets, quotas and shares."),
+    "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
+}
+SECTIONS = {
+    "Jobs": "run submit service cron actors jobs show logs wait cancel why exec files",
+    "Cluster": "start stop status top page hosts history " + " ".join(GROUPS),
+}
+"""What `--help` lists."""
+ELSEWHERE = dict.fromkeys(("ps", "ls", "list", "queue"), "jobs") | dict.fromkeys(("rm", "delete", "remove"), "cancel")
+"""Other programs' words for our commands."""
 
 
 def application(*words: str) -> typer.Typer:
@@ -143,7 +170,7 @@ def application(*words: str) -> typer.Typer:
     imported. If they do not begin with one, the others are there as names, for suggestions and completion."""
     app = typer.Typer(
         name="mesos-actor",
-        help="Make many machines look like one computer, and share it among many frameworks.",
+        help="Many machines as one computer. See also: COMMAND --help, and --version.",
         cls=Commands,
         no_args_is_help=True,
         add_completion=False,
@@ -152,13 +179,23 @@ def application(*words: str) -> typer.Typer:
         context_settings={"help_option_names": ["-h", "--help"], "max_content_width": sys.maxsize},
     )
     app.callback(invoke_without_command=True)(_root)
-    for name, entry in _called(COMMANDS, words).items():
+    _add_entries(app, COMMANDS, words, " ".join(SECTIONS.values()).split())
+    return app
+
+
+def _add_entries(app: typer.Typer, entries: dict[str, Entry], words: Sequence[str], listed: Collection[str]) -> None:
+    for name, entry in _called(entries, words).items():
         if words and name not in words:
             app.command(name, help=entry.summary)(lambda: None)
+        elif name in GROUPS:
+            members = {"list" if one == "tasks" else one: COMMANDS[one] for one in GROUPS[name].split()}
+            group = typer.Typer(cls=Commands, help=entry.summary, no_args_is_help=True)
+            _add_entries(group, members, words and (words[1:] or ["--help"]), members)
+            app.add_typer(group, name=name)
         else:
             module, _, attribute = f"{__package__}.{entry.target}".rpartition(".")
-            _add(app, name, getattr(importlib.import_module(module), attribute), words[1:], entry.options_first)
-    return app
+            command = getattr(importlib.import_module(module), attribute)
+            _add(app, name, command, words[1:], entry.options_first, is_hidden=name not in listed)
 
 
 def _called(commands: dict[str, T], words: Sequence[str]) -> dict[str, T]:
@@ -167,11 +204,18 @@ def _called(commands: dict[str, T], words: Sequence[str]) -> dict[str, T]:
 
 
 def _add(
-    app: typer.Typer, name: str, command: Command | Group, words: Sequence[str], options_first: bool = False
+    app: typer.Typer,
+    name: str,
+    command: Command | Group,
+    words: Sequence[str],
+    options_first: bool = False,
+    is_hidden: bool = False,
 ) -> None:
     if not isinstance(command, Group):
         settings = {"allow_interspersed_args": not options_first}
-        app.command(name, cls=DashAwareCommand, context_settings=settings)(with_connection_options(command))
+        app.command(name, cls=DashAwareCommand, context_settings=settings, hidden=is_hidden)(
+            with_connection_options(command)
+        )
         return
     group = typer.Typer(cls=Commands)
     if callable(command.alone):
@@ -180,7 +224,7 @@ def _add(
         group.info.help, group.info.no_args_is_help = command.alone, True
     for inner, function in _called(command.commands, words).items():
         _add(group, inner, function, ())
-    app.add_typer(group, name=name)
+    app.add_typer(group, name=name, hidden=is_hidden)
 
 
 def _root(version: bool = typer.Option(False, "--version", "-V", help="Print the version and exit.")) -> None:
@@ -213,7 +257,7 @@ def run(arguments: list[str]) -> None:
 
         command = typer.main.get_command(application(typed_command()))
         completion_init()
-        add_completion(command)
+        add_completion(command, GROUPS)
     else:
         command = typer.main.get_command(application(*words))
     try:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from typing import Annotated, Any, NamedTuple
 
 import typer
@@ -45,20 +45,23 @@ TASKS = Source("tasks", lambda row: [row["task_id"]])
 HOSTS = Source("agents", lambda row: [row["hostname"]] if row["state"] != "gone" else [])
 FRAMEWORK_IDS = Source("frameworks", lambda row: [row["framework_id"]])
 FRAMEWORK_NAMES = Source("frameworks", lambda row: [row["name"]] if row["state"] != "removed" else [])
+ALL_NAMES = Source("frameworks", lambda row: [row["name"]])
 SOURCES: dict[str, tuple[Source, ...]] = {
     "task": (TASKS,),
     "task_id": (TASKS,),
     "host": (HOSTS,),
     "hosts": (HOSTS,),
     "agent": (Source("agents", lambda row: [row["agent_id"]]),),
-    "framework": (FRAMEWORK_IDS,),
+    "framework": (FRAMEWORK_NAMES, FRAMEWORK_IDS),
+    "job": (FRAMEWORK_NAMES, FRAMEWORK_IDS),
     "role": (Source("roles", lambda row: [row["role"]]),),
     "service": (_jobs("service"),),
     "service name": (_jobs("service"),),
     "cron name": (_jobs("cron"),),
-    "wait ids": (FRAMEWORK_IDS,),
+    "wait ids": (FRAMEWORK_NAMES, FRAMEWORK_IDS),
+    "cancel names": (FRAMEWORK_NAMES,),
     "why subject": (FRAMEWORK_NAMES, HOSTS, TASKS),
-    **{f"{one} framework": (FRAMEWORK_NAMES, FRAMEWORK_IDS) for one in ("tasks", "offers", "events", "teardown")},
+    **{f"{one} name": (ALL_NAMES, TASKS) for one in ("show", "logs", "signal", "files")},
 }
 """`COMMAND PARAMETER`, or a parameter of any command -> where its values come from."""
 
@@ -89,13 +92,14 @@ def joined_words(words: list[str]) -> list[str]:
     return joined
 
 
-def add_completion(command: Any, top: str = "") -> None:
-    """Give the parameters of a Click command, and of all commands below it, their completion."""
+def add_completion(command: Any, groups: Collection[str], top: str = "") -> None:
+    """Give the parameters of a Click command, and of all commands below it, their completion. The commands in
+    `groups` complete as they do by themselves."""
     for parameter in command.params:
         if sources := SOURCES.get(f"{top} {parameter.name}") or SOURCES.get(parameter.name):
             parameter.shell_complete = lambda context, begun, sources=sources: _complete(sources, context.params, begun)
     for name, inner in getattr(command, "commands", {}).items():
-        add_completion(inner, top or name)
+        add_completion(inner, groups, top or ("" if name in groups else name))
 
 
 def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) -> list[CompletionItem]:

@@ -7,10 +7,11 @@ from typing import Annotated
 
 import typer
 
-from ...protocol.ids import FrameworkId
+from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
+from .names import find_live_job
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group
 from .output import Column, Row, fail, note, print_rows
 from .submission import jobs
@@ -31,7 +32,7 @@ CRON_JOBS = (
 RUNS = (
     Column("RUN", "run", right=True),
     Column("SCHEDULED", lambda row: row["scheduled"] + " (manual)" * row["manual"]),
-    Column("BATCH", "framework_id", optional=1),
+    Column("JOB", lambda row: id_number(row["framework_id"]) or "", right=True),
     Column("ENDED", "ended", optional=2),
     Column("OUTCOME", lambda row: row["outcome"] or ("active" if row["framework_id"] else "pending"), prose=True),
 )
@@ -79,7 +80,7 @@ def list_jobs(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 @listing
 def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """List the runs of a cron job, including skipped and missed ones. BATCH is an id for wait, tasks and logs."""
+    """List the runs of a cron job, including skipped and missed ones. JOB is a number for wait, tasks and logs."""
     job = _instruct(name, "show", cluster)
     print_rows(job["runs"], RUNS, as_json, f"no runs yet; next: {job['next'] or 'suspended'}")
 
@@ -104,17 +105,17 @@ def resume(name: Name, cluster: Connection = CLUSTER) -> None:
 
 
 def remove(name: Name, cluster: Connection = CLUSTER) -> None:
-    """Remove a cron job and its history. Active runs continue; end them with `teardown`."""
+    """Remove a cron job and its history. Active runs continue; end them with `cancel`."""
     cluster.order(Teardown(FrameworkId(_id_of(cluster, name)), new_id(), "removed"))
     print(f"{name}: removed")
 
 
-def _cron_jobs(cluster: Connection, name: str = "") -> list[Row]:
-    return [row for row in jobs.named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
+def _cron_jobs(cluster: Connection) -> list[Row]:
+    return [row for row in jobs.named(cluster, "") if row.get("job", {}).get("kind") == "cron"]
 
 
 def _id_of(cluster: Connection, name: str) -> str:
-    return str(jobs.the_only("cron job", name, _cron_jobs(cluster, name) if name else [])["framework_id"])
+    return str(cluster.call(lambda client: find_live_job(client, name, "cron"))["framework_id"])
 
 
 def _instruct(name: str, verb: str, cluster: Connection) -> Row:

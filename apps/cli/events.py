@@ -21,7 +21,8 @@ from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
-from .options import CLUSTER, choice
+from .names import job_id
+from .options import CLUSTER, OnlyJob, choice
 from .output import Row, note, printable
 
 POLL_S = 0.3
@@ -37,7 +38,7 @@ def events(
     kind: Annotated[str, typer.Option(help="Only this kind, such as task-failed, or all kinds of task, agent, …")] = "",
     host: Annotated[str, typer.Option(help="Only events of this host name.")] = "",
     agent: Annotated[str, typer.Option(help="Only events of this agent's id.")] = "",
-    framework: Annotated[str, typer.Option(help="Only events of this framework's id or name.")] = "",
+    framework: OnlyJob = "",
     task: Annotated[str, typer.Option(help="Only events of this task's id.")] = "",
     since: Since = "",
     until: Until = "",
@@ -51,7 +52,7 @@ def events(
     if until and follow:
         raise typer.BadParameter("--follow prints future events; leave --until out")
     since_us, until_us = period_us(since, until, datetime.now())
-    framework = framework and framework_id_of(cluster, framework)
+    framework = job_id(cluster, framework)
     fields = {"hostname": host, "agent_id": agent, "framework_id": framework, "task_id": task}
     position, style = "", Style.of(sys.stdout)
     names = {row["framework_id"]: row["name"] for row in cluster.query("frameworks")} if style.width else {}
@@ -136,19 +137,6 @@ def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sum
                 f"{' ' * INDENT}... {len(texts) - 2:,} more; see: mesos-actor events --kind {printable(kind)}"
             ]
         yield from texts
-
-
-def framework_id_of(cluster: Connection, name: str) -> str:
-    """Return the id of the framework with this name: the one that has not ended, or else the last. Any other text is
-    returned as it is. Raises InvalidInput if several have the name."""
-
-    if cluster.query("frameworks", {"framework_id": name}):  # even if somebody has chosen this id as a name
-        return name
-    named = cluster.query("frameworks", {"name": name})
-    ids = [row["framework_id"] for row in [row for row in named if row["state"] != "removed"] or named[-1:]]
-    if len(ids) > 1:
-        raise InvalidInput(f"{len(ids)} frameworks are named {name!r}; give an id, such as {ids[0]} or {ids[-1]}")
-    return str(ids[0]) if ids else name
 
 
 def holder_text(row: Row) -> str:

@@ -35,13 +35,14 @@ from ...protocol.messages.exec_sessions import (
     WriteExec,
 )
 from ...protocol.messages.values import Command
-from ...runtime.agent_client import result_of, running_task, send_signal
+from ...runtime.agent_client import agent_of, result_of, send_signal
 from ...runtime.client import Client, Row, new_id
 from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
 from .exit_status import Exit
 from .file_transfer import Filter, output_filter
-from .options import CLUSTER, OfFramework, Raw, TaskName
+from .names import chosen_tasks, find_task, resolve
+from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName
 from .output import note
 
 T = TypeVar("T")
@@ -60,11 +61,11 @@ def exec_command(
     interactive: Annotated[bool, typer.Option("--interactive", "-i", help="Pass standard input on.")] = False,
     tty: Annotated[bool, typer.Option("--tty", "-t", help="Give the command a terminal.")] = False,
     raw: Raw = False,
-    framework: OfFramework = "",
+    job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Run a command in a running task's container, as the task's user, and exit with the command's status."""
-    raise typer.Exit(cluster.call(lambda client: run_session(client, task, framework, command, interactive, tty, raw)))
+    raise typer.Exit(cluster.call(lambda client: run_session(client, task, job, command, interactive, tty, raw)))
 
 
 def attach_command(
@@ -73,28 +74,41 @@ def attach_command(
         bool, typer.Option("--interactive", "-i", help="Type into the task's terminal. Ctrl-P Ctrl-Q detaches.")
     ] = False,
     raw: Raw = False,
-    framework: OfFramework = "",
+    job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Show a running task's output from now on, and exit with the task's status. Detaching leaves the task running."""
-    raise typer.Exit(cluster.call(lambda client: attach(client, task, framework, interactive, raw)))
+    raise typer.Exit(cluster.call(lambda client: attach(client, task, job, interactive, raw)))
 
 
 def signal_command(
-    task: TaskName,
+    name: JobOrTask,
     signal: Annotated[str, typer.Argument(help="A name or a number: HUP, SIGUSR1, 15.")],
-    framework: OfFramework = "",
+    job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Send a signal to a running task's command, but not to that command's children."""
+    """Send a signal to the command of a running task, or of every running task of a job, but not to its children."""
     number = signal_number(signal)
-    cluster.call(lambda client: send_signal(client, task, framework, number))
+
+    async def send(client: Client) -> None:
+        tasks, errors = await chosen_tasks(client, await resolve(client, name, job), must_run=True), []
+        for task in tasks:
+            try:
+                await send_signal(client, task, number)
+            except MesosActorError as error:
+                errors.append(error)
+        if errors and len(tasks) > 1:
+            raise MesosActorError(f"{len(errors)} of {len(tasks)} tasks did not get the signal: {errors[0]}")
+        if errors:
+            raise errors[0]
+
+    cluster.call(send)
 
 
 async def run_session(
     client: Client,
     task_id: str,
-    framework_id: str,
+    job: str,
     argv: Sequence[str],
     interactive: bool,
     has_terminal: bool,
@@ -105,7 +119,7 @@ async def run_session(
 
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, MesosActorError for a refusal.
     """
-    task = await running_task(client, task_id, framework_id)
+    task = await find_task(client, task_id, job, must_run=True)
     is_typed = has_terminal and interactive and os.isatty(0)
     env = {"TERM": os.environ.get("TERM", "xterm")} if has_terminal else {}
     command = Command(tuple(argv), env=env, input=interactive)
@@ -116,10 +130,10 @@ async def run_session(
             return await session.run(interactive)
 
 
-async def attach(client: Client, task_id: str, framework_id: str, interactive: bool, is_raw: bool) -> int:
+async def attach(client: Client, task_id: str, job: str, interactive: bool, is_raw: bool) -> int:
     """Follow the task's own streams. Returns its exit status, 0 after the detach keys, or 128 + N after signal N to
     this process. Escapes and raises like `run_session`."""
-    task = await running_task(client, task_id, framework_id)
+    task = await find_task(client, task_id, job, must_run=True)
     is_typed = interactive and os.isatty(0)
     async with _opened(client, task, is_raw or is_typed) as session:
         await session.ask(AttachContainer(new_id(), session.name, task["container_id"], interactive), client.timeout_s)
@@ -139,7 +153,7 @@ async def attach(client: Client, task_id: str, framework_id: str, interactive: b
 @contextlib.asynccontextmanager
 async def _opened(client: Client, task: Row, is_raw: bool) -> AsyncIterator[_Session]:
     async with output_filter(client, task["framework_id"], (1, 2), is_raw) as shown:
-        session = _Session(client, Address(task["agent_address"]), shown)
+        session = _Session(client, agent_of(task), shown)
         with loop_signals(SIGNALS, session.signals.put_nowait):
             yield session
 

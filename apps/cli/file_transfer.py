@@ -14,12 +14,12 @@ from pathlib import Path
 from typing import TypeVar
 
 from ...protocol.errors import MesosActorError, NotFound
-from ...protocol.ids import is_sidecar
 from ...runtime.agent_client import SandboxClient
-from ...runtime.client import Client, Row, find_task, new_id
+from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.escaping import Escaper
+from .names import find_task
 from .output import dropped_text, note, size, truncated_text
 
 Filter = Callable[[int, bytes], bytes]
@@ -54,37 +54,18 @@ async def _is_foreign(client: Client, framework_id: str) -> bool:
 T = TypeVar("T")
 
 
-def in_sandbox(
-    cluster: Connection,
-    task_id: str,
-    framework_id: str,
-    work: Callable[[SandboxClient], Awaitable[T]],
-    or_newest: bool = False,
-) -> T:
-    """Return the result of `work` in a task's sandbox.
-    With `or_newest`, `task_id` may also name a framework or a service's copy, and then means its newest task."""
+def in_sandbox(cluster: Connection, task: str, job: str, work: Callable[[SandboxClient], Awaitable[T]]) -> T:
+    """Return the result of `work` in the sandbox of the task that the words mean; see `names.find_task`."""
 
     async def find(client: Client) -> T:
-        try:
-            task = await find_task(client, task_id, framework_id)
-        except NotFound:
-            if not or_newest or framework_id or not (tasks := await _tasks_of(client, task_id)):
-                raise
-            task = max(tasks, key=lambda row: row["launched_us"])
-            note(f"mesos-actor: this is {task['task_id']}, the newest task of {task_id}")
-        return await work(SandboxClient(client, task))
+        return await work(SandboxClient(client, await find_task(client, task, job)))
 
     return cluster.call(find)
 
 
-async def _tasks_of(client: Client, name: str) -> list[Row]:
-    """The tasks, without sidecars, of the frameworks with this name; or those of the copy `SERVICE.INDEX`."""
-    for framework, prefix in ((name, ""), (name.rpartition(".")[0], f"{name}.")):
-        found = await client.query("frameworks", {"name": framework}) if framework else []
-        if ids := [row["framework_id"] for row in [row for row in found if row["state"] != "removed"] or found[-1:]]:
-            rows = await client.query("tasks", {"framework_id": ids[0]}) if len(ids) == 1 else []
-            return [row for row in rows if row["task_id"].startswith(prefix) and not is_sidecar(row["task_id"])]
-    return []
+def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bool) -> AsyncIterator[bytes]:
+    """Yield a file's content, and write notices of gaps to standard error."""
+    return _pieces(sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path)), [])
 
 
 def _pieces(
@@ -104,18 +85,14 @@ def _pieces(
 
 async def print_file(
     sandbox: SandboxClient, path: str, offset_bytes: int = 0, follow: bool = False, is_raw: bool = False
-) -> int:
-    """Write a file to standard output, and notices of gaps to standard error. Returns the bytes read. Unless `is_raw`,
-    another principal's file is escaped on a terminal."""
-    count, out = 0, sys.stdout
+) -> None:
+    """Write a file to standard output. Unless `is_raw`, another principal's file is escaped on a terminal."""
+    out = sys.stdout
     terminals = [out.fileno()] if out.isatty() else []
-    pieces = _pieces(sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path)), [])
     async with output_filter(sandbox.client, sandbox.framework_id, terminals, is_raw) as shown:
-        async for piece in pieces:
-            count += len(piece)
+        async for piece in read_pieces(sandbox, path, offset_bytes, follow):
             out.buffer.write(shown(terminals[0], piece) if terminals else piece)
             out.buffer.flush()
-    return count
 
 
 async def copy_out(sandbox: SandboxClient, source: str, destination: str) -> None:

@@ -1,20 +1,25 @@
-"""`mesos-actor files` and `logs`: commands that read a task's sandbox, during or after the task's run."""
+"""`mesos-actor files`: commands that read a task's sandbox, during or after the task's run."""
 
 from __future__ import annotations
 
 import stat
-import sys
+from pathlib import Path
 from typing import Annotated
 
 import typer
 from msgspec.structs import asdict
 
+from ...features.jobs.summary import instance_of
+from ...protocol.errors import MesosActorError
+from ...protocol.ids import id_error
 from ...runtime.agent_client import SandboxClient, check_path
+from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
 from .file_transfer import copy_out, in_sandbox, print_file
-from .options import CLUSTER, AsJson, Group, OfFramework, Raw, TaskName, whole
-from .output import Column, age, note, print_rows, size
+from .names import chosen_tasks, resolve
+from .options import CLUSTER, AsJson, Group, JobOrTask, OfJob, Raw, TaskName, whole
+from .output import Column, age, fail, note, print_rows, size
 
 COLUMNS = (
     Column("MODE", lambda row: stat.filemode(row["mode"])),
@@ -37,12 +42,12 @@ InSandbox = Annotated[str, typer.Argument(help="A path relative to the sandbox."
 def ls(
     task: TaskName,
     path: InSandbox = ".",
-    framework: OfFramework = "",
+    job: OfJob = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """List a directory of a task's sandbox."""
-    entries, _ = in_sandbox(cluster, task, framework, lambda box: box.entries(path))
+    entries, _ = in_sandbox(cluster, task, job, lambda box: box.entries(path))
     print_rows([asdict(entry) for entry in entries], COLUMNS, as_json, f"{path} is empty")
 
 
@@ -50,11 +55,11 @@ def cat(
     task: TaskName,
     path: InSandbox,
     raw: Raw = False,
-    framework: OfFramework = "",
+    job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print a file of a task's sandbox."""
-    in_sandbox(cluster, task, framework, lambda box: print_file(box, path, is_raw=raw))
+    in_sandbox(cluster, task, job, lambda box: print_file(box, path, is_raw=raw))
 
 
 def tail(
@@ -63,7 +68,7 @@ def tail(
     lines: Annotated[int, typer.Option("--lines", "-n", metavar="N", parser=whole(0), help="How many lines.")] = 10,
     follow: Annotated[bool, typer.Option("--follow", "-f", help="Continue until the task has ended.")] = False,
     raw: Raw = False,
-    framework: OfFramework = "",
+    job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print the last lines of a file of a task's sandbox."""
@@ -71,45 +76,42 @@ def tail(
     async def work(sandbox: SandboxClient) -> None:
         await print_file(sandbox, path, await sandbox.start_of_last(path, lines), follow, raw)
 
-    in_sandbox(cluster, task, framework, work)
+    in_sandbox(cluster, task, job, work)
 
 
 def cp(
-    task: TaskName,
+    name: JobOrTask,
     path: InSandbox,
     target: Annotated[str, typer.Argument(help="A file or directory of this host.")],
-    framework: OfFramework = "",
+    job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Copy a file or a directory from a task's sandbox to this host.
 
-    Existing files are replaced. To send files to a task, use --uri of run and submit.
+    Of a job with several tasks, each instance's goes to TARGET/INSTANCE/. Existing files are replaced. To send files to
+    a task, use --uri of run and submit.
     """
-    in_sandbox(cluster, task, framework, lambda box: copy_out(box, path, target))
 
+    async def copy(client: Client) -> None:
+        tasks = await chosen_tasks(client, await resolve(client, name, job))
+        if len(tasks) == 1:
+            return await copy_out(SandboxClient(client, tasks[0]), path, target)
+        missing = 0
+        for instance, task in {instance_of(task["task_id"]): task for task in tasks}.items():
+            try:
+                if problem := id_error(instance):  # the name comes from a peer, and becomes a path here
+                    raise MesosActorError(problem)
+                Path(target, instance).mkdir(parents=True, exist_ok=True)
+                await copy_out(SandboxClient(client, task), path, f"{Path(target, instance)}/")
+            except OSError as error:
+                fail(f"cannot write to {target!r}: {error.strerror}")
+            except MesosActorError as error:
+                note(f"mesos-actor: {error}")
+                missing += 1
+        if missing:
+            fail(f"{path!r} of {missing} of the {len(tasks)} tasks could not be copied; the others are in {target!r}")
 
-def logs(
-    task: Annotated[str, typer.Argument(help="The task's id. For its newest task: a job's name, or a copy (web.0).")],
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on until the task has ended.")] = False,
-    stderr: Annotated[bool, typer.Option("--stderr", help="Standard error instead of standard output.")] = False,
-    file: Annotated[str, typer.Option(help="Another file in the sandbox, as a relative path.")] = "",
-    tail: Annotated[
-        int, typer.Option(metavar="BYTES", help="Begin so many bytes before the end.", parser=whole(0))
-    ] = 0,
-    raw: Raw = False,
-    framework: OfFramework = "",
-    cluster: Connection = CLUSTER,
-) -> None:
-    """Print what a task wrote, straight from its agent; also after it ended, as long as the master remembers it."""
-    path = file or ("stderr" if stderr else "stdout")
-    check_path(path, "--file")
-
-    async def show(box: SandboxClient) -> None:
-        if not await print_file(box, path, -tail, follow, raw) and not file and sys.stderr.isatty():
-            other = "error; for standard output, leave out" if stderr else "output; for standard error, add"
-            note(f"mesos-actor: {box.task_id} has written nothing to standard {other} --stderr")
-
-    in_sandbox(cluster, task, framework, show, or_newest=True)
+    cluster.call(copy)
 
 
 files = Group("Read a task's sandbox: ls, cat, tail, cp.", ls, cat, tail, cp)

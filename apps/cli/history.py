@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ...features.history.shell.spans import STEPS, spans, trace_id
 from ...protocol.errors import InvalidInput, NotFound
+from ...protocol.ids import id_number
 from ...protocol.messages.clients import MAX_PAGE
 from ...protocol.messages.history import QueryHistory, TaskHistory
 from ...runtime.client import Client
@@ -23,7 +24,8 @@ from ..terminal.cells import Quantity, duration, number, printable, size
 from ..terminal.listing import listing
 from ..terminal.table import WIDE, Column, Row
 from .events import Since, Until, period_us
-from .options import SLOWEST_CLUSTER, AsJson, choice, number_option
+from .names import find_task
+from .options import SLOWEST_CLUSTER, AsJson, OfJob, TaskName, choice, number_option
 from .output import note, print_rows
 
 TIMELINE_CELLS = 24
@@ -95,8 +97,9 @@ LISTS = {
         Column("REASON", lambda row: "" if row["state"] == "FINISHED" else row["message"] or row["reason"], optional=5),
     ),
     "frameworks": (
-        Column("FRAMEWORK", "framework_id", optional=3),
+        Column("JOB", lambda row: id_number(row["framework_id"]), right=True),
         Column("NAME", "name"),
+        Column("ID", "framework_id", optional=WIDE),
         Column("KIND", "kind", optional=4),
         Column("PRINCIPAL", "principal", optional=1),
         Column("ROLE", "role", optional=3),
@@ -104,7 +107,7 @@ LISTS = {
         Column("TOOK", _took, right=True),
         *COUNTS,
         *_hours(2),
-        Column("OUTCOME", lambda row: row["outcome"] or ("removed" if row["ended_us"] else "active"), prose=True),
+        Column("OUTCOME", lambda row: row["outcome"] or ("cancelled" if row["ended_us"] else "active"), prose=True),
     ),
 }
 
@@ -135,7 +138,7 @@ def step_columns(rows: Sequence[Row]) -> list[Column]:
 
 
 SHOWN_ROWS = 50
-TABLES = {"tasks": "tasks", "batches": "frameworks", "frameworks": "frameworks", "usage": "usage"}
+TABLES = {"tasks": "tasks", "jobs": "frameworks", "batches": "frameworks", "frameworks": "frameworks", "usage": "usage"}
 FIELDS = {"host": "hostname", "framework": "framework_id", "task": "task_id", "job": "framework_name"}
 """The words of options that differ from their columns."""
 STATES = (
@@ -160,15 +163,15 @@ def _filter(text: str) -> typer.models.OptionInfo:
 
 @listing
 def history(
-    what: Annotated[str, typer.Argument(metavar="[tasks|batches|frameworks|usage]", show_default=False)] = "tasks",
+    what: Annotated[str, typer.Argument(metavar="[tasks|jobs|batches|usage]", show_default=False)] = "tasks",
     since: Since = "",
     until: Until = "",
     principal: Annotated[str, _filter("Only these principals.")] = "",
     role: Annotated[str, _filter("Only these roles, and those below them.")] = "",
     state: Annotated[str, _filter("Only tasks in these states, such as failed,lost.")] = "",
     host: Annotated[str, _filter("Only these host names.")] = "",
-    job: Annotated[str, _filter("Only batches, services or other frameworks with these names.")] = "",
-    framework: Annotated[str, _filter("Only frameworks with these ids.")] = "",
+    job: Annotated[str, _filter("Only jobs with these names.")] = "",
+    framework: Annotated[str, _filter("Only jobs with these ids.")] = "",
     task: Annotated[str, _filter("Only tasks with these ids.")] = "",
     by: Annotated[
         str, _filter("Sum by day, month, principal, role or host; tasks also by job, state, reason, user.")
@@ -239,17 +242,18 @@ def _export(cluster: Connection, query: QueryHistory, most: int, target: str) ->
 
 
 def trace(
-    task: Annotated[str, typer.Argument(metavar="TASK")],
-    framework: Annotated[str, typer.Option(help="The task's framework id. Without it: the newest such task.")] = "",
+    task: TaskName,
+    job: OfJob = "",
     as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Each step of one task, from its submission to its exit, with its time."""
-    match = {"task_id": task, **({"framework_id": framework} if framework else {})}
+    found = cluster.call(lambda client: find_task(client, task, job))
+    task, match = found["task_id"], {field: found[field] for field in ("task_id", "framework_id")}
     rows: list[Row] = []
     has_more = _read(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)
     if not rows:
-        raise NotFound(f"the history has no task {task!r}; if it was not launched, see: mesos-actor why BATCH")
+        raise NotFound(f"the history has no task {task!r} yet; it learns of a launch within a few seconds")
     row = msgspec.convert([rows[0][name] for name in TaskHistory.__struct_fields__], TaskHistory)
     steps = [step._asdict() for step in spans(row, row.launched_us + rows[0]["elapsed_us"])]
     if as_json:

@@ -144,8 +144,10 @@ def with_connection_options(command: Callable[..., None]) -> Callable[..., None]
 
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON for programs instead of a table.")]
-TaskName = Annotated[str, typer.Argument(help="The task's id, or a copy of a service (web.0).")]
-OfFramework = Annotated[str, typer.Option(help="The task's framework, when two have a task of this id.")]
+TaskName = Annotated[str, typer.Argument(metavar="TASK", help="A task's id, a copy (web.0), or a job with one task.")]
+JobOrTask = Annotated[str, typer.Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
+OfJob = Annotated[str, typer.Option("--job", "--framework", metavar="JOB", help="The task's job, if that is unclear.")]
+OnlyJob = Annotated[str, typer.Option("--job", "--framework", metavar="JOB", help="Only those of this job.")]
 Raw = Annotated[
     bool, typer.Option("--raw", help="Pass the control characters of another principal's task to the terminal.")
 ]

@@ -11,17 +11,19 @@ import typer
 
 from ...protocol.durations import duration_ms
 from ...protocol.errors import Unavailable
+from ...protocol.ids import id_number
 from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
+from .names import find_live_job, the_only
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group, whole
 from .output import Column, Row, fail, note, print_rows
 from .submission import jobs
 
 SERVICES = (
     Column("SERVICE", "name"),
-    Column("FRAMEWORK", "framework_id", optional=3),
+    Column("JOB", lambda row: id_number(row["framework_id"]), right=True, optional=3),
     Column("STATE", "state"),
     Column("RUNNING", lambda row: f"{row.get('running', '?')}/{row.get('instances', '?')}", right=True),
     Column("READY", lambda row: _ready(row), right=True),
@@ -76,7 +78,7 @@ def apply(
     framework_id = ""
     if running:
         try:
-            shown = _instruct(cluster, jobs.the_only("service", spec.name, running), {"do": "apply", "spec": data})
+            shown = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "apply", "spec": data})
             framework_id = shown["framework_id"]
         except Unavailable:
             if _services(cluster, spec.name):
@@ -175,7 +177,7 @@ def _failing(row: Row, copy: Row) -> str:
     name = row["name"]
     if refusal := row.get("refusal"):
         return f"{name}: copy {copy['index']} cannot start: {refusal}. Then: mesos-actor service retry {name}"
-    see = f"mesos-actor logs --stderr {copy['last_task_id']}" if copy.get("last_task_id") else "mesos-actor tasks"
+    see = f"mesos-actor logs {copy['last_task_id']}" if copy.get("last_task_id") else "mesos-actor tasks"
     return (
         f"{name}: copy {copy['index']} has ended {copy['failures']} times in a row; see: {see}. The next attempt comes "
         f"after a while, or at once with: mesos-actor service retry {name}"
@@ -261,7 +263,7 @@ def _services(cluster: Connection, name: str) -> list[Row]:
 
 
 def _the_service(cluster: Connection, name: str) -> Row:
-    return jobs.the_only("service", name, _services(cluster, name))
+    return cluster.call(lambda client: find_live_job(client, name, "service"))
 
 
 def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> dict[str, Any]:

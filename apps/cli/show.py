@@ -1,24 +1,30 @@
-"""Read-only commands: status, agents, frameworks, tasks, offers, roles, why, top."""
+"""Read-only commands: status, jobs, show, hosts, tasks, why, top, frameworks, offers, roles."""
 
 from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from itertools import filterfalse
 from typing import Annotated
 
 import typer
 
+from ...features.jobs.summary import JOB_STATES, has_ended, state_of
+from ...protocol.errors import NotFound
 from ...protocol.task_state import TaskState, is_terminal
+from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import Sort, listing, watchable
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
-from .events import agents_named, framework_id_of
-from .options import CLUSTER, AsJson, OfFramework, choice, seconds_option
-from .output import Row, fail, print_rows
+from .events import agents_named
+from .names import Target, find_job, job_id, latest_attempts, resolve, tasks_of
+from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
+from .output import Row, fail, note, print_object, print_rows
 from .views.status_view import print_status
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
 
+MAX_ENDED = 20
 AGENT_STATES = ("active", "disconnected", "recovering", "unreachable", "gone")
 FRAMEWORK_STATES = ("active", "disconnected", "removed")
 TASK_STATES = tuple(state.value for state in TaskState if state is not TaskState.UNKNOWN)
@@ -53,11 +59,53 @@ def agents(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """The agents: where, what they have, what is used."""
+    """The hosts: where, what they have, what is used."""
     match = _match(state=state)
     rows = cluster.query("agents", match)
     start = "no agents; start one with: mesos-actor start --masters HOST:PORT --as agent"
     print_rows(rows, AGENTS, as_json, _empty(match, "agents", start))
+
+
+@listing
+def jobs(
+    state: Annotated[str, _state_option(JOB_STATES)] = "",
+    in_full: Annotated[
+        bool, typer.Option("--all", "-a", help=f"All that have ended, not the last {MAX_ENDED}.")
+    ] = False,
+    cluster: Connection = CLUSTER,
+    as_json: AsJson = False,
+) -> None:
+    """The jobs that wait or run, and the last that ended. Every command takes the number under JOB, or the name.
+
+    Older jobs are in: mesos-actor history jobs
+    """
+    from .views.job_view import JOBS, with_history
+
+    rows = [job for job in cluster.query("frameworks") if state in ("", state_of(job))]
+    ended = sorted(filter(has_ended, rows), key=lambda job: -job["since_us"])
+    shown = [*filterfalse(has_ended, rows), *ended[: None if in_full or as_json else MAX_ENDED]]
+    empty = _empty(_match(state=state), "jobs", "no jobs; try: mesos-actor run -- echo hello")
+    print_rows(cluster.call(lambda client: with_history(client, shown)), JOBS, as_json, empty)
+    if len(shown) < len(rows):
+        note(f"{len(rows) - len(shown):,} more have ended; --all lists them")
+
+
+@watchable
+def show(name: JobOrTask, job: OfJob = "", cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """A job or a task: its state, definition, command and addresses, and the CPU time and memory that it uses.
+
+    Example: mesos-actor show web
+    """
+    from .views.job_view import describe, print_description, read_definition
+
+    target = cluster.call(lambda client: resolve(client, name, job))
+    found = cluster.call(lambda client: describe(client, target))
+    if not target.part:
+        found["definition"] = read_definition(cluster, target.job)
+    if as_json:
+        print_object(found, True)
+    else:
+        print_description(found, is_task=bool(target.part))
 
 
 @listing
@@ -78,7 +126,8 @@ def frameworks(
 
 @listing
 def tasks(
-    framework: Annotated[str, typer.Option(help="Only tasks of this framework's id or name.")] = "",
+    job: Annotated[str, typer.Argument(metavar="[JOB]", help="Only its tasks, also those of long ago.")] = "",
+    framework: OnlyJob = "",
     agent: Annotated[str, typer.Option(help="Only tasks on this agent's id.")] = "",
     host: Annotated[str, typer.Option(help="Only tasks on this host name.")] = "",
     state: Annotated[
@@ -91,9 +140,15 @@ def tasks(
     as_json: AsJson = False,
 ) -> None:
     """The tasks: live ones, and the last that ended."""
-    framework = framework and framework_id_of(cluster, framework)
-    match = _match(framework_id=framework, agent_id=agent, hostname=host, state=state)
-    rows = cluster.query("tasks", match)
+    if job and framework:
+        raise typer.BadParameter("give the job once, as JOB or with --job")
+    match = _match(agent_id=agent, hostname=host, state=state)
+
+    async def of_job(client: Client) -> list[Row]:
+        found = await tasks_of(client, Target(await find_job(client, job or framework)))
+        return [task for task in found if match.items() <= task.items()]
+
+    rows = cluster.call(of_job) if job or framework else cluster.query("tasks", match)
     if not rows:
         _check_known(cluster, match)
     if not as_json:
@@ -107,27 +162,21 @@ def _live_then_latest(task: Row) -> tuple[bool, int]:
 
 @listing
 def offers(
-    framework: Annotated[str, typer.Option(help="Only offers to this framework's id or name.")] = "",
+    framework: OnlyJob = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The offers that nobody has answered yet."""
-    framework = framework and framework_id_of(cluster, framework)
-    match = _match(framework_id=framework)
+    match = _match(framework_id=job_id(cluster, framework))
     rows = cluster.query("offers", match)
-    if not rows:
-        _check_known(cluster, match)
     print_rows(rows, OFFERS, as_json, _empty(match, "outstanding offers", "no outstanding offers"))
 
 
 def _check_known(cluster: Connection, match: dict[str, str]) -> None:
-    """End with an error when a filter names an agent or a framework that does not exist."""
-    for noun in ("agent", "framework"):
-        wanted = match.get(f"{noun}_id")
-        if wanted and not cluster.query(f"{noun}s", {f"{noun}_id": wanted}):
-            fail(f"there is no {noun} {wanted!r}; see: mesos-actor {noun}s")
-    if (host := match.get("hostname")) and not cluster.query("agents", {"hostname": host}):
-        fail(f"there is no host {host!r}; see: mesos-actor agents")
+    """End with an error when a filter names a host that does not exist."""
+    for field, noun in (("agent_id", "agent"), ("hostname", "host")):
+        if field in match and not cluster.query("agents", {field: match[field]}):
+            fail(f"there is no {noun} {match[field]!r}; see: mesos-actor hosts")
 
 
 @listing
@@ -138,29 +187,22 @@ def roles(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 @watchable
 def why(
-    subject: Annotated[str, typer.Argument(metavar="TASK|FRAMEWORK|HOST", help="An id, or a host or job name.")],
-    framework: OfFramework = "",
+    subject: Annotated[str, typer.Argument(metavar="JOB|TASK|HOST", help="A name, a job's number, or an id.")],
+    job: OfJob = "",
     in_full: Annotated[bool, typer.Option("--all", help="List every host and event, not examples.")] = False,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """Why it is not running: which agents were refused, who holds what is missing, and what would help.
+    """Why it is not running: which hosts cannot take it, who holds what is missing, and what would help.
 
     Of a batch or a service it also shows the progress, and of a host what runs there.
 
     Example: mesos-actor why web
     """
-    rows = cluster.query("why", _match(task_id=subject, framework_id=framework))
-    if not rows:
-        rows = cluster.query("why", _match(framework_id=subject))
-    if not rows:
-        hosts = agents_named(cluster.query("agents"), subject)
-        matches = (_match(agent_id=host["agent_id"]) for host in hosts)
-        rows = [row for match in matches for row in cluster.query("why", match)]
-    if not rows and (named := framework_id_of(cluster, subject)) != subject:
-        rows = cluster.query("why", _match(framework_id=named))
-    if not rows:
-        fail(f"there is no task, framework or host {subject!r}; see: mesos-actor tasks, frameworks or agents")
+    rows = cluster.call(lambda client: _explain(client, subject, job))
+    if not rows:  # only the history remembers it
+        show(subject, job, cluster, as_json)
+        return
     if as_json:
         print_rows(rows, REFUSALS, True, "")
         return
@@ -172,6 +214,23 @@ def why(
     known = cluster.query("frameworks") if field == "agent_id" else rows[:1]
     names = {row["framework_id"]: row["name"] for row in known if field}
     print_answer(rows, problems, names, in_full)
+
+
+async def _explain(client: Client, subject: str, job: str) -> Sequence[Row]:
+    if hosts := [] if job else agents_named(await client.query("agents"), subject):
+        return [row for host in hosts for row in await client.query("why", _match(agent_id=host["agent_id"]))]
+    try:
+        target = await resolve(client, subject, job)
+    except NotFound as error:
+        if rows := await client.query("why", _match(task_id=subject)):  # its launch was refused
+            return rows
+        raise NotFound(str(error).replace("no job or task", "no job, task or host")) from None
+    of_job = _match(framework_id=target.job["framework_id"])
+    if not target.part:
+        return await client.query("why", of_job)
+    tasks = latest_attempts(target, await tasks_of(client, target))
+    rows = await client.query("why", of_job | _match(task_id=tasks[-1]["task_id"] if tasks else target.part))
+    return rows if rows or tasks else await client.query("why", of_job)  # an instance that waits has no task yet
 
 
 def top(

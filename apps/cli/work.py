@@ -1,7 +1,8 @@
-"""Commands for work that has begun: wait, kill, teardown."""
+"""Commands for work that has begun: wait, cancel, kill, teardown."""
 
 from __future__ import annotations
 
+import contextlib
 import time
 from functools import partial
 from pathlib import Path
@@ -9,16 +10,19 @@ from typing import Annotated
 
 import typer
 
-from ...protocol.ids import FrameworkId, TaskId
+from ...features.jobs.summary import CANCELLED, has_ended, kind_of, state_of
+from ...protocol.errors import InvalidInput, Unavailable
+from ...protocol.ids import FrameworkId
 from ...protocol.messages.clients import KillByOperator
 from ...protocol.messages.scheduler import Teardown
+from ...runtime.client import Client, Row
 from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ...runtime.standard_streams import say
-from .events import framework_id_of
 from .exit_status import Exit
-from .options import CLUSTER, seconds, seconds_option
-from .output import fail, note
+from .names import Target, find_job, find_task, job_id, label, latest_run, resolve, runs_of
+from .options import CLUSTER, OfJob, seconds, seconds_option
+from .output import fail, note, printable
 from .submission.jobs import OUTPUT_LABEL, instruct
 from .views.tables import REPORT_AWAY_S, away_s, away_text, progress_of
 
@@ -27,7 +31,9 @@ FETCH_S = 10.0
 
 
 def wait(
-    ids: Annotated[list[str], typer.Argument(metavar="ID…", help="What submit printed; from any host.")],
+    ids: Annotated[
+        list[str], typer.Argument(metavar="JOB…", help="Names, numbers or ids; of a cron job, its latest run.")
+    ],
     for_s: Annotated[
         float, typer.Option("--for", metavar="DURATION", help="At most so long; 0: for ever.", parser=seconds(0))
     ] = 0.0,
@@ -37,107 +43,146 @@ def wait(
     ] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Wait until these batches have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
+    """Wait until these jobs have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
     when --for is over before.
 
     It fetches the files of --stdout and --stderr that tasks could not write themselves, and exits with 74 if some are
     lost. If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
     """
     deadline = time.monotonic() + for_s if for_s else None
-    waiting, failed = list(ids), False
-    is_whole, fetched_s = True, dict.fromkeys(ids, time.monotonic())
+
+    async def find(client: Client) -> list[Row]:
+        return [await latest_run(client, await find_job(client, word)) for word in ids]
+
+    words = {job["framework_id"]: word for job, word in zip(cluster.call(find), ids, strict=True)}
+    waiting, failed = list(words), False
+    is_whole, fetched_s = True, dict.fromkeys(words, time.monotonic())
     missed: set[str] = set()
     pause_s = 0.05
     with activity("waiting") as shown:
         while waiting:
             for framework_id in list(waiting):
-                rows = cluster.query("frameworks", {"framework_id": framework_id})
-                if not rows:
-                    fail(f"there is no framework {framework_id!r}, or it ended too long ago to be remembered")
+                job = cluster.call(partial(find_job, word=framework_id))
                 if framework_id == waiting[0]:
                     more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
-                    progress = progress_of(rows[0])
-                    shown.text = f"{rows[0]['name']}{more}: {progress or 'waiting'}"
+                    progress = progress_of(job)
+                    shown.text = f"{job['name']}{more}: {progress or 'waiting'}"
                     shown.fraction = getattr(progress, "fraction", None)
-                has_ended = rows[0]["state"] == "removed"
-                if OUTPUT_LABEL in rows[0]["labels"] and (
-                    has_ended or time.monotonic() - fetched_s[framework_id] > FETCH_S
+                if OUTPUT_LABEL in job["labels"] and (
+                    has_ended(job) or time.monotonic() - fetched_s[framework_id] > FETCH_S
                 ):
                     from .submission.output_files import fetch
 
-                    is_whole &= cluster.call(partial(fetch, batch=rows[0], output_dir=output_dir))
+                    is_whole &= cluster.call(partial(fetch, batch=job, output_dir=output_dir))
                     fetched_s[framework_id] = time.monotonic()
-                if has_ended:
+                if has_ended(job):
                     waiting.remove(framework_id)
-                    outcome = rows[0].get("outcome") or "ended without saying how"
+                    outcome = CANCELLED if job["outcome"] in ("", "removed") else job["outcome"]
                     failed = failed or outcome != "finished"
-                    say(f"{framework_id} {outcome}")
-                elif away_s(rows[0]) < REPORT_AWAY_S:
+                    say(f"{words[framework_id]} {outcome}")
+                elif away_s(job) < REPORT_AWAY_S:
                     missed.discard(framework_id)
                 elif framework_id not in missed:
                     missed.add(framework_id)
-                    note(f"mesos-actor: {away_text(rows[0])}")
+                    note(f"mesos-actor: {away_text(job)}")
             if waiting and deadline is not None and time.monotonic() > deadline:
-                fail(f"still running after {for_s:g} s: {', '.join(waiting)}", Exit.NOT_YET)
+                fail(f"still running after {for_s:g} s: {', '.join(map(words.__getitem__, waiting))}", Exit.NOT_YET)
             if waiting:
                 time.sleep(pause_s)
                 pause_s = min(1.0, pause_s * 1.5)
     raise SystemExit(Exit.FAILED if failed else Exit.DONE if is_whole else Exit.OUTPUT_LOST)
 
 
+def cancel(
+    names: Annotated[list[str], typer.Argument(metavar="JOB…", help="Names, numbers or ids; or instances: render.7.")],
+    cluster: Connection = CLUSTER,
+) -> None:
+    """End jobs for good, with their tasks; a cron job, with its runs. Their output stays for `logs`.
+
+    A cancelled instance of a batch is not run again, and fails nothing.
+    """
+
+    async def find(client: Client) -> list[Target]:
+        return [await resolve(client, name) for name in names]
+
+    for target in cluster.call(find):  # a misspelt name ends nothing
+        job = target.job
+        if has_ended(job):
+            print(printable(f"{label(job)} has ended already: {state_of(job)}"))
+        elif target.part:
+            _cancel_instance(cluster, target)
+        else:
+            _cancel_job(cluster, job)
+            print(printable(f"{label(job)} is cancelled"))
+
+
+def _cancel_job(cluster: Connection, job: Row) -> None:
+    if kind_of(job) == "service" and job["state"] == "active":
+        # Its scheduler takes the copies out of service first. If it will not or cannot, the leader ends them.
+        with contextlib.suppress(InvalidInput, Unavailable):
+            instruct(cluster, job["framework_id"], {"do": "remove"})
+            return
+    cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
+    for run in cluster.call(partial(runs_of, cron_job=job)) if kind_of(job) == "cron" else ():
+        if not has_ended(run):
+            cluster.order(Teardown(run["framework_id"], new_id(), CANCELLED))
+
+
+def _cancel_instance(cluster: Connection, target: Target) -> None:
+    job = target.job
+    if kind_of(job) != "batch":
+        fail(
+            f"{target.part} is a task of {label(job)}, which is not a batch; end the task with: mesos-actor kill "
+            f"{target.part}, or the job with: mesos-actor cancel {job['number']}",
+            Exit.WRONG_USE,
+        )
+    shown = instruct(cluster, job["framework_id"], {"do": "cancel", "task": target.part})
+    told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
+    print(f"{shown['instance']} {told.get(shown['state'], 'has ended already')}")
+
+
 def kill(
-    task: Annotated[str, typer.Argument(help="The task's id.")],
-    framework: Annotated[str, typer.Option(help="Its framework, when two have a task of this id.")] = "",
+    task: Annotated[str, typer.Argument(metavar="TASK", help="A task's id, or an instance or a copy: web.0.")],
+    job: OfJob = "",
     for_good: Annotated[
         bool,
         typer.Option(
             "--for-good",
-            help="Its batch does not run it again, and takes it for done. Of one that waits: give its --framework.",
+            help="Its batch does not run it again, and takes it for done. Of one that waits: give its --job.",
         ),
     ] = False,
     grace: Annotated[float | None, seconds_option("From TERM to KILL; by default the task's own.", 0)] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """End one task, whatever its framework wants. The framework is told and may start another.
+    """End one task. Its job is told, and may start another; to end a job, use cancel.
 
     A batch runs it again. With --for-good it does not: the instance counts as done and fails nothing; what waits for it
     by index is not run either.
     """
+    if for_good and grace is not None:
+        raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
+    target = cluster.call(lambda client: resolve(client, task, job))
+    if not target.part:
+        fail(
+            f"{task!r} is a job; end it with: mesos-actor cancel {task}; or see: mesos-actor tasks {task}",
+            Exit.WRONG_USE,
+        )
     if for_good:
-        if grace is not None:
-            raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
-        _cancel(task, framework, cluster)
+        _cancel_instance(cluster, target)
         return
-    message = KillByOperator(
-        operation_id=new_id(),
-        task_id=TaskId(task),
-        framework_id=FrameworkId(framework),
-        grace_ms=-1 if grace is None else round(grace * 1000),
+    found = cluster.call(lambda client: find_task(client, target.part, target.job["framework_id"], must_run=True))
+    grace_ms = -1 if grace is None else round(grace * 1000)
+    cluster.order(
+        KillByOperator(new_id(), task_id=found["task_id"], framework_id=found["framework_id"], grace_ms=grace_ms)
     )
-    cluster.order(message)
-    print(f"killing {task}")
-
-
-def _cancel(task: str, framework: str, cluster: Connection) -> None:
-    """Ask the task's batch to cancel the instance permanently."""
-    if not framework:
-        rows = cluster.query("tasks", {"task_id": task})
-        frameworks = sorted({row["framework_id"] for row in rows})
-        if len(frameworks) != 1:
-            found = f"frameworks {', '.join(frameworks)} have" if frameworks else "no framework has started"
-            fail(f"{found} a task {task!r}; name the one that is meant with --framework")
-        (framework,) = frameworks
-    shown = instruct(cluster, framework, {"do": "cancel", "task": task})
-    told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
-    print(f"{shown['instance']} {told.get(shown['state'], 'has ended already')}")
+    print(printable(f"killing {found['task_id']}"))
 
 
 def teardown(
-    framework: Annotated[str, typer.Argument(help="The framework's id, or its name if no other has it.")],
+    framework: Annotated[str, typer.Argument(help="The framework's id, number or name.")],
     cluster: Connection = CLUSTER,
 ) -> None:
-    """End a framework: its tasks are killed and it may not come back."""
-    framework = framework_id_of(cluster, framework)
-    message = Teardown(framework_id=FrameworkId(framework), operation_id=new_id(), outcome="cancelled")
-    cluster.order(message)
+    """End a framework at once: its tasks are killed and it may not come back."""
+    framework = job_id(cluster, framework)
+    cluster.order(Teardown(FrameworkId(framework), new_id(), CANCELLED))
     print(f"{framework} is torn down")

@@ -42,6 +42,11 @@ def duration(seconds: float) -> str:
     return Quantity(f"{whole}s", seconds)
 
 
+def cpu_time(ms: int | None) -> str:
+    """Return a CPU time: `0.4s`, `3m20s`. None is empty."""
+    return "" if ms is None else duration(ms / 1_000) if ms >= 60_000 else Quantity(f"{ms / 1_000:.1f}s", ms / 1_000)
+
+
 def age(us: int) -> str:
     """Return how long ago a time (microseconds since 1970) was, as `duration` does; `-` for 0."""
     return duration(time.time() - us / 1_000_000) if us else "-"

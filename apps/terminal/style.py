@@ -12,7 +12,7 @@ _WORDS = {
     YELLOW: "disconnected recovering staging starting killing pending waiting cordoned draining drained scheduled "
     "suspended removing candidate degraded updating warning needs overridden",
     GREEN: "active running leader follower ready healthy ok applied",
-    DIM: "finished removed killed gone gone_by_operator",
+    DIM: "finished cancelled removed killed gone gone_by_operator",
 }
 COLOUR_OF = {word: colour for colour, words in _WORDS.items() for word in words.split()}
 """The colour of each word for a state."""

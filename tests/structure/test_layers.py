@@ -53,6 +53,7 @@ PURE_STANDARD_LIBRARY = {
     "operator",
     "random",  # for the type `random.Random` alone: see the test of it
     "re",
+    "shlex",
     "stat",  # constants and formatting only
     "string",
     "textwrap",

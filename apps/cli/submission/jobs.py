@@ -20,7 +20,7 @@ from ....runtime import client
 from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
-from ..output import fail, note
+from ..output import note
 from ..views.tables import away_text
 
 if TYPE_CHECKING:
@@ -48,19 +48,6 @@ def named(cluster: Connection, name: str) -> list[Row]:
     short = name.rpartition(".")[0]
     rows = [row for row in live(short) if qualified_name(short, row["roles"]) == name] if short else []
     return rows or live(name)
-
-
-def the_only(kind: str, name: str, found: Sequence[Mapping[str, Any]]) -> Mapping[str, Any]:
-    """Return the one job among those `found` for this name. Exits if there is none, or several."""
-    if not found:
-        fail(f"there is no {kind} {name!r}; see: mesos-actor {kind.split()[0]} list")
-    if len(found) == 1:
-        return found[0]
-    names = sorted({qualified_name(row["name"], row["roles"]) for row in found})
-    if len(names) == len(found):
-        fail(f"there are {len(found)} {kind}s {name!r}; name one of: {', '.join(names)}")
-    ids = ", ".join(row["framework_id"] for row in found)
-    fail(f"there are {len(found)} {kind}s {name!r}: {ids}; end all but one of them with: mesos-actor teardown ID")
 
 
 def submit(cluster: Connection, submission: Submission, operation_id: str = "") -> str:

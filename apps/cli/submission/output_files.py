@@ -23,12 +23,12 @@ from ....features.jobs.batch.output_names import DISCARD, output_files, pattern_
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import BatchSpec
 from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
-from ....protocol.messages.history import QueryHistory
 from ....protocol.messages.values import OutputFile
 from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client, Row, new_id
 from ....runtime.connection import Connection
 from ..file_transfer import copy_files
+from ..names import Target, tasks_of
 from ..output import note
 from . import jobs
 from .jobs import AGAIN_LABEL, OUTPUT_LABEL
@@ -106,7 +106,7 @@ async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
 async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> bool:
     framework_id, has_ended = batch["framework_id"], batch["state"] == "removed"
     plan = _plan_of(batch)
-    files, unknown = _files_of(plan, framework_id, await _tasks_of(client, framework_id, has_ended))
+    files, unknown = _files_of(plan, framework_id, await _tasks_of(client, batch))
     problems: list[str] = []
     if unknown and batch.get("outcome") == "finished":
         problems.append(f"the cluster remembers no task of {unknown} instances; were they cancelled?")
@@ -157,21 +157,11 @@ def _plan_of(batch: Row) -> Plan:
     raise InvalidInput(f"{batch['framework_id']}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs")
 
 
-async def _tasks_of(client: Client, framework_id: str, has_ended: bool) -> list[Row]:
+async def _tasks_of(client: Client, batch: Row) -> list[Row]:
     """Return the batch's tasks; before its end, the finished ones. The history has those that the leader forgot."""
-    match = {"framework_id": framework_id} | ({} if has_ended else {"state": "FINISHED"})
-    tasks = {row["task_id"]: row for row in await client.query("tasks", match)}
-    if has_ended:
-        addresses = {row["agent_id"]: row["address"] for row in await client.query("agents")}
-        after = None
-        with contextlib.suppress(InvalidInput):  # the masters record no history
-            while after != "":
-                rows, after = await client.page(QueryHistory(new_id(), "tasks", match, after=after or ""))
-                for row in rows:
-                    where = {"container_id": row["run_id"], "agent_address": addresses.get(row["agent_id"], "")}
-                    if not tasks.get(row["task_id"], {}).get("container_id"):
-                        tasks[row["task_id"]] = row | where
-    return list(tasks.values())
+    if batch["state"] == "removed":
+        return await tasks_of(client, Target(batch))
+    return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
 
 
 def _files_of(plan: Plan, framework_id: str, tasks: list[Row]) -> tuple[list[tuple[Row, OutputFile]], int]:
@@ -205,7 +195,7 @@ def _receipts(marker: Path, framework_id: str) -> set[str] | None:
 
 
 def _ended_s(task: Row) -> float:
-    return int(task.get("updated_us") or task["ended_us"] or task["launched_us"]) / 1e6
+    return int(task["updated_us"]) / 1e6
 
 
 def _is_newer(path: Path, task: Row, marker: Path) -> bool:

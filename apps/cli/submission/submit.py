@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -10,13 +11,17 @@ import typer
 
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.errors import InvalidInput, NotFound
+from ....protocol.ids import FrameworkId, id_error, id_number
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
 from ....runtime.connection import Connection
+from ..names import job_id
 from ..options import AFTER_DASHES, SLOWEST_CLUSTER
+from ..output import note
 from . import advice, jobs
 from . import local_files as spec_files
 from .job_file import JobFile
@@ -120,6 +125,13 @@ def _batch_in(cluster: Connection, source: JobFile) -> Any:
     return source.data
 
 
+def _with_id(cluster: Connection, after: str) -> str:
+    name, condition = parse_dependency(after, "--after")
+    if condition == SAME_INDEX or id_error(name):
+        return after  # refused with the rest of the spec, without a question to the cluster
+    return f"{job_id(cluster, name)}:{condition}"
+
+
 @with_task_options
 def submit(
     ctx: typer.Context,
@@ -135,14 +147,14 @@ def submit(
     after: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="ID[:failed|:ended]",
+            metavar="JOB[:failed|:ended]",
             help="Begin when this other batch has finished, has failed, or has ended in any way; may be repeated.",
         ),
     ] = None,
     again: Annotated[
         str,
         typer.Option(
-            metavar="ID",
+            metavar="JOB",
             help="Submit a batch anew that has ended, and run only what has not finished. With --mem 4GiB it has more "
             "memory, with --uri part.sh a mended file.",
         ),
@@ -159,8 +171,8 @@ def submit(
       mesos-actor submit --uri part.sh --instances 100 --max-running 10 -- ./part.sh
       mesos-actor submit --cwd "$PWD" --each --max-failures 5 -- gzip ::: "${files[@]}"
       mesos-actor submit - < commands.txt        one a line
-      mesos-actor submit --after ID --uri report.sh -- ./report.sh
-      mesos-actor submit --again ID
+      mesos-actor submit --after JOB --uri report.sh -- ./report.sh
+      mesos-actor submit --again JOB
       mesos-actor submit jobs.toml        with jobs.toml:
         name = "count"
         [[task]]
@@ -175,7 +187,7 @@ def submit(
     """
     by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
     if bool(again) + (by_options or len(words or []) == 1) != 1:
-        raise typer.BadParameter("give one FILE, or a command after --, or --again ID")
+        raise typer.BadParameter("give one FILE, or a command after --, or --again JOB")
     raw = b""
     if words == [FROM_INPUT] and not by_options:
         raw = spec_files.read_file(Path(FROM_INPUT))
@@ -183,13 +195,14 @@ def submit(
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
     predecessor = ""
     if again:
-        data, predecessor = rest_of(cluster, again, with_local_files(changed_fields(ctx, given)))
+        changes = with_local_files(changed_fields(ctx, given))
+        data, predecessor = rest_of(cluster, job_id(cluster, again), changes)
     elif by_options:
         data = with_local_files(given(words or []))
     else:
         refuse_task_options(ctx, given)
         data = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
-    if after:
+    if after := [_with_id(cluster, text) for text in after or ()]:
         data = {**data, "after": after if again else [*data.get("after", []), *after]}
     try:
         spec = batch_spec(data)
@@ -200,4 +213,7 @@ def submit(
     advice.warn(cluster, spec.name, spec.role, spec.task, bool(by_options))
     submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
-    print(submit_batch(cluster, spec, submission, again and f"again-{predecessor}"))
+    print(submitted := submit_batch(cluster, spec, submission, again and f"again-{predecessor}"), flush=True)
+    if sys.stdout.isatty():
+        number = id_number(FrameworkId(submitted))
+        note(f"{spec.name} is job {number}; follow it with: mesos-actor logs -f {number}")

@@ -27,7 +27,7 @@ def away_text(framework: Row) -> str:
     framework_id, job = framework["framework_id"], framework["job"]
     what = f"{job['kind']} {framework['name']} ({framework_id}): its scheduler"
     if not job["complete"]:
-        fix = f"mesos-actor teardown {framework_id}"
+        fix = f"mesos-actor cancel {framework_id}"
         return f"{what} waits for the rest of the submission; if that was interrupted, remove the job with: {fix}"
     failure = f"; its last failure: {job['problem']}" if job["problem"] else ""
     return f"{what} is being started by the leading master{failure}"

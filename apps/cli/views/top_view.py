@@ -17,7 +17,7 @@ from ....runtime.client import Client, Row, new_id
 from ....runtime.loop_signals import loop_signals
 from ....runtime.progress import activity
 from ...terminal import screen
-from ...terminal.cells import Quantity, duration, size, usage
+from ...terminal.cells import Quantity, cpu_time, size, usage
 from ...terminal.style import PLAIN, YELLOW, Style
 from ...terminal.table import Column, View
 
@@ -35,18 +35,14 @@ def _limit(row: Mapping[str, Any]) -> str:
     return usage("mem", row["rss_bytes"] / 2**20, limit / 2**20) if limit else ""
 
 
-def _cpu_time(ms: int) -> str:
-    return duration(ms / 1_000) if ms >= 60_000 else Quantity(f"{ms / 1_000:.1f}s", ms / 1_000)
-
-
 COLUMNS = (
     Column("TASK", lambda row: row["task_id"] or f"executor {row['executor_id']}"),
     Column("CPU %", _cpu, right=True),
-    Column("CPU TIME", lambda row: _cpu_time(row["cpu_time_ms"]), right=True, optional=1),
+    Column("CPU TIME", lambda row: cpu_time(row["cpu_time_ms"]), right=True, optional=1),
     Column("MEM", lambda row: size(row["rss_bytes"]) if "rss_bytes" in row else "", right=True),
     Column("LIMIT", _limit, right=True, optional=3),
     Column("PEAK", lambda row: size(peak) if (peak := row.get("memory_peak_bytes")) else "", right=True, optional=4),
-    Column("THROTTLED", lambda row: _cpu_time(ms) if (ms := row.get("throttled_ms")) else "", right=True, optional=4),
+    Column("THROTTLED", lambda row: cpu_time(ms) if (ms := row.get("throttled_ms")) else "", right=True, optional=4),
     Column("PROCESSES", "processes", right=True, optional=3),
     Column("JOB", "framework_name", optional=1),
     Column("HOST", "hostname"),
@@ -68,7 +64,7 @@ class Sample(NamedTuple):
         return [title, *notice, *(view or View()).lines(self.rows, COLUMNS, style)]
 
 
-async def _usage(client: Client, agent: Row) -> list[Row] | None:
+async def read_usage(client: Client, agent: Row) -> list[Row] | None:
     """All pages of an agent's usage; None if the agent does not answer."""
     rows: list[Row] = []
     after = ""
@@ -99,7 +95,7 @@ async def take_sample(client: Client, before: Sequence[Row] = ()) -> Sample:
     """Query all agents. Raises Unavailable if no master answers."""
     agents = [row for row in await client.query("agents") if row["state"] != "gone"]
     with activity(f"asking {len(agents)} agents"):
-        answers = await asyncio.gather(*(_usage(client, agent) for agent in agents))
+        answers = await asyncio.gather(*(read_usage(client, agent) for agent in agents))
     silent = sorted(agent["hostname"] for agent, rows in zip(agents, answers, strict=True) if rows is None)
     names = ", ".join(silent[:MAX_SILENT]) + (", …" if len(silent) > MAX_SILENT else "")
     notice = f"without what runs on agents that do not answer: {names}" if silent else ""

@@ -14,7 +14,7 @@ from ....protocol.ids import FrameworkId, TaskId
 from ....protocol.messages.clients import KillByOperator
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.task_state import TaskState
-from ....runtime.agent_client import send_signal
+from ....runtime.agent_client import read_task, send_signal
 from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
@@ -67,7 +67,13 @@ class DetachedJobs:
 
     def signal(self, task_id: str, number: int) -> Future[None]:
         """Send a signal to a task's command, at most once. The future raises NotFound if the task does not run."""
-        return self._call(lambda client: send_signal(client, task_id, self.framework_id, int(number)))
+
+        async def ask(client: Client) -> None:
+            if (task := await read_task(client, task_id, self.framework_id)) is None:
+                raise NotFound(f"there is no task {task_id!r}; see: mesos-actor tasks")
+            await send_signal(client, task, int(number))
+
+        return self._call(ask)
 
     def kill(self, task_id: str) -> Future[None]:
         """End a task after its grace period. The future completes when its agent has the order, or raises NotFound."""

@@ -233,9 +233,11 @@ def _calendar(seconds: str) -> dict[str, str]:
 
 
 _TASK_NAMES = ("task_id", "name", "framework_id", "framework_name", "principal", "role", "user", "hostname", "reason")
+_NUMBER = "CAST(CAST(substr(framework_id, instr(framework_id, '-') + 1) AS INTEGER) AS TEXT)"
+"""As `ids.id_number`."""
 DIMENSIONS: dict[str, dict[str, str]] = {
     "tasks": {**{name: name for name in _TASK_NAMES}, "state": _STATE, **_calendar("launched_us / 1000000")},
-    "frameworks": {name: name for name in ("framework_id", "name", "kind", "principal", "role")},
+    "frameworks": {**{name: name for name in ("framework_id", "name", "kind", "principal", "role")}, "number": _NUMBER},
     "usage": {**{name: name for name in ("principal", "role", "hostname")}, **_calendar("day * 86400")},
 }
 """Table -> the names by which it can be filtered and grouped, and their expressions."""

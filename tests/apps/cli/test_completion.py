@@ -25,7 +25,7 @@ ROWS: dict[str, list[dict[str, Any]]] = {
 @pytest.mark.parametrize(
     ("words", "offered"),
     [
-        ("logs|w", "web.0.1 work.0"),
+        ("logs|w", "web web.0.1 work.0"),
         ("files|ls|o", "other"),
         ("drain|", "h1"),
         ("tasks|--host|=", "h1"),

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import typer
 
-from mesos_actor.apps.cli.app import application, run
+from mesos_actor.apps.cli.app import GROUPS, application, run
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit, exit_of_error, exit_of_task
 from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, Unavailable
 
@@ -27,7 +27,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "volume create": ("name", "--host", "host", "--role", "eng", "--size", "1"),
     "volume resize": ("name", "--size", "1"),
     "volume destroy": ("name",),
-    "attach": ("task",),
+    **dict.fromkeys(("attach", "cancel", "show"), ("task",)),
     "signal": ("task", "HUP"),
     "actors stop": ("name",),
     "cron apply": ("@cron",),
@@ -67,7 +67,8 @@ FILES = {
 def commands(command: Any, path: tuple[str, ...] = ()) -> Iterator[str]:
     """The commands that ask masters, except `dns`: a server stays up while the cluster is away."""
     for name, inner in getattr(command, "commands", {}).items():
-        yield from commands(inner, (*path, name))
+        if path or name not in GROUPS:  # their members are there by themselves too
+            yield from commands(inner, (*path, name))
     if path not in ((), ("dns",)) and any(parameter.name == "timeout_s" for parameter in command.params):
         yield " ".join(path)
 

@@ -140,7 +140,7 @@ def test_only_some_instances_run() -> None:
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        (["submit"], "give one FILE, or a command after --, or --again ID"),
+        (["submit"], "give one FILE, or a command after --, or --again JOB"),
         (["submit", "a.toml", "b.toml"], "give one FILE"),
         (["submit", "--again", "x", "--", "true"], "give one FILE"),
         (["submit", "a.toml", "--max-running", "3"], "--max-running is for a command after --"),

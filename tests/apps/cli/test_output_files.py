@@ -20,8 +20,9 @@ END_US = 4_000_000_000 * 10**6
 
 
 def task(task_id: str, state: str = "FINISHED") -> Row:
+    times = {"launched_us": 1, "updated_us": END_US}
     where = {"agent_id": "a", "agent_address": "tcp://a:1/agent", "hostname": "h", "container_id": "c"}
-    return {"task_id": task_id, "framework_id": "f", "state": state, "reason": "", "updated_us": END_US, **where}
+    return {"task_id": task_id, "framework_id": "f", "state": state, "reason": "", **times, **where}
 
 
 class Cluster:
@@ -41,10 +42,11 @@ class Cluster:
     async def query(self, what: str, match: object = None) -> list[Row]:
         if what == "frameworks":
             return self.frameworks
-        return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent"}]
+        return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent", "state": "active"}]
 
     async def page(self, query: object) -> tuple[list[Row], str]:
-        return [row | {"run_id": "c"} for row in self.forgotten], ""
+        held = {"cpus_milli": 0, "mem_bytes": 0, "gpus_milli": 0}
+        return [row | held | {"run_id": "c", "seen_us": row["updated_us"]} for row in self.forgotten], ""
 
     async def copy(self, sandbox: Any, paths: object, target: Path, mode: int) -> int:
         self.copied.append(sandbox.task_id)

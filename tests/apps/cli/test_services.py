@@ -90,7 +90,7 @@ def test_a_copy_that_is_not_there_is_explained() -> None:
     assert "web: 2 of 3 copies wait for a host" in why_blocked(updating(behind=0, missing=2))
     assert "mesos-actor why c-0000" in why_blocked(updating(behind=0, missing=2))
     told = why_blocked(updating(behind=0) | {"copies": [again, failed]})
-    assert told.startswith("web: copy 1 has ended 7 times in a row; see: mesos-actor logs --stderr web.1.7.")
+    assert told.startswith("web: copy 1 has ended 7 times in a row; see: mesos-actor logs web.1.7.")
     assert "service retry web" in told
     assert why_blocked(updating(behind=0) | {"copies": [again]}) == ""
     assert why_blocked(row(state="disconnected", away="take it up")) == "take it up"
@@ -131,7 +131,7 @@ def test_a_service_whose_last_copies_end_is_shown_to_be_removed(
     with pytest.raises(SystemExit):
         app.run(["service", "list"])
 
-    assert capsys.readouterr().out.splitlines()[1].split()[:3] == ["web", "c-0000", "removing"]
+    assert capsys.readouterr().out.splitlines()[1].split()[:3] == ["web", "0", "removing"]
 
 
 @pytest.mark.parametrize("answer", [b"{}", b"[]", b"\xff", b'{"name": "x", "copies": [1]}', b'{"copies": []}'])

@@ -129,11 +129,13 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
 # -- help
 
 
-def test_help_names_every_command(cli) -> None:  # type: ignore[no-untyped-def]
+def test_help_fits_one_screen_and_leads_to_every_command(cli) -> None:  # type: ignore[no-untyped-def]
     ended = cli("--help")
 
     assert ended.status == 0
-    assert [name for name in COMMANDS if f"\n  {name} " not in ended.out] == []
+    assert len(ended.out.splitlines()) <= 32
+    pages = ended.out + "".join(cli(group, "--help").out for group in app.GROUPS)
+    assert {name for name in app.COMMANDS if f"\n  {name} " not in pages} == {"agents", "tasks"}  # hosts, task list
     assert cli().out == ended.out
 
 
@@ -216,7 +218,7 @@ WRONG = [
     (["kill", "--grace", "-3", "t"], "'-3' is not a duration"),
     (["wait", "--for", "long", "x"], "'long' is not a duration"),
     (["run", "--cpus", "0", "--mem", "0", "--", "true"], "a task needs some"),
-    (["submit"], "give one FILE, or a command after --, or --again ID"),
+    (["submit"], "give one FILE, or a command after --, or --again JOB"),
     (["submit", "/no/such/file"], "/no/such/file: No such file or directory"),
     (["service", "scale", "web", "-1"], "-1"),
     (["service", "scale", "web", "many"], "many"),
@@ -310,12 +312,12 @@ def test_nobody_answers(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped
 @pytest.mark.parametrize(
     ("arguments", "field"),
     [
-        (("logs", "\udcff"), "task_id"),
+        (("logs", "\udcff"), "framework_id"),
         (("logs", "--framework", "\udcff", "t"), "framework_id"),
         (("wait", "\udcff"), "framework_id"),
-        (("kill", "\udcff"), "task_id"),
+        (("kill", "\udcff"), "framework_id"),
         (("tasks", "--agent", "\udcff"), "agent_id"),
-        (("service", "remove", "\udcff"), "name"),
+        (("service", "remove", "\udcff"), "framework_id"),
     ],
 )
 def test_a_question_that_cannot_be_asked_blames_nobody_else(cli, tmp_path: Path, arguments, field) -> None:  # type: ignore[no-untyped-def]
@@ -388,9 +390,10 @@ def test_status_skips_the_parser_only_where_that_changes_nothing(
 
 def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.setenv("COLUMNS", "80")
-    lines = [line.split(maxsplit=1) for line in cli("--help").out.splitlines()]
+    pages = [cli(*words, "--help").out for words in ((), *zip(app.GROUPS))]
+    lines = [line.split(maxsplit=1)[1:] for page in pages for line in page.splitlines()]
 
-    assert [name for name, entry in app.COMMANDS.items() if [name, entry.summary] not in lines] == []
+    assert [name for name, entry in app.COMMANDS.items() if [entry.summary] not in lines] == []
 
 
 def test_the_package_loads_the_names_that_type_checkers_see() -> None:

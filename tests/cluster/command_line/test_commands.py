@@ -55,7 +55,7 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     truncated = errors.ended()
     assert (truncated.out, "has truncated its stderr" in truncated.err) == ("wrong\nno\n", True)
     shared.until_task("look.0", "FINISHED")
-    assert shared.ok("logs", "--tail", "4", "look.0") == "two\n"
+    assert shared.ok("logs", "--tail", "1", "look.0") == "two\n"
     steps = shared.json("why", "look.0")[0]["history"]
     assert [step["state"] for step in steps] == ["STAGING", "RUNNING", "FINISHED"]
     assert "is FINISHED on h" in shared.ok("why", "look.0")
@@ -86,13 +86,15 @@ def test_kill_ends_a_task_and_its_batch_runs_it_again_without_a_retry(shared: Cl
 
 def test_a_name_that_is_not_there_is_status_1_and_one_line_whatever_is_wanted_of_it(shared: Cluster) -> None:
     for line, words in {
-        **dict.fromkeys(("kill no", "why no", "teardown no", "gone no", "wait no", "submit --again no"), ""),
-        "logs no": "there is no task 'no'",
-        "tasks --agent no": "mesos-actor: there is no agent 'no'; see: mesos-actor agents\n",
-        "tasks --framework no": "mesos-actor: there is no framework 'no'; see: mesos-actor frameworks\n",
-        "offers --framework no": "mesos-actor: there is no framework 'no'; see: mesos-actor frameworks\n",
-        "service remove no": "there is no service 'no'",
-        "service scale no 3": "there is no service 'no'",
+        **dict.fromkeys(
+            ("kill nosuch", "why nosuch", "teardown nosuch", "gone nosuch", "wait nosuch", "submit --again nosuch"), ""
+        ),
+        "logs nosuch": "there is no job or task 'nosuch'",
+        "tasks --agent nosuch": "mesos-actor: there is no agent 'nosuch'; see: mesos-actor hosts\n",
+        "tasks --framework nosuch": "mesos-actor: there is no job 'nosuch'; see: mesos-actor jobs --all\n",
+        "offers --framework nosuch": "mesos-actor: there is no job 'nosuch'; see: mesos-actor jobs --all\n",
+        "service remove nosuch": "there is no service 'nosuch'",
+        "service scale nosuch 3": "there is no service 'nosuch'",
     }.items():
         ended = shared.cli(*line.split())
         assert (ended.status, ended.out, len(ended.err.splitlines()), words in ended.err) == (1, "", 1, True), (

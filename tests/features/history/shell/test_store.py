@@ -157,3 +157,16 @@ def test_a_full_store_without_ended_tasks_gives_up_other_rows(db: sqlite3.Connec
         pass
 
     assert store.size_bytes <= max_bytes
+
+
+@pytest.mark.parametrize(("roles", "seen"), [(None, "abc"), ((), "a"), (("r",), "ab"), (("*",), "a")])
+def test_a_command_is_shown_only_to_those_who_may_read_its_job(
+    db: sqlite3.Connection, roles: tuple[str, ...] | None, seen: str
+) -> None:
+    owners = {"a": ("ann", "*"), "b": ("bob", "r/x"), "c": ("cat", "*")}
+    rows = [task(ord(name), command=name, principal=owner, role=role) for name, (owner, role) in owners.items()]
+    HistoryStore(db, "s", 0).merge([HistoryRows(tuple(rows))])
+    request = ReadHistory(Address(""), QueryHistory(OperationId("q"), "tasks"), "ann", None, (), roles)
+
+    found = sorted(json.loads(row)["command"] for row in answer(db, request, 9 * DAY_US)[0])
+    assert (len(found), "".join(found)) == (3, seen)

@@ -1,0 +1,159 @@
+"""`mesos-actor logs`: the output of a task, or of all tasks of a job, straight from their hosts."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+from collections.abc import Mapping, Sequence
+from typing import Annotated
+
+import typer
+
+from ...features.jobs.summary import has_ended, instance_of, kind_of
+from ...protocol.errors import MesosActorError, Unavailable
+from ...protocol.task_state import TERMINAL
+from ...runtime.agent_client import SandboxClient, check_path
+from ...runtime.client import Client, Row
+from ...runtime.connection import Connection
+from .file_transfer import Filter, output_filter, read_pieces
+from .names import Target, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
+from .options import CLUSTER, JobOrTask, OfJob, Raw, whole
+from .output import note, printable
+
+MAX_FOLLOWED = 100
+"""Tasks that are followed at once. Further ones wait for their turn."""
+MAX_LINE_BYTES = 64 << 10
+"""A longer line is broken, so that a task without newlines cannot fill the memory."""
+LOOK_AGAIN_S = 0.5
+FAILURES = ("FAILED", "ERROR")
+
+
+def logs(
+    name: JobOrTask,
+    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on until the job or task has ended.")] = False,
+    failed: Annotated[bool, typer.Option("--failed", help="Only attempts that failed, also retried ones.")] = False,
+    tail: Annotated[
+        int | None,
+        typer.Option("--tail", "-n", metavar="LINES", help="Only each stream's last lines.", parser=whole(0)),
+    ] = None,
+    stdout: Annotated[bool, typer.Option("--stdout", help="Only standard output.")] = False,
+    stderr: Annotated[bool, typer.Option("--stderr", help="Only standard error, printed on standard output.")] = False,
+    file: Annotated[str, typer.Option(help="Another file in the sandbox instead, as a relative path.")] = "",
+    raw: Raw = False,
+    job: OfJob = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Print what a job or a task wrote, while it runs or afterwards: its standard output here, its errors on standard
+    error. Of a job it prints the latest attempt of every instance or copy, with the task's id before each line; of a
+    cron job, the latest run.
+
+    \b
+    Examples:
+      mesos-actor logs -f web
+      mesos-actor logs --failed --tail 20 render
+    """
+    check_path(file, "--file")
+    chosen = [path for path, is_given in (("stdout", stdout), ("stderr", stderr), (file, bool(file))) if is_given]
+    descriptors = dict.fromkeys(chosen, 1) or {"stdout": 1, "stderr": 2}
+
+    async def show(client: Client) -> bool:
+        target = await resolve(client, name, job)
+        target = Target(await latest_run(client, target.job), target.part)
+        async with output_filter(client, target.job["framework_id"], (1, 2), raw) as shown:
+            printer = _Printer(client, target, descriptors, shown, failed)
+            await (printer.follow(tail) if follow else printer.print_once(tail))
+        if not printer.has_printed and printer.is_complete and sys.stderr.isatty():
+            what = "has no failed task with output" if failed else "has written nothing"
+            note(f"mesos-actor: {target.part or label(target.job)} {what}")
+        return printer.is_complete
+
+    raise SystemExit(0 if cluster.call(show) else 1)
+
+
+class _Printer:
+    """Prints files of the target's sandboxes. `descriptors` says for each file where it goes."""
+
+    def __init__(
+        self, client: Client, target: Target, descriptors: Mapping[str, int], shown: Filter, only_failed: bool
+    ) -> None:
+        self._client, self._target, self._only_failed = client, target, only_failed
+        self._descriptors, self._shown = descriptors, shown
+        self._has_prefixes = False
+        #: The hosts that do not answer, so that each is waited for once.
+        self._silent: set[str] = set()
+        self.has_printed, self.is_complete = False, True
+
+    def _wanted(self, tasks: Sequence[Row]) -> list[Row]:
+        return [task for task in tasks if task["container_id"] and (task["state"] in FAILURES or not self._only_failed)]
+
+    async def print_once(self, tail: int | None) -> None:
+        """Print what there is, task after task. Raises NotFound if no task has started."""
+        tasks = await tasks_of(self._client, self._target)
+        if not tasks:
+            await chosen_tasks(self._client, self._target)
+        tasks = self._wanted(tasks if self._only_failed else latest_attempts(self._target, tasks))
+        self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
+        for task in tasks:
+            for path in self._descriptors:
+                await self._print(task, path, tail, follow=False)
+
+    async def follow(self, tail: int | None) -> None:
+        """Print what there is, and then all that the target's tasks write, also those that start later."""
+        client, target, job = self._client, self._target, self._target.job
+        tasks = await tasks_of(client, target)
+        is_one_task = any(task["task_id"] == target.part for task in tasks)
+        instances = max(len({instance_of(one["task_id"]) for one in tasks}), job.get("progress", {}).get("wanted", 2))
+        self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
+        wanted = tasks if self._only_failed else latest_attempts(target, tasks)
+        seen = {task["task_id"] for task in tasks} - {task["task_id"] for task in wanted}
+        turns, is_last = asyncio.Semaphore(MAX_FOLLOWED), has_ended(job)
+
+        async def follow_task(task: Row, tail: int | None) -> None:
+            async with turns:
+                await asyncio.gather(*(self._print(task, path, tail, follow=True) for path in self._descriptors))
+
+        following: set[asyncio.Task[None]] = set()
+        while True:
+            for task in self._wanted(tasks):
+                if task["task_id"] not in seen:
+                    seen.add(task["task_id"])
+                    following.add(asyncio.create_task(follow_task(task, tail)))
+            is_over = bool(target.part and tasks) and all(task["state"] in TERMINAL for task in tasks)
+            if is_last or (is_over and (is_one_task or kind_of(job) != "service")):
+                await asyncio.gather(*following)
+                return
+            await asyncio.sleep(LOOK_AGAIN_S)
+            following -= (done := {one for one in following if one.done()})
+            await asyncio.gather(*done)
+            is_last = has_ended(await find_job(client, job["framework_id"]))
+            tasks, tail = await tasks_of(client, target, 0 if is_last else None), None
+
+    async def _print(self, task: Row, path: str, tail: int | None, follow: bool) -> None:
+        """Print one file. If that fails, say why, and go on with the others."""
+        if task["agent_id"] in self._silent:
+            return
+        prefix, rest = f"[{printable(task['task_id'])}] ".encode() if self._has_prefixes else b"", b""
+        try:
+            sandbox = SandboxClient(self._client, task)
+            start = 0 if tail is None else await sandbox.start_of_last(path, tail)
+            async for piece in read_pieces(sandbox, path, start, follow):
+                if prefix:
+                    *lines, rest = (rest + piece).split(b"\n")
+                    lines, rest = ([*lines, rest], b"") if len(rest) > MAX_LINE_BYTES else (lines, rest)
+                    piece = b"".join(prefix + line + b"\n" for line in lines)
+                self._write(path, piece)
+        except MesosActorError as error:
+            if not prefix and not follow:
+                raise
+            self._silent |= {task["agent_id"]} if isinstance(error, Unavailable) else set()
+            self.is_complete = False
+            note(f"mesos-actor: {error}")
+        if rest:
+            self._write(path, prefix + rest + b"\n")
+
+    def _write(self, path: str, data: bytes) -> None:
+        descriptor = self._descriptors[path]
+        out = (sys.stdout if descriptor == 1 else sys.stderr).buffer
+        out.write(self._shown(descriptor, data))
+        out.flush()
+        self.has_printed |= bool(data)

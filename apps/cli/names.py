@@ -1,0 +1,246 @@
+"""What the word for a job or a task means, for every command that takes one.
+
+In this order, a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance or a
+copy, `web.0`; the id of an ended task; a job or a task that only the history remembers; the beginning of just one job's
+name or id, or of one task's id. Of several that have ended, it means the newest.
+"""
+
+from __future__ import annotations
+
+import difflib
+from collections.abc import Sequence
+from typing import Literal, NamedTuple
+
+from ...features.jobs.summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
+from ...protocol.access import qualified_name
+from ...protocol.errors import InvalidInput, NotFound, Unavailable
+from ...protocol.ids import id_number, is_sidecar
+from ...protocol.messages.history import QueryHistory
+from ...protocol.task_state import TERMINAL
+from ...runtime.client import Client, Row, new_id
+from ...runtime.connection import Connection
+from .output import note
+
+MAX_CHOICES = 8
+"""How many candidates an error lists."""
+
+
+class Target(NamedTuple):
+    """A job, as a row of the query `frameworks`; and a task's id or an instance in it, or "" for all of the job."""
+
+    job: Row
+    part: str = ""
+
+    def has(self, task: Row) -> bool:
+        """Whether one of the job's tasks is meant."""
+        return self.part in ("", task["task_id"], instance_of(task["task_id"]))
+
+
+def label(job: Row) -> str:
+    """Return how a message names a job: `count (12)`."""
+    return f"{job['name']} ({job['number']})"
+
+
+def _listed(names: Sequence[str]) -> str:
+    return ", ".join(names[:MAX_CHOICES]) + (", ..." if len(names) > MAX_CHOICES else "")
+
+
+async def read_history(
+    client: Client, table: Literal["tasks", "frameworks"], match: dict[str, str], most: int = 0
+) -> list[Row]:
+    """Return the newest `most` rows of the history (0: all); none if the cluster keeps no history, or cannot now."""
+    found: list[Row] = []
+    after = None
+    try:
+        while after != "" and not 0 < most <= len(found):
+            rows, after = await client.page(QueryHistory(new_id(), table, match, after=after or "", limit=most or 1000))
+            found += rows
+    except InvalidInput:
+        return []
+    except Unavailable as error:
+        note(f"mesos-actor: older jobs and tasks are left out, because the history cannot be read: {error}")
+    return found
+
+
+# -- jobs -----------------------------------------------------------------------------------------------------------
+
+
+def job_id(cluster: Connection, word: str) -> str:
+    """Return the id of the job that `word` means; "" for "". Raises like `find_job`."""
+    return word and str(cluster.call(lambda client: find_job(client, word))["framework_id"])
+
+
+async def find_job(client: Client, word: str, kind: str = "") -> Row:
+    """Return the job that `word` means, among those of `kind` if that is given. Raises NotFound if there is none, and
+    InvalidInput if it could mean several."""
+    for search in (_by_id, _by_name, _in_history, _by_prefix):
+        if found := [job for job in await search(client, word) if kind in ("", kind_of(job))]:
+            return the_only(word, found)
+    raise await _not_found(client, word, {"": "job", "cron": "cron job"}.get(kind, kind))
+
+
+async def find_live_job(client: Client, word: str, kind: str) -> Row:
+    """Like `find_job`, but raises NotFound for a job that has ended."""
+    if has_ended(job := await find_job(client, word, kind)):
+        raise NotFound(f"{label(job)} is {state_of(job)}; start it again with: mesos-actor {kind} apply FILE")
+    return job
+
+
+def the_only(word: str, jobs: Sequence[Row]) -> Row:
+    """Return the one live job among `jobs`, or else the newest. A cron job stands for its runs. Raises InvalidInput."""
+    ids = {job["framework_id"] for job in jobs if not has_ended(job)}
+    live = [job for job in jobs if job["framework_id"] in ids and job["labels"].get(CRON_LABEL) not in ids]
+    if len(live) < 2:
+        return live[0] if live else max(jobs, key=lambda job: int(job["number"]))
+    names = sorted({qualified_name(job["name"], job["roles"]) for job in live})
+    choices = names if len(names) == len(live) else [str(job["number"]) for job in live]
+    raise InvalidInput(f"{len(live)} jobs are named {word!r}; say which: {_listed(choices)}; see: mesos-actor jobs")
+
+
+async def _by_id(client: Client, word: str) -> list[Row]:
+    return await client.query("frameworks", {"number" if word.isdecimal() else "framework_id": word})
+
+
+async def _by_name(client: Client, word: str) -> list[Row]:
+    name = word.rpartition(".")[0]
+    found = await client.query("frameworks", {"name": name}) if name else []
+    found = [job for job in found if qualified_name(name, job["roles"]) == word]
+    return found or await client.query("frameworks", {"name": word})
+
+
+async def _in_history(client: Client, word: str) -> list[Row]:
+    for field in ("number" if word.isdecimal() else "framework_id", "name"):
+        # The history takes a comma for "or".
+        for row in await read_history(client, "frameworks", {field: word}, 1) if word and "," not in word else ():
+            known = {"number": id_number(row["framework_id"]), "roles": row["role"].split(), "state": "removed"}
+            return [row | known | {"labels": {"mesos-actor/kind": row["kind"]} if row["kind"] else {}}]
+    return []
+
+
+async def _by_prefix(client: Client, word: str) -> list[Row]:
+    if word.isdecimal() or not word:  # a number that is not known must not mean some other job
+        return []
+    jobs = await client.query("frameworks")
+    named = [job for job in jobs if job["name"].startswith(word)]
+    if len(names := sorted({job["name"] for job in named})) > 1:
+        raise InvalidInput(f"{word!r} is the beginning of several jobs' names; say which: {_listed(names)}")
+    if len(found := [job for job in jobs if job["framework_id"].startswith(word)]) > 1 and not named:
+        raise InvalidInput(f"{word!r} is the beginning of {len(found)} jobs' ids; give a number; see: mesos-actor jobs")
+    return named or found
+
+
+async def _not_found(client: Client, word: str, what: str) -> NotFound:
+    names = {job["name"] for job in await client.query("frameworks")} - {word}
+    near = "".join(f"did you mean {name!r}? Or " for name in difflib.get_close_matches(word, names, 1, 0.7))
+    return NotFound(f"there is no {what} {word!r}; {near}see: mesos-actor jobs --all")
+
+
+async def runs_of(client: Client, cron_job: Row) -> list[Row]:
+    """Return the batches that a cron job has started, oldest first."""
+    named = await client.query("frameworks", {"name": cron_job["name"]})
+    return [job for job in named if job["labels"].get(CRON_LABEL) == cron_job["framework_id"]]
+
+
+async def latest_run(client: Client, job: Row) -> Row:
+    """Return a cron job's latest run, and any other job itself. Raises NotFound before the first run."""
+    if kind_of(job) != "cron":
+        return job
+    if not (runs := await runs_of(client, job)):
+        raise NotFound(f"{label(job)} has not run yet; to run it now: mesos-actor cron trigger {job['number']}")
+    return runs[-1]
+
+
+# -- tasks ----------------------------------------------------------------------------------------------------------
+
+
+async def resolve(client: Client, word: str, job_word: str = "") -> Target:
+    """Return the job or the task that `word` means; with `job_word`, a task of that job. Raises like `find_job`."""
+    if job_word:
+        return Target(await latest_run(client, await find_job(client, job_word)), word)
+    if jobs := await _by_id(client, word):
+        return Target(jobs[0])
+    tasks = await client.query("tasks", {"task_id": word})
+    live = [task for task in tasks if task["state"] not in TERMINAL]
+    if len(live) > 1:
+        numbers = _listed([str(id_number(task["framework_id"])) for task in live])
+        raise InvalidInput(f"{len(live)} jobs have a task {word!r}; say which with --job: {numbers}")
+    if not live and (target := await _by_job_name(client, word, bool(tasks))):
+        return target
+    tasks = (
+        live or tasks or [row for row in await read_history(client, "tasks", {"task_id": word}, 1) if "," not in word]
+    )
+    if not tasks:
+        if jobs := await _in_history(client, word) or await _by_prefix(client, word):
+            return Target(the_only(word, jobs))
+        tasks = [task for task in await client.query("tasks") if word and task["task_id"].startswith(word)]
+        if len({task["task_id"] for task in tasks}) != 1:
+            raise await _not_found(client, word, "job or task")
+    task = max(tasks, key=lambda one: one["launched_us"])
+    return Target(await find_job(client, task["framework_id"]), task["task_id"])
+
+
+async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | None:
+    """The job with this name, or its instance `NAME.INDEX`, unless that is only known as a task of another job."""
+    if jobs := await _by_name(client, word):
+        return Target(the_only(word, jobs))
+    name, _, index = word.rpartition(".")
+    if not index.isdecimal() or not (jobs := await _by_name(client, name) or await _in_history(client, name)):
+        return None
+    job = await latest_run(client, the_only(name, jobs))
+    target = Target(job, f"{job['name']}.{index}")
+    return None if is_task_id and not await tasks_of(client, target) else target
+
+
+async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list[Row]:
+    """Return the target's tasks, oldest first, as rows of the query `tasks`; for a cron job, those of its latest run.
+
+    The `most` newest rows of the history (0: all; None: none) add tasks that the leader has forgotten, and fields.
+    """
+    match = {"framework_id": (await latest_run(client, target.job))["framework_id"]}
+    tasks: dict[str, Row] = {}
+    if most is not None and (past := await read_history(client, "tasks", match, most)):
+        addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
+        for row in reversed(past):
+            held = {"cpus": row["cpus_milli"] / 1e3, "mem": row["mem_bytes"] / 2**20, "gpus": row["gpus_milli"] / 1e3}
+            where = {"container_id": row["run_id"], "agent_address": addresses.get(row["agent_id"], "")}
+            tasks[row["task_id"]] = row | where | {"resources": held, "updated_us": row["seen_us"], "executor_id": ""}
+    for row in sorted(await client.query("tasks", match), key=lambda one: one["launched_us"]):
+        known = tasks.get(row["task_id"], {})
+        where = {field: row[field] or known.get(field, "") for field in ("container_id", "agent_address")}
+        tasks[row["task_id"]] = known | row | where
+    return sorted(filter(target.has, tasks.values()), key=lambda task: task["launched_us"])
+
+
+def latest_attempts(target: Target, tasks: Sequence[Row]) -> list[Row]:
+    """Return the task whose id was given, or else each instance's live tasks, or its last one."""
+    last = {instance_of(task["task_id"]): task for task in tasks}
+    return [task for task in tasks if task["task_id"] == target.part] or [
+        task for task in tasks if task["state"] not in TERMINAL or last[instance_of(task["task_id"])] is task
+    ]
+
+
+async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -> list[Row]:
+    """Return the tasks that a command on `target` is about, without sidecars unless one is named. Raises NotFound if
+    there are none, or with `must_run` if none is live."""
+    tasks = await tasks_of(client, target, None)
+    if not must_run and not any(task["task_id"] == target.part for task in tasks):
+        tasks = await tasks_of(client, target)
+    tasks = [task for task in tasks if target.part or not is_sidecar(task["task_id"])]
+    if found := [one for one in tasks if one["state"] not in TERMINAL] if must_run else latest_attempts(target, tasks):
+        return found
+    job = target.job
+    if target.part and tasks:
+        raise NotFound(f"task {tasks[-1]['task_id']!r} is {tasks[-1]['state']}; this command needs a running task")
+    if target.part:
+        raise NotFound(f"{label(job)} has started no task {target.part!r}; see: mesos-actor tasks {job['number']}")
+    none = "no running task" if must_run else "started no task"
+    raise NotFound(f"{label(job)} is {state_of(job)} and has {none}; see: mesos-actor why {job['number']}")
+
+
+async def find_task(client: Client, word: str, job_word: str = "", must_run: bool = False) -> Row:
+    """Return the one task that `word` means, which may be a job's only task. Raises NotFound, InvalidInput."""
+    tasks = await chosen_tasks(client, await resolve(client, word, job_word), must_run)
+    if len(tasks := [task for task in tasks if task["task_id"] == word] or tasks) > 1:
+        ids = _listed([task["task_id"] for task in tasks])
+        raise InvalidInput(f"{word!r} has {len(tasks)} tasks, and this command takes one; say which: {ids}")
+    return tasks[0]

@@ -1,0 +1,101 @@
+"""Every command finds a job or a task by each of its names, whether it runs, has ended, or is only in the history."""
+
+from __future__ import annotations
+
+import tomllib
+from pathlib import Path
+
+from tests.cluster.real_cluster import Cluster, gate, until
+
+BOTH = "echo out $MESOS_ACTOR_INDEX; echo err $MESOS_ACTOR_INDEX >&2"
+
+
+def job(cluster: Cluster, framework_id: str) -> dict[str, object]:
+    (row,) = [row for row in cluster.json("jobs") if row["framework_id"] == framework_id]
+    return dict(row)
+
+
+def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_the_tasks(
+    bare: Cluster, tmp_path: Path
+) -> None:
+    limits = ("MESOS_ACTOR_MASTER_MAX_COMPLETED_FRAMEWORKS", "MESOS_ACTOR_MASTER_MAX_COMPLETED_TASKS_PER_FRAMEWORK")
+    bare.start_master(env=dict.fromkeys(limits, "1"))
+    bare.start_agent()
+    framework_id = bare.batch("counted", shell=f"{BOTH}; echo $MESOS_ACTOR_INDEX > n", instances=2, max_running=1)
+    bare.ok("wait", "counted")
+    bare.ok("wait", bare.batch("later", shell="true", group="other"))
+    until(lambda: job(bare, framework_id).get("finished") == 2, "the history has the tasks")
+    assert bare.rows("tasks", framework_id=framework_id) == []
+
+    for word in (framework_id, framework_id[:-3], str(job(bare, framework_id)["number"]), "counted", "cou"):
+        logs = bare.cli("logs", word)
+        assert (logs.out, logs.err) == ("[t.0] out 0\n[t.1] out 1\n", "[t.0] err 0\n[t.1] err 1\n"), word
+        assert bare.ok("logs", "-f", word).count("out") == 2
+        assert bare.ok("wait", word) == f"{word} finished\n"
+        assert "counted" in bare.ok("why", word)
+        assert [task["task_id"] for task in bare.json("tasks", word)] == ["t.0", "t.1"]
+        assert tomllib.loads(bare.json("show", word)["definition"])["task"][0]["instances"] == 2
+        assert "has ended already: finished" in bare.ok("cancel", word)
+    assert bare.ok("logs", "t.1") == "out 1\n" and bare.ok("files", "cat", "t.0", "n") == "0\n"
+    assert BOTH in bare.ok("show", "t.1") and "FINISHED" in bare.ok("why", "t.1") and "t.1" in bare.ok("trace", "t.1")
+    bare.ok("files", "cp", "counted", "n", str(tmp_path / "copies"))
+    assert {path.parent.name: path.read_text() for path in tmp_path.glob("copies/*/n")} == {"t.0": "0\n", "t.1": "1\n"}
+    for words, status, text in (
+        (("logs", "countde"), 1, "did you mean 'counted'?"),
+        (("wait", "999"), 1, "there is no job '999'"),
+        (("cancel", ""), 1, "there is no job or task ''"),
+        (("files", "cat", "counted", "n"), 2, "say which: t.0, t.1"),
+        (("kill", "counted"), 2, "mesos-actor cancel counted"),
+        (("signal", "counted", "HUP"), 1, "is finished and has no running task"),
+    ):
+        ended = bare.cli(*words)
+        assert (ended.status, text in ended.err) == (status, True), ended
+
+
+def test_logs_follows_tasks_that_start_later_and_finds_the_failed_attempts(shared: Cluster, tmp_path: Path) -> None:
+    once = f"mkdir {tmp_path}/$MESOS_ACTOR_INDEX 2>/dev/null && [ $MESOS_ACTOR_INDEX = 1 ] && printf 'a\\nb' && exit 3"
+    shell = f"{gate(tmp_path / 'go')}; {once}; echo well"
+    shared.batch("retried", shell=shell, group="try", instances=2, max_running=1, retries=1)
+    following = shared.spawn("logs", "-f", "retried")
+    (tmp_path / "go").touch()
+
+    assert {"[try.0] well", "[try.1.1] well"} <= set(following.ended().out.splitlines())
+    assert shared.ok("logs", "retried") == "[try.0] well\n[try.1.1] well\n"
+    assert shared.ok("logs", "--failed", "retried") == "[try.1] a\n[try.1] b\n"
+    assert shared.ok("logs", "--failed", "--tail", "1", "retried") == "[try.1] b\n"
+
+
+def test_jobs_have_true_states_and_a_name_that_means_several_ends_none(shared: Cluster) -> None:
+    waits = shared.batch("twin", shell="true", constraints=["rack==none"])
+    runs = shared.batch("twin", shell="trap 'echo heard' HUP; echo up; while :; do sleep 0.1; done", group="hears")
+    fails = shared.batch("twine", shell="exit 3")
+    shared.cli("wait", fails)
+    until(lambda: shared.cli("logs", runs).out, "the trap is set")
+    refusals = [shared.cli("cancel", *words) for words in (["twin"], ["twi"], [waits, "no-such-job"])]
+
+    assert [ended.status for ended in refusals] == [2, 2, 1]
+    assert [job(shared, one)["job_state"] for one in (waits, runs, fails)] == ["waiting", "running", "failed"]
+    shared.ok("signal", runs, "HUP")
+    until(lambda: "heard" in shared.ok("logs", runs), "the signal has arrived")
+    assert shared.json("show", "hears.0")["tasks"][0]["rss_bytes"] > 0
+    shared.ok("cancel", waits, runs)
+    assert {waits, runs} <= {row["framework_id"] for row in shared.json("jobs", "--state", "cancelled")}
+
+
+def test_a_service_shows_its_addresses_and_a_cron_job_stands_for_its_latest_run(shared: Cluster) -> None:
+    service = 'name = "shown"\nshell = "echo $PORT0; exec sleep 600"\nports = 1\ncpus = 0.1\nshutdown_delay = 0\n'
+    cron = 'name = "nightly"\nschedule = "@yearly"\n[[task]]\nname = "n"\nshell = "echo ran; sleep 600"\ncpus = 0.1\n'
+    shared.ok("service", "apply", "--wait", shared.file("shown.toml", service))
+    shared.ok("cron", "apply", shared.file("nightly.toml", cron))
+    port = until(lambda: shared.ok("logs", "shown.0"), "its port").strip()
+    shown = shared.json("show", "shown")
+
+    assert [address.rpartition(":")[2] for address in shown["addresses"]] == [port]
+    assert tomllib.loads(shown["definition"]) == tomllib.loads(service)
+    assert tomllib.loads(shared.json("show", "nightly")["definition"]) == tomllib.loads(cron)
+    assert "has not run yet" in shared.cli("logs", "nightly").err
+    shared.ok("cron", "trigger", "night")
+    until(lambda: shared.cli("logs", "nightly").out == "ran\n", "the run's output")
+    shared.ok("cancel", "nightly", "shown")
+    assert [shared.cli("wait", name).out.split()[1] for name in ("nightly", "shown")] == ["cancelled"] * 2
+    assert {row["job_state"] for row in shared.json("jobs") if row["name"] in ("nightly", "shown")} == {"cancelled"}

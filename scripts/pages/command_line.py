@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Iterator
 from statistics import mode
 from typing import Any
@@ -45,7 +46,8 @@ def _list(rows: list[Row]) -> list[str]:
 def _plain(text: str) -> str:
     """Help is not Markdown, but for its backquotes."""
     parts = text.split("`")
-    parts[::2] = [part.translate({ord(sign): f"\\{sign}" for sign in "*<"}) for part in parts[::2]]
+    escaped = (part.translate({ord(sign): f"\\{sign}" for sign in "*<"}) for part in parts[::2])
+    parts[::2] = [re.sub(r"--[\w-]*", r"`\g<0>`", part) for part in escaped]  # or the site makes a dash of it
     return "`".join(parts)
 
 

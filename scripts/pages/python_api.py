@@ -10,6 +10,7 @@ import re
 import sys
 import textwrap
 from collections.abc import Iterator
+from concurrent import futures
 from types import ModuleType
 from typing import Any, NamedTuple
 
@@ -105,12 +106,12 @@ def _class(name: str, kind: type[Any], public: set[int]) -> Entry:
                 said = inspect.getdoc(getattr(kind, method)) or ""
                 members.setdefault(method, Entry(f"{name}.{method}", _signature(node, method), said))
     bases = [
-        base.__name__
+        "concurrent.futures.Executor" if base is futures.Executor else base.__name__
         for base in kind.__mro__[1:]
         if id(base) in public or base.__module__.startswith(("builtins", "concurrent"))
     ]
-    parent = "enum" if issubclass(kind, enum.Enum) else bases[0]
-    heading = f"class {name}" + ("" if parent == "object" else f"({parent.replace('enum', 'StrEnum')})")
+    parent = "StrEnum" if issubclass(kind, enum.Enum) else bases[0]
+    heading = f"class {name}" + ("" if parent == "object" else f"({parent})")
     shown = tuple(field for field in fields.values() if not field.name.startswith("_"))
     return Entry(name, "\n".join(filter(None, (heading, declaration))), text.strip(), shown, tuple(members.values()))
 

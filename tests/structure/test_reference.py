@@ -31,8 +31,8 @@ def _anchors(page: Path) -> set[str]:
 
 def test_every_link_leads_to_a_file_and_a_heading() -> None:
     broken = []
-    for page in (*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")):
-        for link in re.findall(r"\]\((?!http)([^)\s]+)\)", page.read_text()):
+    for page in (*ROOT.glob("*.md"), ROOT / "findings" / "README.md", *(ROOT / "docs").rglob("*.md")):
+        for link in re.findall(r"\]\((?!https?:)([^)\s]+)\)", page.read_text()):
             name, _, anchor = link.partition("#")
             target = page.parent / (name or page.name)
             if not target.exists() or (anchor and anchor not in _anchors(target)):
@@ -57,3 +57,9 @@ def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: Mod
     entries = [entry(package, name) for name in listed]
 
     assert [one.name for found in entries for one in (found, *found.members) if not one.text] == []
+
+
+def test_every_finding_is_listed() -> None:
+    listed = re.findall(r"\]\((\S+\.sh)\)", (ROOT / "findings" / "README.md").read_text())
+
+    assert sorted(listed) == sorted(path.name for path in (ROOT / "findings").glob("*.sh"))

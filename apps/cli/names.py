@@ -187,8 +187,10 @@ async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | 
     if not index.isdecimal() or not (jobs := await _by_name(client, name) or await _in_history(client, name)):
         return None
     job = await latest_run(client, the_only(name, jobs))
-    target = Target(job, f"{job['name']}.{index}")
-    return None if is_task_id and not await tasks_of(client, target) else target
+    instances = {instance_of(task["task_id"]) for task in await tasks_of(client, Target(job))}
+    groups = {instance.rpartition(".")[0] for instance in instances}
+    part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name
+    return None if is_task_id and word not in instances else Target(job, part)
 
 
 async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list[Row]:

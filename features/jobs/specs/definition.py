@@ -23,8 +23,8 @@ def definition_text(kind: str, spec: Any) -> str:
 def _written(value: Any) -> Any:
     if isinstance(value, msgspec.Struct):
         fields = sorted(msgspec.structs.fields(value), key=lambda field: field.name != "name")
-        defaults = {one.name: one.default_factory() if callable(one.default_factory) else one.default for one in fields}
-        value = {one.encode_name: given for one in fields if (given := getattr(value, one.name)) != defaults[one.name]}
+        given = [(field, getattr(value, field.name)) for field in fields]
+        value = {field.encode_name: one for field, one in given if not _is_default(one, field)}
     if isinstance(value, dict):
         written = {key: _written(one) for key, one in value.items() if one is not None}
         if isinstance(files := value.get("files"), list | tuple):
@@ -34,3 +34,8 @@ def _written(value: Any) -> Any:
         more = [f"... and {len(value) - MAX_ITEMS:,} more"] if len(value) > MAX_ITEMS else []
         return [*map(_written, value[:MAX_ITEMS]), *more]
     return value
+
+
+def _is_default(value: Any, field: msgspec.structs.FieldInfo) -> bool:
+    default = field.default_factory() if callable(field.default_factory) else field.default
+    return value in (default, f"{default}", f"{default}s")  # the command line gives its defaults as texts

@@ -19,8 +19,8 @@ from playwright.sync_api import Error, Page, sync_playwright
 
 SIZES = {"wide": (1400, 900), "tablet": (900, 800), "phone": (390, 844)}
 VIEWS = (
-    *("", "services", "services/ranking", "batches", "tasks", "hosts", "hosts/lab-3"),
-    *("frameworks", "roles", "masters", "events"),
+    *("", "jobs", "jobs/ranking", "jobs/cart", "tasks", "hosts", "hosts/lab-3"),
+    *("actors", "roles", "masters", "events"),
 )
 NOW = "now"
 QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
@@ -35,8 +35,8 @@ QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {
         ("text=lab-3 fails every task", ".list [data-row]"),
         "Stale file handle",
     ),
-    "How far is the batch encode?": (("nav >> text=Batches",), " of 400"),
-    "Why does nightly-etl not get more?": (("nav >> text=Batches", "text=nightly-etl"), "data is limited to 3600 cpus"),
+    "How far is the batch encode?": (("nav >> text=Jobs",), " of 400"),
+    "Why does nightly-etl not get more?": (("nav >> text=Jobs", "text=nightly-etl"), "data is limited to 3600 cpus"),
     "Who leads, and are the masters well?": (("nav >> text=Masters",), "2 of 3 masters answering"),
     "What does cart print now?": ((("#search", "cart.0"), "#found >> text=cart.0.1"), "GET /cart/"),
     "Why is e0-200 out of service?": ((("#search", "e0-200"), "#found b:text('e0-200')"), "new memory"),

@@ -10,6 +10,7 @@ import msgspec
 
 from ...actors.actor import Context, handles
 from ...protocol.ids import Address, local
+from ...protocol.messages.base import Message
 from ...protocol.messages.http import ActorFailed, FrameworkOver, HttpGone, HttpRequest
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
 from ...protocol.messages.watching import Watch
@@ -68,7 +69,11 @@ class MasterGateway(FeedActor):
             **EndpointOrders(self.facts, operator_api).routes,
         }
         of_schedulers = (self.admission, self.scheduler_api, self.drivers)
-        self.compose(self.orders, self.streams, self.facts, self.page, self.page.polls, *of_schedulers)
+        self.compose(self.orders, self.streams, self.facts, self.page, self.page.polls, self.page.reads, *of_schedulers)
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        if not self.page.reads.take(ctx, sender, message):
+            super().on_message(ctx, sender, message)
 
     def on_start(self, ctx: Context) -> None:
         self.feed.start(ctx)

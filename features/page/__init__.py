@@ -3,6 +3,7 @@
     the leader ─▶ feed ─▶ mirror ─▶ tiles ────────┐
     the leader ─▶ polls (problems, events) ───────┼─▶ views ─▶ streams ─▶ server-sent events ─▶ shell/static
     agents (task output) ─────────────────────────┘
+    the leader, agents ─▶ reads (definitions, files, measured use) ─▶ shell/static, on request
     a button ─▶ actions ─▶ the gateway's orders ─▶ the leader
 
 Read `server` first. A browser gets a tile for every host, but only the rows of the view that it shows. All pages share

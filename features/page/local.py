@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 
 from ...actors.actor import Context, handles
 from ...protocol.ids import Address
+from ...protocol.messages.base import Message
 from ...protocol.messages.http import HttpGone, HttpRequest
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, Refused
 from ...protocol.senders import Sender
@@ -27,7 +28,11 @@ class PageServer(FeedActor):
         self.page = Page(self.feed, None if read_only else self.orders, files, files_are_open=True)
         self.refusal = ""
         """Why the leader last refused to be watched."""
-        self.compose(self.orders, self.page, self.page.polls)
+        self.compose(self.orders, self.page, self.page.polls, self.page.reads)
+
+    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        if not self.page.reads.take(ctx, sender, message):
+            super().on_message(ctx, sender, message)
 
     def on_start(self, ctx: Context) -> None:
         self.feed.start(ctx)

@@ -3,6 +3,7 @@
     GET /page/FILE                              the page's own files
     GET /page/stream?view=NAME&…&hosts=CURSOR   `hosts`, `summary`, `rights`, `clock`, `output`, and the view's parts
     GET /page/view?view=NAME&…                  the view's parts once, as one JSON object
+    GET /page/read?what=NAME&…                  see `reads`
     POST /page/action                           see `actions`
 
 A part is sent when it has changed. Equal views are built and encoded once for all pages that may see the same.
@@ -15,7 +16,6 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import timer
@@ -31,7 +31,9 @@ from ..gateway.answers import HTTP, JSON, CallError, WrongMethod, answer, check_
 from ..gateway.mirroring.feed import Feed
 from ..gateway.orders import Orders
 from .actions import Actions
+from .budget import ROWS_PER_REQUEST, ROWS_PER_TILE, Budget
 from .polls import PREFIX, Polls
+from .reads import Reads
 from .scene import Parts, Scene
 from .tiles import SAMPLE_US, Tiles, Usage
 from .views import VIEWS, summary
@@ -41,8 +43,6 @@ TICK_US = 250_000
 """Interval at which changed hosts are sent."""
 MAX_STREAMS, MAX_STREAMS_PER_PRINCIPAL = 1_000, 200
 MAX_QUERY_CHARS = 2_000
-ROWS_PER_TILE, ROWS_PER_REQUEST = 10, 1_000
-"""The cost of encoding a tile anew, and of the tick that a request causes, in scanned rows."""
 MAX_VIEWS_BYTES = 128 << 20
 """While all open views take more than this, a further one shows an error."""
 VIEW_ROWS_PER_S = 25_000
@@ -108,7 +108,7 @@ class _Built(msgspec.Struct):
 
 class Page:
     """Serves `files` (path -> content) and the streams. The actor calls `start`, `gone` and `refused`, and composes
-    both this part and `polls`. With `files_are_open`, only the cluster's data needs credentials. Without `orders`,
+    this part, `polls` and `reads`. With `files_are_open`, only the cluster's data needs credentials. Without `orders`,
     the page is read-only."""
 
     def __init__(
@@ -122,6 +122,7 @@ class Page:
         self._tiles, self._usage = Tiles(), Usage()
         self._built: dict[ViewKey, _Built] = {}
         self._budget, self._ticked_us = Budget(), 0
+        self.reads = Reads(feed, self._budget, HEADERS)
         self._led_us = 0
         """When the mirror last had a leader."""
         self.routes = {
@@ -129,6 +130,7 @@ class Page:
             "/page": routes.Route(self._on_file, "" if files_are_open else routes.READONLY),
             "/page/stream": routes.Route(self._on_stream),
             "/page/view": routes.Route(self._on_stream),
+            "/page/read": routes.Route(self.reads.on_request),
             "/page/action": routes.Route(self._actions.on_request, routes.READWRITE),
         }
         if not files:
@@ -358,10 +360,7 @@ class OutputReader:
         if self._container != task.container_id:  # a framework may use a task's id again
             self._container, self._files = task.container_id, {"stdout": _File(), "stderr": _File()}
         self._agent = Address(visibility.state.address_of(task))
-        info = visibility.state.frameworks[task.framework_id].row.info
-        if not visibility.state.access.may_read_sandboxes(
-            visibility.principal, replace(info, roles=(*info.roles, task.role))
-        ):
+        if not visibility.may_read_sandbox(task):
             return self._tell("Only the task's owner, its team and operators may read its output.")
         if not (task.container_id and self._agent):
             return self._tell("The task has no sandbox." if task.state in TERMINAL else "The task has not started yet.")
@@ -403,32 +402,3 @@ class OutputReader:
     def _tell(self, notice: str) -> dict[str, Any] | None:
         is_new, self._notice = notice != self._notice, notice
         return {"notice": notice} if is_new else None
-
-
-# -- the limit on the work that pages cause ----------------------------------------------------------------------------
-
-ROWS_PER_S = 200_000
-"""Rows that all pages together may scan on average. A row takes about a microsecond."""
-BURST_US = 10 * SECOND_US
-"""The unused rows of this much time can be spent at once."""
-SHARE = 2
-"""One principal gets one in this many of the rows."""
-
-
-class Budget:
-    """Token buckets, kept as the time at which each will be full again."""
-
-    def __init__(self) -> None:
-        self._full_us = 0
-        self._own_full_us: dict[str, int] = {}
-
-    def allows(self, principal: str, now_us: int) -> bool:
-        """Whether work for `principal` may begin now."""
-        return max(self._full_us, self._own_full_us.get(principal, 0)) < now_us + BURST_US
-
-    def spend(self, principal: str, rows: int, now_us: int) -> None:
-        """Count work that was done."""
-        cost_us = rows * SECOND_US // ROWS_PER_S
-        self._full_us = max(self._full_us, now_us) + cost_us
-        self._own_full_us = {name: full_us for name, full_us in self._own_full_us.items() if full_us > now_us}
-        self._own_full_us[principal] = self._own_full_us.get(principal, now_us) + SHARE * cost_us

@@ -10,9 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import nlargest
 from itertools import chain, islice
-from typing import Any
 
-from msgspec import Struct
 from msgspec.structs import asdict
 
 from ...actors.access.visibility import restricted_agent
@@ -27,10 +25,12 @@ from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TERMINAL, TaskState
 from ...protocol.validation.quotas import lineage
 from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
+from ..jobs import summary as jobs
 from ..jobs.scoring import Placement
 from .polls import STALE_US
 from .scene import MAX_ROWS, Parts, Query, Row, Scene, limit_of, number
-from .tiles import KINDS, Load, add, amounts, by_role, host_state, load_of
+from .stories import Event, Step, Story, stories
+from .tiles import KINDS, Load, Tile, add, amounts, by_role, host_state, load_of
 from .visibility import OTHERS, Visibility
 
 # -- tasks -------------------------------------------------------------------------------------------------------------
@@ -61,8 +61,8 @@ def state_of(task: TaskRow) -> str:
 
 
 def kind_of(framework: MirroredFramework) -> str:
-    kind = framework.row.info.labels.get("mesos-actor/kind", "")
-    return kind if kind in ("service", "batch", "cron") else "framework"
+    kind = jobs.kind_of({"labels": framework.row.info.labels})
+    return kind if kind in ("service", "batch", "cron", "actors", "calls", "commands") else "scheduler"
 
 
 def tasks_of(framework: MirroredFramework) -> Iterable[TaskRow]:
@@ -79,6 +79,7 @@ def task_row(visibility: Visibility, task: TaskRow) -> Row:
         "framework": visibility.name_of(task.framework_id),
         "agent_id": task.agent_id,
         "host": visibility.host_of(task.agent_id),
+        "container_id": task.container_id,
         "role": task.role,
         "state": state,
         "since_us": since_us,
@@ -103,7 +104,7 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> Row:
 
 
 def matching(scene: Scene, text: str) -> list[TaskRow]:
-    """Return the visible tasks that match all words of a filter: `state:`, `host:`, `role:`, `of:` (a framework) and
+    """Return the visible tasks that match all words of a filter: `state:`, `host:`, `role:`, `job:` (or `of:`) and
     `has:` (a resource) with a value, or a part of the task's id, framework, role or host."""
     found = [task for framework in scene.visibility.frameworks() for task in tasks_of(framework)]
     scene.scanned += len(found) // 4
@@ -123,7 +124,7 @@ def _test(visibility: Visibility, word: str) -> Test:
         return lambda task: hosts.get(task.agent_id) == value
     if name == "role":
         return lambda task: task.role.lower().startswith(value)
-    if name == "of":
+    if name in ("job", "of"):
         return lambda task: value in (names[task.framework_id], task.framework_id)
     if name == "has":
         return lambda task: task.state not in TERMINAL and task.resources.scalar(value) > 0
@@ -138,7 +139,7 @@ def tasks(scene: Scene, query: Query) -> Parts:
     return {"view": {"tasks": task_list(scene, matching(scene, query.get("q", "")), limit_of(query))}}
 
 
-def _find_task(visibility: Visibility, query: Query) -> TaskRow | None:
+def find_task(visibility: Visibility, query: Query) -> TaskRow | None:
     """Return the newest visible task with the id `task` in the framework `id`."""
     framework = visibility.state.frameworks.get(FrameworkId(query.get("id", "")))
     if framework is None or not visibility.sees(framework.row.framework_id):
@@ -149,7 +150,7 @@ def _find_task(visibility: Visibility, query: Query) -> TaskRow | None:
 
 def task(scene: Scene, query: Query) -> Parts:
     """One task. For a failed one, `blame` compares its host with the others."""
-    found = _find_task(scene.visibility, query)
+    found = find_task(scene.visibility, query)
     if found is None:
         return {"view": {"task": None}}
     framework = scene.visibility.state.frameworks[found.framework_id]
@@ -158,6 +159,7 @@ def task(scene: Scene, query: Query) -> Parts:
         "name": found.name,
         "kind": kind_of(framework),
         "principal": framework.row.info.principal,
+        "may_read": scene.visibility.may_read_sandbox(found),
         "labels": found.labels,
         "all_resources": str(found.resources),
         "history": found.history,
@@ -175,7 +177,7 @@ def _blame(visibility: Visibility, framework: MirroredFramework, failed: TaskRow
             counts[one.agent_id == failed.agent_id, "failed" if state == "failed" else "worked"] += 1
     here, host = counts[True, "failed"], visibility.host_of(failed.agent_id)
     text = (
-        f"Of this framework's known tasks, {here:,} failed and {counts[True, 'worked']:,} worked on {host}; "
+        f"Of this job's known tasks, {here:,} failed and {counts[True, 'worked']:,} worked on {host}; "
         f"{counts[False, 'failed']:,} failed and {counts[False, 'worked']:,} worked on other hosts."
     )
     if counts[False, "failed"] >= here or (counts[False, "failed"] and not counts[False, "worked"]):
@@ -183,131 +185,6 @@ def _blame(visibility: Visibility, framework: MirroredFramework, failed: TaskRow
     if here > 1 and not counts[True, "worked"] and counts[False, "worked"] and not counts[False, "failed"]:
         return f"The host is the likely cause. {text}"
     return text
-
-
-# -- stories: an event, and below it what followed from it -------------------------------------------------------------
-# The journal does not link its events. The links follow from how the leader works: an agent's tasks are lost because
-# the agent is, and agents register again because a leader was elected. Events of one kind in a story are counted
-# together.
-
-Event = dict[str, Any]
-
-ELECTION_US = 60 * SECOND_US
-"""Agents and frameworks that register within this time after an election do so because of it."""
-TOGETHER_US = 5 * SECOND_US
-"""Hosts to which the same happens within this time share a story."""
-QUIET_US = 600 * SECOND_US
-"""A story about a framework, or a host's story after its last step, takes events until it is quiet for this long."""
-_OPENS = {
-    *("agent-disconnected", "agent-unreachable", "agent-gone", "agent-not-ready"),
-    *("agent-cordoned", "agent-draining", "agent-quarantined"),
-}
-_CLOSES = {"agent-reconnected", "agent-ready", "agent-uncordoned", "agent-released"}
-_FOLLOWS = {
-    "agent-reconnected": ("agent-disconnected", "agent-unreachable"),
-    "agent-unreachable": ("agent-disconnected",),
-    "agent-gone": ("agent-disconnected", "agent-unreachable"),
-    "agent-ready": ("agent-not-ready",),
-    "agent-drained": ("agent-draining",),
-    "agent-uncordoned": ("agent-cordoned", "agent-draining"),
-    "agent-released": ("agent-quarantined",),
-    "task-lost": ("agent-gone", "agent-unreachable", "agent-disconnected"),
-    "task-killed": ("agent-draining",),
-    "task-failed": ("agent-not-ready",),
-}
-"""Kind of event -> the kinds of events on the same host that explain it."""
-_OF_FRAMEWORK = {
-    "task-failed": ("task-failed", "service-changed"),
-    "task-refused": ("task-refused", "task-failed", "service-changed"),
-    "task-lost": ("task-lost",),
-    "task-killed": ("service-changed", "task-failed", "framework-removed", "task-killed"),
-    "task-preempted": ("task-preempted",),
-    "agent-withheld": ("task-failed", "service-changed"),
-    "framework-subscribed": ("framework-disconnected",),
-    "framework-removed": ("framework-disconnected", "task-failed", "task-killed"),
-}
-"""Kind of event -> the kinds that begin a story of the same framework to which it belongs."""
-_ROUTINE = {"framework-subscribed", "framework-removed", "task-killed"}
-
-
-class Step(Struct):
-    """Events of one kind in a story."""
-
-    first: Event
-    last: Event
-    count: int = 1
-
-
-class Story(Struct):
-    """The first step is the cause. `events` has all events in order."""
-
-    steps: dict[str, Step] = {}
-    events: list[Event] = []
-
-    def add(self, event: Event) -> None:
-        self.events.append(event)
-        if (step := self.steps.get(event["kind"])) is None:
-            self.steps[event["kind"]] = Step(event, event)
-        else:
-            step.last, step.count = event, step.count + 1
-
-    @property
-    def last_us(self) -> int:
-        return int(self.events[-1]["time_us"])
-
-    @property
-    def is_routine(self) -> bool:
-        """Whether it is only work that began, or ended as it should."""
-        return _ROUTINE.issuperset(self.steps) and not any(one["cause"].startswith("failed") for one in self.events)
-
-
-class _Teller:
-    def __init__(self) -> None:
-        self.stories: list[Story] = []
-        #: agent -> kind of the event that still affects it -> that event's story
-        self._of_agent: dict[str, dict[str, Story]] = {}
-        #: (framework or nothing, kind of the first event) -> the latest such story
-        self._latest: dict[tuple[str, str], Story] = {}
-
-    def add(self, event: Event) -> None:
-        kind, agent_id = event["kind"], event["agent_id"]
-        story = self._story_of(event)
-        if story is None:
-            story = self._latest[event["framework_id"], kind] = Story()
-            self.stories.append(story)
-        story.add(event)
-        if kind in _OPENS:
-            self._of_agent.setdefault(agent_id, {})[kind] = story
-        elif kind in _CLOSES:
-            for opened in _FOLLOWS[kind]:
-                self._of_agent.get(agent_id, {}).pop(opened, None)
-
-    def _story_of(self, event: Event) -> Story | None:
-        kind, time_us, framework_id = event["kind"], event["time_us"], event["framework_id"]
-        affecting = self._of_agent.get(event["agent_id"], {})
-        if story := next((affecting[one] for one in _FOLLOWS.get(kind, ()) if one in affecting), None):
-            return story
-        election = self._latest.get(("", "leader-elected"))
-        is_return = kind == "agent-reconnected" or (kind == "framework-subscribed" and election is not self._first())
-        if is_return and election and time_us - election.events[0]["time_us"] < ELECTION_US:
-            return election
-        causes = (self._latest.get((framework_id, one)) for one in _OF_FRAMEWORK.get(kind, ()))
-        if recent := [one for one in causes if one is not None and time_us - one.last_us < QUIET_US]:
-            return max(recent, key=lambda one: one.events[0]["time_us"])
-        same = self._latest.get(("", kind)) if event["agent_id"] and not framework_id else None
-        return same if same and time_us - same.steps[kind].last["time_us"] < TOGETHER_US else None
-
-    def _first(self) -> Story | None:
-        """The story of the cluster's first election, after which no framework returns."""
-        return self.stories[0] if self.stories and self.stories[0].events[0]["position"] == "1.1" else None
-
-
-def stories(events: Iterable[Event]) -> list[Story]:
-    """Return the stories of `events`, which are rows of the query `events` in order. The latest active comes first."""
-    teller = _Teller()
-    for event in events:
-        teller.add(event)
-    return sorted(teller.stories, key=lambda story: story.last_us)[::-1]
 
 
 # -- the funnel of a waiting task: the hosts that are left after each requirement --------------------------------------
@@ -359,7 +236,7 @@ def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pendi
     if hosts and (limit := _exceeded_limit(scene, role, wanted)):
         steps.append(("are within the quota", 0))
         answer = limit
-    answer = answer or "Hosts have room. They may be on offer to others, kept for a quota, withheld, or lack a port."
+    answer = answer or "Hosts have room. They may be promised to others, kept for a quota, withheld, or lack a port."
     found = {"steps": steps, "answer": answer, "among": among, "resource": scarce}
     return {"name": pending.name, "count": pending.count, **found}
 
@@ -451,6 +328,8 @@ MAX_PROBLEMS = 100
 MAX_ROLES = 500
 MAX_STORIES = 12
 """Stories in a view that is not about events."""
+FEW_HOSTS, MAX_JOBS = 4, 50
+"""The overview of a cluster with at most so many hosts shows jobs, the active ones first, in place of the map."""
 MAX_FOUND = 5
 """Results of each kind in the search."""
 AROUND_US = 300 * SECOND_US
@@ -487,19 +366,44 @@ def _usage(scene: Scene, query: Query) -> Row:
 
 
 def overview(scene: Scene, query: Query) -> Parts:
-    """The latest stories that are not routine, and the use over time."""
-    told = _stories(scene, lambda story: not story.is_routine, MAX_STORIES)
-    return {"view": {"stories": told}, "usage": _usage(scene, query)}
+    """The latest stories and the use over time. A small cluster also has its routine, its `jobs`, and in `shares` what
+    each job holds of each host."""
+    is_small = len(scene.tiles.tiles) <= FEW_HOSTS
+    view: Row = {"stories": _stories(scene, lambda story: is_small or not story.is_routine, MAX_STORIES)}
+    if is_small:
+        visibility = scene.visibility
+        found = sorted(visibility.frameworks(), key=lambda one: one.row.unregistered_us or scene.now_us, reverse=True)
+        scene.scanned += len(found) + 10 * sum(len(tile.loads) for tile in scene.tiles.tiles.values())
+        view["jobs"] = [_framework_row(scene, one) for one in found[:MAX_JOBS]]
+        view["shares"] = [_shares(visibility, tile) for tile in scene.tiles.tiles.values()]
+    return {"view": view, "usage": _usage(scene, query)}
+
+
+def _shares(visibility: Visibility, tile: Tile) -> Row:
+    """What the jobs hold of one host. The hidden ones are summed, without id and name."""
+    sums: dict[str, Load] = {}
+    for (holder, _), load in tile.loads.items():
+        add(sums, holder if visibility.sees(holder) else "", load)
+    held = [
+        {
+            "id": key,
+            "number": id_number(FrameworkId(key)),
+            "name": key and visibility.name_of(key),
+            "used": amounts(load),
+        }
+        for key, load in sorted(sums.items())
+    ]
+    return {"id": tile.row.agent_id, "number": id_number(tile.row.agent_id), "jobs": held}
 
 
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
 def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id: str = "") -> list[list[Row]]:
-    """The steps of the latest wanted stories. With `agent_id`, the events of other hosts are left out."""
+    """The steps of the latest wanted stories, by their beginning. With `agent_id`, other hosts' events are left out."""
     scene.scanned += ROWS_PER_EVENT * len(scene.polls.events)
     known = (one for one in scene.visible(scene.polls.events) if not agent_id or one["agent_id"] in ("", agent_id))
-    chosen = islice(filter(wanted, stories(known)), limit)
+    chosen = sorted(islice(filter(wanted, stories(known)), limit), key=lambda story: -story.events[0]["time_us"])
     return [[_step(scene, story, step) for step in story.steps.values()] for story in chosen]
 
 
@@ -546,19 +450,26 @@ def events(scene: Scene, query: Query) -> Parts:
 
 def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
     row, load = framework.row, scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
+    progress = asdict(row.progress) if row.progress else {}
+    job = {"labels": row.info.labels, "outcome": row.outcome, "tasks": load[3], "progress": progress}
     return {
         "id": row.framework_id,
+        "number": id_number(row.framework_id),
         "name": row.info.name,
         "kind": kind_of(framework),
         "principal": row.info.principal,
         "role": row.info.roles[0] if row.info.roles else "*",
-        "state": "ended" if row.unregistered_us else "active" if row.connected else "away",
+        "state": jobs.state_of(job | {"state": "removed" if row.unregistered_us else ""}),
+        "ended": bool(row.unregistered_us),
+        "connected": row.connected,
+        "may_read": scene.visibility.state.access.may_read(scene.visibility.principal, row.info),
+        "waiting": jobs.count_waiting(progress) if progress else sum(one.count for _, one in _pending(framework)),
         "outcome": row.outcome,
         "since_us": row.unregistered_us or row.registered_us,
         "deadline_us": row.deadline_us,
         "tasks": load[3],
         "used": amounts(load),
-        "progress": row.progress and asdict(row.progress),
+        "progress": progress or None,
         "first_report": row.first_report,
     }
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from ...protocol.ids import AgentId, FrameworkId
-from ...protocol.messages.watching import HIDDEN
+from msgspec.structs import replace
+
+from ...protocol.ids import AgentId, FrameworkId, id_number
+from ...protocol.messages.watching import HIDDEN, TaskRow
 from ..gateway.mirroring.mirrored_state import MirroredFramework, MirroredState
 
 OTHERS = ""
@@ -31,14 +33,19 @@ class Visibility:
         """The visible frameworks, oldest first."""
         return [one for name, one in self.state.frameworks.items() if self.sees(name)]
 
+    def may_read_sandbox(self, task: TaskRow) -> bool:
+        """Whether the task's output and files may be read, by the rule that agents apply."""
+        info = self.state.frameworks[task.framework_id].row.info
+        return self.state.access.may_read_sandboxes(self.principal, replace(info, roles=(*info.roles, task.role)))
+
     def role(self, role: str) -> str:
         """Return `role` if it is visible, and otherwise OTHERS."""
         return role if self._sees_all or self.state.access.may_see_role(self.principal, role) else OTHERS
 
     def name_of(self, framework_id: str) -> str:
-        """The name of a visible framework; its id if the mirror no longer has it."""
+        """The name of a visible framework; its number if the mirror no longer has it."""
         known = self.state.frameworks.get(FrameworkId(framework_id))
-        return framework_id if known is None else known.row.info.name
+        return f"job {id_number(FrameworkId(framework_id))}" if known is None else known.row.info.name
 
     def host_of(self, agent_id: str) -> str:
         """The agent's host name; its id if the mirror no longer has it."""

@@ -40,12 +40,19 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
 
         page.goto(f"http://{bare.masters}/")
         page.get_by_role("heading", name="No problems").wait_for()
-        for name in ("Services", "Batches", "Hosts", "Frameworks", "Roles", "Masters", "Events", "Tasks"):
+        for name in ("Jobs", "Actors", "Hosts", "Roles", "Masters", "Events", "Tasks"):
             page.get_by_role("navigation").get_by_role("link", name=name).click()
             page.locator(f"nav [aria-current]:text('{name}')").wait_for()
             page.get_by_text("loading …").wait_for(state="detached")
         page.get_by_role("link", name="web.0.1").click()
         page.get_by_role("log").get_by_text(MARKUP).wait_for()
+        page.locator("dd code").get_by_text("echo später").wait_for()
+        page.get_by_text("Memory used").wait_for()
+        page.get_by_role("button", name="Files").click()
+        with page.expect_download() as saved:
+            page.get_by_role("button", name="stdout").click()
+        assert Path(saved.value.path()).read_text() == f"{MARKUP}\n"
+        page.get_by_role("button", name="Output").click()
         (tmp_path / "go").touch()
         page.get_by_role("log").get_by_text("später").wait_for()
         page.goto(f"http://{bare.masters}/page/#/hosts")
@@ -58,6 +65,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
         page.goto(address)
         page.get_by_role("link", name="web keeps failing").first.click()
         page.get_by_text("Command exited with status 3").first.wait_for()
+        page.locator(".definition").get_by_text('name = "web"').wait_for()
         confirm("Scale", "0")
         page.get_by_text("scaled to 0").wait_for()
         audit = bare.spawn("audit").ended().out  # Playwright runs an event loop in this thread

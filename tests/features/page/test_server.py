@@ -11,8 +11,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.access import visibility as client_changes
 from mesos_actor.actors.master_parts.change_feed import changes
-from mesos_actor.features.page import server, views
-from mesos_actor.features.page import server as budget
+from mesos_actor.features.page import budget, server, views
 from mesos_actor.features.page.tiles import Tiles
 from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.ids import OperationId, Role
@@ -357,3 +356,31 @@ def test_hidden_volumes_are_not_in_a_clients_feed_or_on_the_hosts_page() -> None
     gateway = page_server(sim, "gateway")
     hosts = [view(sim, SimPage(gateway, name, view="hosts"), view="host", id="host0") for name in ("ann", "bob")]
     assert ["payroll" in str(host) for host in hosts] == [False, True]
+
+
+def test_jobs_have_true_states_and_count_all_that_has_not_started() -> None:
+    sim = cluster(1)
+
+    def batch(name: str, *command: str, **more: Any) -> Any:
+        return submit(sim, "batch", {"name": name, "task": [{"name": "t", "command": command, "cpus": 0.1} | more]})
+
+    batch("limited", "sleep", "900", instances=200, max_running=2)
+    batch("huge", "true", instances=3, cpus=100)
+    batch("good", "true")
+    batch("bad", "false")
+    ask(sim, Teardown(batch("ended", "sleep", "900"), OperationId("t"), "cancelled"))
+    submit(sim, "service", SHOP | {"instances": 5})
+    sim.run(5)
+    shown = view(sim, SimPage(page_server(sim, "gateway"), "cluster", view="hosts"), view="overview")
+
+    assert {one["name"]: (one["state"], 0 if one["ended"] else one["waiting"]) for one in shown["jobs"]} == {
+        "limited": ("running", 198),
+        "huge": ("waiting", 3),
+        "good": ("finished", 0),
+        "bad": ("failed", 0),
+        "ended": ("cancelled", 0),
+        "shop": ("running", 2),
+    }
+    assert {one["name"]: one["used"][0] for one in shown["shares"][0]["jobs"]} == {"limited": 0.2, "shop": 3}
+    times = [steps[0]["time_us"] for steps in shown["stories"]]
+    assert times == sorted(times, reverse=True)

@@ -2,7 +2,7 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { model } from "./model.js";
-import { command, commandLine, plural, sign } from "./parts.js";
+import { command, commandLine, jobNumber, plural, sign } from "./parts.js";
 import { problems } from "./sections.js";
 import { act } from "./stream.js";
 
@@ -40,15 +40,15 @@ function ofCronJob({ id, name, progress: p }) {
 }
 
 function ofFramework(f) {
-  if (f.state === "ended") return [];
-  if (f.progress && f.state === "active" && ["service", "cron"].includes(f.kind)) return (f.kind === "cron" ? ofCronJob : ofService)(f);
-  const label = f.kind === "batch" ? "Cancel batch" : "Tear down";
+  if (f.ended) return [];
+  if (f.progress && f.connected && ["service", "cron"].includes(f.kind)) return (f.kind === "cron" ? ofCronJob : ofService)(f);
+  const label = "Cancel";
   const effect = `This kills ${plural(f.tasks, "task")}, and no more start. It cannot be undone.`;
-  return [{ label, question: `${label} ${f.name}?`, effect, body: { do: "teardown", id: f.id }, words: () => ["teardown", f.id], typed: f.kind === "batch" ? "" : f.name }];
+  return [{ label, question: `${label} ${f.name}?`, effect, body: { do: "teardown", id: f.id }, words: () => ["cancel", `${f.number}`], typed: f.kind === "batch" ? "" : f.name }];
 }
 
 function ofTask({ task_id: task, framework_id: id, framework, kind }) {
-  const one = (verb, label, effect, ...options) => ({ label, question: `${label}: ${task}?`, effect, body: { do: verb, id, task }, words: () => ["kill", task, "--framework", id, ...options] });
+  const one = (verb, label, effect, ...options) => ({ label, question: `${label}: ${task}?`, effect, body: { do: verb, id, task }, words: () => ["kill", task, "--job", jobNumber(id), ...options] });
   const next = { service: "starts a new copy", batch: "runs it again" }[kind] ?? "is told, and may start another";
   return [
     one("kill", "Kill", `The task gets TERM, and KILL after its grace period. Then ${framework} ${next}.`),

@@ -5,25 +5,28 @@ import { confirmation, showDialog } from "./actions.js";
 import { UseChart } from "./chart.js";
 import * as cluster from "./cluster.js";
 import { HostMap } from "./map.js";
-import { KINDS, colourOf, model, take } from "./model.js";
+import { KINDS, colourOf, isSmall, model, take } from "./model.js";
 import { clock, page, scroll, sign } from "./parts.js";
+import { forget } from "./reads.js";
 import { finder } from "./search.js";
 import { placeOf, problems } from "./sections.js";
 import { follow } from "./stream.js";
+import { task, tasks } from "./tasks.js";
 import * as work from "./work.js";
 
 /** The first part of an address -> its title, its key after `g`, its template, and the server's view for it. */
 const PAGES = {
   "": ["Overview", "o", cluster.overview, { view: "overview" }],
-  services: ["Services", "s", work.services, { view: "frameworks", kinds: "service" }],
-  batches: ["Batches", "b", work.batches, { view: "frameworks", kinds: "batch cron" }],
-  tasks: ["Tasks", "t", work.tasks, { view: "tasks" }],
+  jobs: ["Jobs", "j", work.jobs, { view: "frameworks" }],
+  tasks: ["Tasks", "t", tasks, { view: "tasks" }],
+  actors: ["Actors", "a", work.actors, { view: "frameworks", kinds: "actors" }],
   hosts: ["Hosts", "h", cluster.hosts, { view: "hosts" }],
-  frameworks: ["Frameworks", "f", work.frameworks, { view: "frameworks" }],
   roles: ["Roles", "r", cluster.roles, { view: "roles" }],
   masters: ["Masters", "m", cluster.masters, { view: "masters" }],
   events: ["Events", "e", cluster.events, { view: "events" }],
 };
+/** Other first parts that lead to the jobs. */
+const KINDS_OF_JOBS = ["services", "batches", "frameworks"];
 /** The parameters of an address that each of the server's views reads. */
 const SENT = { overview: ["resource", "range"], roles: ["resource", "range"], tasks: ["q", "limit"], events: ["q", "at_s", "all"], framework: ["limit"], host: ["limit"] };
 const TEXT_MS = 250;
@@ -75,11 +78,11 @@ function decoded(part) {
 
 /** The template for the address, and the query of the view that it needs. */
 function destination() {
-  const [section, id, task] = ui.path;
+  const [section, id, taskId] = ui.path;
   if (!id) return PAGES[section].slice(2);
-  if (section === "tasks") return [work.task, { view: "task", id, task: task ?? "" }];
+  if (section === "tasks") return [task, { view: "task", id, task: taskId ?? "" }];
   if (section === "hosts") return [cluster.host, { view: "host", id: ui.params.agent ? `#${ui.params.agent}` : id }];
-  return [work.framework, { view: "framework", id }];
+  return [work.job, { view: "framework", id }];
 }
 
 let template, subject, query, stop, opening;
@@ -99,6 +102,7 @@ function open() {
 function route(delayMs = 0, keepsScroll = false) {
   const [path, search] = location.hash.replace(/^#\/?/, "").split("?");
   ui.path = path.split("/").map(decoded);
+  if (KINDS_OF_JOBS.includes(ui.path[0])) ui.path[0] = "jobs";
   if (!Object.hasOwn(PAGES, ui.path[0])) ui.path = [""];
   ui.params = Object.fromEntries(new URLSearchParams(search));
   ui.kind = Math.max(0, KINDS.indexOf(ui.params.resource));
@@ -113,6 +117,7 @@ function route(delayMs = 0, keepsScroll = false) {
   if (isElsewhere) {
     Object.assign(model, { view: null, usage: null, where: null });
     ui.following = true;
+    forget();
   }
   for (const name of SENT[asked.view] ?? []) if (ui.params[name]) asked = { ...asked, [name]: ui.params[name].slice(0, 200) };
   if (query !== (query = JSON.stringify(asked))) {
@@ -166,7 +171,7 @@ function outage() {
 }
 
 function shell() {
-  const isReady = model.summary && (model.view || template === cluster.overview);
+  const isReady = model.summary && (model.view || (template === cluster.overview && !isSmall()));
   const [warning, failure] = [outage(), model.view?.failure];
   return html`<header class="top">
       <a class="home" href="#/" title="cluster ${model.summary?.cluster_id ?? ""}">mesos-actor</a>

@@ -2,13 +2,15 @@
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { hostActions } from "./actions.js";
-import { HOST_STATES, KINDS, colourOf, findHosts, model, nowUs, usedOn } from "./model.js";
-import { PAGE_OF, RESOURCES, amount, bar, bytes, chips, clock, command, empty, filter, filtered, hostLink, list } from "./parts.js";
-import { number, page, plural, roleName, roleText, sign, since, span, stateChips, stateWord, swatch, to } from "./parts.js";
-import { kinds, map, problem, problems, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
-import { fact } from "./work.js";
+import { HOST_STATES, KINDS, colourOf, findHosts, jobColour, model, nowUs, usedOn } from "./model.js";
+import { RESOURCES, amount, bar, bytes, chips, clock, command, empty, fact, filter, filtered, hostLink, list } from "./parts.js";
+import { number, page, plural, roleName, roleText, sign, since, span, stateChips, stateWord, swatch, table, to } from "./parts.js";
+import { measured } from "./reads.js";
+import { kinds, latest, map, problem, problems, problemsOf, recentEvents, resourceChips, story, taskList, useChart } from "./sections.js";
+import { byNeed, jobState, noJobs, progress } from "./work.js";
 
 const MAX_LEGEND = 16;
+const MAX_JOBS = 12;
 const FEW_HOSTS = 8; // they fit in one line, which leaves more room for the chart and the events
 
 function legend(ui) {
@@ -31,13 +33,49 @@ function needs() {
     ${urgent.length && later.length ? html`<p class="soon">Warnings</p>` : nothing}
     ${later.length ? html`<ol>${later.map(problem)}</ol>` : nothing}
     ${problem_count > known.length ? html`<p>and ${number(problem_count - known.length)} more</p>` : nothing}
-    ${known.length ? nothing : html`<p class="calm">${sign("good")} The leader sees nothing that needs a person.</p>`}`;
+    ${known.length ? nothing : html`<p class="calm">${sign("good")} Nothing needs you.</p>`}`;
+}
+
+const happened = (most) => html`<section class="latest" aria-label="Latest events">
+  <header><h2>What happened</h2><p><a href="#/events">all</a></p></header>
+  <ul class="events">${latest(model.view?.stories ?? []).slice(0, most)}</ul></section>`;
+
+const jobSwatch = (job) => html`<i class="swatch" style="background:${jobColour(job)}"></i>`;
+
+/** A host of a small cluster: for each resource, a bar of its jobs, and what they really use. */
+function hostCard(ui, { id, number: n, jobs }) {
+  const host = model.byNumber.get(n);
+  if (!host) return nothing;
+  const use = [...measured(ui, host.tasks && !["unreachable", "disconnected"].includes(host.state) ? [id] : []).values()];
+  const sum = (field) => use.reduce((total, one) => total + one[field], 0);
+  const now = use.length && jobs.every((job) => job.id) ? [use.some((one) => one.cpus !== null) && number(sum("cpus")), bytes(sum("bytes"))] : [];
+  const part = (kind) => (job) => {
+    const [name, share] = [job.name || "other teams", job.used[kind] / host.capacity[kind]];
+    return share > 0 ? html`<a href=${to("jobs", job.id)} tabindex="-1" title="${name}: ${amount(job.used[kind], kind)}" style="width:${100 * share}%;background:${jobColour(job)}"></a>` : nothing;
+  };
+  const resource = (kind) => html`<p>${RESOURCES[kind]}<small>${usedOf(host, kind)} allocated${now[kind] ? `, ${now[kind]} used` : ""}</small></p>
+    <div class="shares" aria-hidden="true">${jobs.map(part(kind))}</div>`;
+  return html`<div class="card"><h2><a data-row href=${hostLink(host)}>${host.name}</a><small>${host.state === "active" ? plural(host.tasks, "task") : stateWord(host.state)}</small></h2>
+    ${kinds().filter((kind) => host.capacity[kind]).map(resource)}
+    <div class="legend">${jobs.slice(0, MAX_LEGEND).map((job) => html`<span>${jobSwatch(job)}${job.name || "other teams"}</span>`)}</div></div>`;
+}
+
+function smallOverview(ui, { jobs, shares }) {
+  const row = (f) => html`<li><a data-row href=${to("jobs", f.id)}>${f.tasks ? jobSwatch(f) : html`<i class="swatch"></i>`}${f.name}</a>
+    <small>${f.kind}</small><span>${jobState(f)}</span><span>${progress(f)}</span></li>`;
+  return html`<main class="overview small">
+    <div><section class="wrong" aria-label="Problems">${needs()}</section>
+      <section aria-label="Jobs"><header><h2>Jobs</h2><p><a href="#/jobs">all</a></p></header>
+        ${jobs.length ? html`<ul class="jobs">${byNeed(jobs).slice(0, MAX_JOBS).map(row)}</ul>` : empty(noJobs)}</section>
+      ${happened(8)}</div>
+    <div><section aria-label="Hosts">${shares.length ? shares.map((one) => hostCard(ui, one)) : empty("The cluster has no hosts.")}</section>${useChart(ui)}</div>
+  </main>`;
 }
 
 export function overview(ui) {
+  if (model.view?.shares) return smallOverview(ui, model.view);
   const { leader, tasks, used, capacity } = model.summary;
   const share = Math.round((100 * used[ui.kind]) / capacity[ui.kind]) || 0;
-  const stories = model.view?.stories ?? [];
   const hasFew = model.hosts.length <= FEW_HOSTS;
   return html`<main class="overview ${hasFew ? "few" : ""}">
     <section class="wrong" tabindex="0" aria-label="Problems">${needs()}</section>
@@ -48,10 +86,7 @@ export function overview(ui) {
       ${legend(ui)}${map(`Map of ${plural(model.hosts.length, "host")}`)}
     </section>
     ${useChart(ui)}
-    <section class="latest" aria-label="Latest events">
-      <header><h2>What happened</h2><p><a href="#/events">all</a></p></header>
-      <ul class="events">${stories.flatMap((steps) => story(steps)).slice(0, hasFew ? 16 : 8)}</ul>
-    </section>
+    ${happened(hasFew ? 16 : 8)}
   </main>`;
 }
 
@@ -96,7 +131,7 @@ export function host(ui) {
         ${kinds().map((kind) => fact(RESOURCES[kind], tile?.capacity[kind] > 0 && html`<span class="roll">${useBar(tile, kind)}${usedOf(tile, kind)}</span>`))}
         ${tile?.loads.map(([role, cpus, mem, gpus]) => fact(roleName(role), `${number(cpus)} CPUs, ${amount(mem, 1)}${gpus ? `, ${plural(gpus, "GPU")}` : ""}`))}
         ${fact("Attributes", h.attributes.length > 0 && h.attributes.map((one) => html`<a href=${filtered("hosts", one)}>${one}</a> `))}
-        ${fact("Resources", h.resources.replaceAll(";", "; "))}${fact("Isolation", h.warning ? `${h.isolation}: ${h.warning}` : h.isolation)}
+        ${fact("Resources", h.resources.replaceAll(";", "; "))}${fact("Isolation", h.warning ? html`<details><summary>${h.isolation}, with a warning</summary>${h.warning}</details>` : h.isolation)}
         ${fact("Address", h.address)}${fact("Version", h.version)}${fact("Id", html`<code>${h.id}</code>`)}
       </dl>
       ${recentEvents(stories)}
@@ -104,10 +139,6 @@ export function host(ui) {
     <section class="rest tall"><header><h2>Tasks</h2><p><a href=${filtered("tasks", `host:${h.name}`)}>filter them</a></p></header>${taskList(ui, tasks, "host")}</section>`,
   );
 }
-
-const table = (label, heads, rows) => html`<div class="scroll" tabindex="0" role="region" aria-label=${label}><table>
-  <thead><tr>${heads.map(([title, kind]) => html`<th class=${kind ?? ""}>${title}</th>`)}</tr></thead>
-  <tbody>${rows.map((cells) => html`<tr>${cells.map((cell, c) => (c ? html`<td class=${heads[c][1] ?? ""}>${cell}</td>` : html`<th>${cell}</th>`))}</tr>`)}</tbody></table></div>`;
 
 const quota = (amounts) =>
   Object.entries(amounts).map(([name, x]) => `${amount(x, name === "mem" || name === "disk" ? 1 : 0)} ${name}`).join(", ");
@@ -127,8 +158,8 @@ export function roles(ui) {
       number(tasks), number(weight), quota(guarantees), quota(limits),
     ];
   };
-  const holder = (f) => [html`<a data-row href=${to(PAGE_OF[f.kind], f.id)}>${f.name}</a>`, amount(f.used[kind], kind), roleName(f.role), f.principal];
-  const holding = (f, at) => html`${at ? ", " : ""}<a href=${to(PAGE_OF.framework, f.id)}>${f.name}</a> (${amount(f.amount, 0)})`;
+  const holder = (f) => [html`<a data-row href=${to("jobs", f.id)}>${f.name}</a>`, amount(f.used[kind], kind), roleName(f.role), f.principal];
+  const holding = (f, at) => html`${at ? ", " : ""}<a href=${to("jobs", f.id)}>${f.name}</a> (${amount(f.amount, 0)})`;
   const other = (one) => [one.name, `${amount(one.used, 0)} of ${amount(one.capacity, 0)}`, one.holders.map(holding)];
   return page(
     "roles",
@@ -137,7 +168,7 @@ export function roles(ui) {
     resourceChips(ui),
     all.length ? table("Roles", [["Role"], [name], ["Tasks", "num"], ["Weight", "num"], ["Guarantee"], ["Limit"]], all.map(row)) : empty("No role uses anything."),
     html`<div class="pair">${useChart(ui)}<section><header><h2>Who holds the ${kind === 1 ? "memory" : name}</h2></header>
-      ${holders.length ? table("Holders", [["Framework"], [name, "num"], ["Role"], ["Owner"]], holders.map(holder)) : empty("Nobody whose work you may see.")}</section></div>`,
+      ${holders.length ? table("Holders", [["Job"], [name, "num"], ["Role"], ["Owner"]], holders.map(holder)) : empty("Nobody whose work you may see.")}</section></div>`,
     custom.length ? html`<section><header><h2>Who holds the custom resources</h2></header>
       ${table("Custom resources", [["Resource"], ["In use"], ["Largest holders"]], custom.map(other))}</section>` : nothing,
   );
@@ -190,9 +221,9 @@ export function events(ui) {
     "history",
     "What happened",
     `${at ? `within 5 minutes of ${clock(at, false)}` : "each event with what followed from it"}${oldest_us ? `; the journal begins at ${clock(oldest_us, false)}` : ""}`,
-    html`<div class="tools">${filter(ui, "host, framework, task or words")}
+    html`<div class="tools">${filter(ui, "host, job, task or words")}
       <label class="at">around <input type="time" .value=${at ? clock(at, false).slice(-5) : ""} @change=${choose} /></label>
       ${isNarrowed ? nothing : chips(ui, "Routine", "all", [["", "what matters"], ["yes", "the routine too"]])}</div>`,
-    stories.length ? html`<ol class="stories">${stories.map((steps) => html`<li><ul class="events">${story(steps, true)}</ul></li>`)}</ol>` : empty("No such events."),
+    stories.length ? html`<ol class="stories">${stories.map((steps) => html`<li><ul class="events">${story(steps)}</ul></li>`)}</ol>` : empty("No such events."),
   );
 }

@@ -48,6 +48,11 @@ export function colourOf(role) {
   return colours.get(role);
 }
 
+/** The colour of a job, on the overview of a small cluster. */
+export const jobColour = ({ id, number }) => (id ? `oklch(${SHADES[Math.floor(number / HUES.length) % 2]} ${HUES[number % HUES.length]})` : GREY);
+/** A cluster with so few hosts shows its jobs in place of the map. The server has the same number. */
+export const isSmall = () => model.hosts.length <= 4;
+
 /** Give out colours in an order that does not depend on which host is painted first. */
 function assignColours(roles) {
   Object.keys(roles).slice(0, 30).sort().forEach(colourOf);

@@ -8,7 +8,8 @@ import { colourOf, nowUs } from "./model.js";
 export const to = (...parts) => `#/${parts.map(encodeURIComponent).join("/")}`;
 export const filtered = (page, q) => `#/${page}?${new URLSearchParams({ q })}`;
 export const hostLink = (host) => `${to("hosts", host.name)}?agent=${host.number}`;
-export const PAGE_OF = { service: "services", batch: "batches", cron: "batches", framework: "frameworks" };
+/** The number in a job's id, which commands take in its place. */
+export const jobNumber = (id) => id.replace(/^\w+-0*(\d+)(-\w+)?$/, "$1");
 /** A command line whose words a shell reads as they are, whatever a task is called. */
 export const commandLine = (...words) =>
   ["mesos-actor", ...words.map((word) => (/^[\w.@%+=:,/-]+$/.test(word) ? word : `'${word.replaceAll("'", `'\\''`)}'`))].join(" ");
@@ -71,6 +72,10 @@ const SIGNS = {
   finished: ["good"],
   follower: ["good"],
   killed: ["failed"],
+  cancelled: ["failed"],
+  pending: ["waiting", "warn"],
+  scheduled: ["waiting"],
+  stopped: ["good"],
   gone: ["failed"],
   running: ["running"],
   active: ["running"],
@@ -86,7 +91,7 @@ export function sign(state) {
 }
 export const stateWord = (state, word = state) => html`<span class="state">${sign(state)}${word}</span>`;
 
-export const roleText = (role) => role || "other roles";
+export const roleText = (role) => (role === "*" ? "default" : role || "other roles");
 export const swatch = (role) => html`<i class="swatch" style="background:${colourOf(role)}"></i>`;
 export const roleName = (role) => html`<span class="role">${swatch(role)}${roleText(role)}</span>`;
 
@@ -111,6 +116,19 @@ async function copy({ currentTarget: button }) {
 }
 export const command = (text) =>
   text ? html`<span class="command"><code>${text}</code><button type="button" @click=${copy} aria-label="Copy the command ${text}">copy</button></span>` : nothing;
+
+export const fact = (name, value) => (value === "" || value === undefined || value === null || value === false ? nothing : html`<dt>${name}</dt><dd>${value}</dd>`);
+
+/** `heads` are [title, class]. The first cell of a row is its heading. */
+export const table = (label, heads, rows) => html`<div class="scroll" tabindex="0" role="region" aria-label=${label}><table>
+  <thead><tr>${heads.map(([title, kind]) => html`<th class=${kind ?? ""}>${title}</th>`)}</tr></thead>
+  <tbody>${rows.map((cells) => html`<tr>${cells.map((cell, c) => (c ? html`<td class=${heads[c][1] ?? ""}>${cell}</td>` : html`<th>${cell}</th>`))}</tr>`)}</tbody></table></div>`;
+
+/** A task's id that is cut in its middle if it must be, because ids differ at their ends. */
+export function taskName(id) {
+  const at = id.search(/(\.\d+)+(:[\w-]+)?$|.{1,6}$/);
+  return html`<span class="unseen">${id}</span><span class="cut" aria-hidden="true" title=${id}><span>${id.slice(0, at)}</span>${id.slice(at)}</span>`;
+}
 
 export const empty = (text) => html`<p class="empty">${text}</p>`;
 

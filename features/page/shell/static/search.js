@@ -1,10 +1,9 @@
-// The search field: frameworks and tasks are found by the server, hosts here.
+// The search field: jobs and tasks are found by the server, hosts here.
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
 import { findHosts } from "./model.js";
-import { PAGE_OF, filtered, hostLink, number, plural, to } from "./parts.js";
+import { filtered, hostLink, number, plural, to } from "./parts.js";
 import { ask } from "./stream.js";
-import { judge } from "./work.js";
 
 const TYPING_MS = 150;
 let found = null; // rows of [kind, name, note, address]
@@ -14,7 +13,7 @@ let pending, timer;
 
 function rows(text, { frameworks, tasks }) {
   return [
-    ...frameworks.map((f) => [f.kind, f.name, judge(f)[1], to(PAGE_OF[f.kind], f.id)]),
+    ...frameworks.map((f) => [f.kind, f.name, f.state, to("jobs", f.id)]),
     ...findHosts(text).slice(0, 4).map((host) => ["host", host.name, `${host.state}, ${plural(host.tasks, "task")}`, hostLink(host)]),
     ...tasks.rows.map((task) => ["task", task.task_id, `${task.state} on ${task.host}`, to("tasks", task.framework_id, task.task_id)]),
     ...(tasks.total > tasks.rows.length ? [["all", `${number(tasks.total)} tasks match`, "", filtered("tasks", text)]] : []),
@@ -30,7 +29,7 @@ export function finder(ui) {
   const search = async (text) => {
     const { signal } = (pending = new AbortController());
     try {
-      const { view } = await ask({ view: "search", q: text.slice(0, 200) }, signal);
+      const { view } = await ask("view", { view: "search", q: text.slice(0, 200) }, signal);
       show(view.failure ? [] : rows(text, view), view.failure);
     } catch (error) {
       if (!signal.aborted) show([], `The search failed: ${error.message}`);

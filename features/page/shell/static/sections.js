@@ -1,17 +1,17 @@
 // Sections that several views show: problems, stories of events, funnels, the map, lists of tasks.
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
-import { KINDS, model } from "./model.js";
-import { RESOURCES, amount, chips, clock, command, empty, list, number, plural, roleName, sign, since, stateWord, to } from "./parts.js";
+import { KINDS, isSmall, model } from "./model.js";
+import { RESOURCES, amount, bytes, chips, clock, command, empty, list, number, plural, roleName, sign, since, stateWord, taskName, to } from "./parts.js";
+import { measured } from "./reads.js";
 
 /** The page on which a problem belongs, and the address of its subject. */
 export function placeOf(problem) {
   const [subject] = problem.kind.split("-");
   if (subject === "master") return ["masters", "#/masters"];
-  if (subject === "framework") return ["frameworks", "#/frameworks"];
+  if (subject === "framework") return ["jobs", "#/jobs"];
   if (problem.agent_id) return ["hosts", problem.count > 1 ? "#/hosts" : to("hosts", problem.agent_id)];
-  const page = { service: "services", batch: "batches", cron: "batches" }[subject] ?? "frameworks";
-  return problem.framework_id ? [page, to(page, problem.framework_id)] : ["hosts", "#/hosts"];
+  return problem.framework_id ? ["jobs", to("jobs", problem.framework_id)] : ["hosts", "#/hosts"];
 }
 
 export const problems = () => model.summary.problems ?? [];
@@ -39,7 +39,7 @@ const HOST_EVENTS = {
 };
 
 /** A step of a story in words, and the address of its subject. */
-function told({ kind, count, hosts, frameworks, cause, hostname, agent_id, framework, framework_id, task_id }) {
+function told({ kind, count, hosts, frameworks, cause, hostname, agent_id, framework, framework_id, task_id }, isReturn) {
   const [, subject, what] = kind.match(/^(\w+)-(.*)$/) ?? [];
   const because = cause ? `: ${cause.replace(/^[A-Z_]+: /, "")}` : ""; // without the reason's code
   const andOthers = (name, n, noun) => (n > 1 ? `${name} and ${plural(n - 1, `other ${noun}`)}` : name);
@@ -51,29 +51,36 @@ function told({ kind, count, hosts, frameworks, cause, hostname, agent_id, frame
   }
   if (subject === "task") {
     const did = what === "failed" ? what : `${count > 1 ? "were" : "was"} ${what}`;
-    const which = `${count > 1 ? `${number(count)} tasks` : task_id} of ${andOthers(framework, frameworks, "framework")}`;
+    const which = `${count > 1 ? `${number(count)} tasks` : task_id} of ${andOthers(framework, frameworks, "job")}`;
     const where = hosts > 1 ? ` on ${number(hosts)} hosts` : hostname && ` on ${hostname}`;
-    return [`${which} ${did}${where}${because}`, what === "refused" ? to("frameworks", framework_id) : to("tasks", framework_id, task_id)];
+    return [`${which} ${did}${where}${because}`, what === "refused" ? to("jobs", framework_id) : to("tasks", framework_id, task_id)];
   }
   if (framework_id) {
-    const did = { removed: "ended", subscribed: "connected" }[what] ?? what;
-    const text = `${andOthers(framework, frameworks, "framework")} ${did}${times(frameworks)}`;
-    return [text + (what === "subscribed" ? "" : because), to("frameworks", framework_id)];
+    const outcome = { finished: "finished", removed: "was removed", "torn down": "was cancelled", cancelled: "was cancelled" }[cause];
+    const did = { removed: outcome ?? "ended", subscribed: isReturn ? "reconnected" : "started" }[what] ?? what;
+    const text = `${andOthers(framework, frameworks, "job")} ${did}${times(frameworks)}`;
+    return [text + (what === "subscribed" || did === outcome ? "" : because), to("jobs", framework_id)];
   }
   if (subject === "leader") return [cause.replace("tcp://", ""), "#/masters"];
   return [`${kind.replaceAll("-", " ")}${because}`, subject === "maintenance" ? "#/hosts" : "#/roles"];
 }
 
-export const story = (steps, seconds = false) =>
+export const story = (steps) =>
   steps.map((step, i) => {
-    const [text, link] = told(step);
+    const [text, link] = told(step, i > 0);
     const until = step.last_us - step.time_us > 60e6 ? ` (until ${clock(step.last_us, false)})` : "";
-    return html`<li class=${i ? "caused" : ""}><time>${clock(step.time_us, seconds)}</time>
+    return html`<li class=${i ? "caused" : ""}><time>${clock(step.time_us)}</time>
       <a data-row href=${link} title=${text}>${i ? html`<span class="unseen">then: </span>` : nothing}${text}${until}</a></li>`;
   });
 
-export const recentEvents = (stories) =>
-  stories.length ? html`<h2 class="part">What happened</h2><ul class="events">${stories.map((steps) => story(steps))}</ul>` : nothing;
+/** The steps of all stories as one list, the latest first. */
+export const latest = (stories) =>
+  stories
+    .flatMap((steps) => steps.map((step, i) => [step, ...told(step, i > 0)]))
+    .sort(([a], [b]) => b.last_us - a.last_us)
+    .map(([step, text, link]) => html`<li><time>${clock(step.last_us, false)}</time><a data-row href=${link} title=${text}>${text}</a></li>`);
+
+export const recentEvents = (stories) => (stories.length ? html`<h2 class="part">What happened</h2><ul class="events">${latest(stories)}</ul>` : nothing);
 
 export const funnel = ({ name, count, steps, answer }) => html`<h2 class="part">Why ${plural(count, "task waits", "tasks wait")}${name ? ` (${name})` : ""}</h2>
   <p class="answer">${answer}</p>
@@ -100,23 +107,31 @@ export function useChart(ui) {
   const text = `${amount(at === null ? present : then(), ui.kind)} of ${amount(summary.capacity[ui.kind], ui.kind)}`;
   const estimated = at !== null && usage.times[at] * 1e6 < usage.measured_since_us - 1e6;
   return html`<section class="use" aria-label="Use over time">
-    <header><h2>${RESOURCES[ui.kind]} in use</h2>
+    <header><h2>${RESOURCES[ui.kind]} allocated</h2>
       <p>${at === null ? "now" : clock(usage.times[at] * 1e6, false)}: ${estimated ? "at least " : ""}${text}${ui.role ? ` by ${ui.role}` : ""}</p>
       ${chips(ui, "Period", "range", [["", "hour"], ["day", "day"]])}</header>
-    <div class="chart" role="img" aria-label="${RESOURCES[ui.kind]} in use by role over time; ${text}"></div></section>`;
+    <div class="chart" role="img" aria-label="${RESOURCES[ui.kind]} allocated by role over time; ${text}"></div></section>`;
 }
 
-/** `about` is what the page is about ("host" or "framework"), which no column repeats. */
+export const isLive = (task) => ["starting", "running", "unhealthy", "stopping"].includes(task.state);
+
+/** `about` is what the page is about ("host" or "job"), which no column repeats. */
 export function taskList(ui, { rows, total }, about) {
   if (!rows.length) return empty(ui.params.q ? "No task matches." : "No tasks.");
+  const use = about || isSmall() ? measured(ui, rows.filter(isLive).map((task) => task.agent_id)) : new Map();
+  const used = (kind, text) => (task) => {
+    const now = isLive(task) && use.has(task.container_id) && text(use.get(task.container_id));
+    return isLive(task) ? html`${now || "–"} <small>of ${amount(task.resources[kind], kind)}</small>` : "";
+  };
   const columns = [
-    ["Task", "minmax(110px,1fr)", "", (task) => task.task_id],
-    about !== "framework" && ["Of", "minmax(90px,1fr)", "wide", (task) => html`<a href=${to("frameworks", task.framework_id)}>${task.framework}</a>`],
+    ["Task", "minmax(130px,1.6fr)", "", (task) => taskName(task.task_id)],
+    about !== "job" && ["Job", "minmax(90px,1fr)", "wide", (task) => html`<a href=${to("jobs", task.framework_id)}>${task.framework}</a>`],
     ["Since", "76px", "num", (task) => since(task.since_us)],
-    ["State", "minmax(130px,2.5fr)", "second", (task) => stateWord(task.state, html`${task.state}<span class="why">${task.message}</span>`)],
+    ["State", "minmax(110px,2fr)", "second", (task) => stateWord(task.state, html`${task.state}<span class="why">${task.message}</span>`)],
     about !== "host" && ["Host", "minmax(70px,.7fr)", "wide", (task) => html`<a href=${to("hosts", task.agent_id)}>${task.host}</a>`],
     !about && ["Role", "130px", "wide extra", (task) => roleName(task.role)],
-    ...(about === "framework" ? [] : resourceColumns((task) => task.resources)),
+    ...(use.size ? [["CPUs used", "84px", "num wide", used(0, (now) => now.cpus !== null && number(now.cpus))], ["Memory used", "140px", "num wide extra", used(1, (now) => bytes(now.bytes))]] : []),
+    ...(about === "job" ? [] : resourceColumns((task) => task.resources).slice(use.size ? 2 : 0)),
   ].filter(Boolean);
   const more = () => ui.set({ limit: Math.min(5000, rows.length * 5) }, true);
   return html`${list(ui, { label: "Tasks", columns, items: rows, key: (task) => task.number, link: (task) => to("tasks", task.framework_id, task.task_id) })}

@@ -29,9 +29,9 @@ export async function act(action) {
   }
 }
 
-/** The parts of a view, once. Rejects if the server does not answer with them. */
-export async function ask(params, signal) {
-  const response = await request("view", params, signal);
+/** The JSON of `view` or `read`. Rejects if the server does not answer with it. */
+export async function ask(path, params, signal) {
+  const response = await request(path, params, signal);
   if (!response.ok) throw new Error(await response.text());
   return response.json();
 }

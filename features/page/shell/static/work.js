@@ -1,33 +1,40 @@
-// The views of work: services, batches, frameworks, tasks.
+// The views of jobs: the list, one job, and the actors.
 
 import { html, nothing } from "./vendor/lit-html/lit-html.js";
-import { repeat } from "./vendor/lit-html/directives/repeat.js";
-import { frameworkActions, taskActions } from "./actions.js";
-import { model, nowUs } from "./model.js";
-import { PAGE_OF, RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, filter, filtered, list } from "./parts.js";
-import { number, page, plural, roleName, since, span, stateChips, stateWord, to } from "./parts.js";
-import { funnel, kinds, map, problems, problemsOf, recentEvents, resourceColumns, taskList } from "./sections.js";
+import { frameworkActions } from "./actions.js";
+import { isSmall, model, nowUs } from "./model.js";
+import { RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, filtered, list } from "./parts.js";
+import { number, page, plural, roleName, since, span, stateWord, table, to } from "./parts.js";
+import { measured, read, rowsOf } from "./reads.js";
+import { funnel, isLive, kinds, map, problems, problemsOf, recentEvents, resourceColumns, taskList } from "./sections.js";
 
-const waiting = (progress) => progress.pending.reduce((sum, one) => sum + one.count, 0);
+const MAX_ADDRESSES = 12;
+const MAX_NAMESPACES = 10;
+const MAX_ACTORS = 500;
 const ended = (progress) => progress.done + progress.failed + progress.skipped;
 
-/** How a framework is, as [state, words]. A problem's words are the leader's. */
-export function judge(f) {
+/** How a job is, as [sign, what there is to say beyond its state]. A problem's words are the leader's. */
+function judge(f) {
   const p = f.progress;
-  if (f.state === "ended") return [f.outcome.startsWith("failed") ? "failed" : "finished", f.outcome || "removed"];
+  if (f.ended) return [f.state, f.outcome.replace(/^(finished|failed|cancelled|removed)(: |$)/, "")];
   const problem = problems().find((one) => one.framework_id === f.id && !one.agent_id);
   if (problem) return [problem.severity, problem.text];
-  if (f.state === "away") return ["away", "its scheduler is not connected"];
-  if (!p) return ["running", "connected"];
-  if (f.kind === "cron") return ["running", p.next_run_us ? `next run at ${clock(p.next_run_us, false)}` : "suspended"];
-  if (f.kind === "batch") return [p.running ? "running" : "waiting", `${number(p.running)} running, ${number(waiting(p))} waiting`];
+  if (!f.connected) return ["away", "its scheduler is not connected"];
+  if (!p) return [f.state, plural(f.tasks, "task") + (f.waiting ? `, ${number(f.waiting)} waiting` : "")];
+  if (f.kind === "cron") return [p.running ? "running" : "scheduled", p.next_run_us ? `next run: ${clock(p.next_run_us, false)}` : "suspended"];
+  if (f.kind !== "service") return [f.state, `${number(p.running)} running${f.waiting ? `, ${number(f.waiting)} waiting` : ""}`];
   if (p.outdated) return ["running", `updating to version ${p.version}`];
   return p.ready >= p.wanted ? ["good", p.wanted ? "all copies ready" : "scaled to 0"] : ["waiting", `${p.wanted - p.ready} not ready yet`];
 }
 
-const RANK = { critical: 0, warning: 1, away: 1, waiting: 2, failed: 4, finished: 4 };
-function byNeed(all) {
-  const ranked = all.map((f) => [RANK[judge(f)[0]] ?? 3, f]);
+export function jobState(f) {
+  const [sign, words] = judge(f);
+  return stateWord(sign, html`${f.state}<span class="why">${words}</span>`);
+}
+
+const RANK = { critical: 0, warning: 1, away: 1, waiting: 2 };
+export function byNeed(all) {
+  const ranked = all.map((f) => [f.ended ? 4 : (RANK[judge(f)[0]] ?? 3), f]);
   ranked.sort(([a, f], [b, g]) => a - b || (a === 4 ? g.since_us - f.since_us : f.name.localeCompare(g.name)));
   return ranked.map(([, f]) => f);
 }
@@ -41,84 +48,104 @@ function rollout({ progress: p }) {
 /** A finished batch ends before its last report. */
 const counts = (f) => (f.outcome === "finished" && f.progress?.wanted ? { ...f.progress, done: f.progress.wanted - f.progress.failed - f.progress.skipped } : f.progress);
 
-function progress(f) {
+/** A bar, with the number of ready copies or of finished instances; for a cron job, its schedule. */
+export function progress(f) {
   const p = counts(f);
-  if (!p?.wanted) return p?.schedule ? html`<code>${p.schedule}</code>` : "";
-  const running = f.state === "ended" ? 0 : p.running;
-  return bar([[p.done, "fill"], [p.failed + p.skipped, "bad"], [running, "now"]], p.wanted, `${p.done} of ${p.wanted} done, ${p.failed} failed, ${running} running`);
+  if (!p?.wanted || (f.ended && f.kind !== "batch")) return p?.schedule ? html`<code>${p.schedule}</code>` : "";
+  const good = f.kind === "batch" ? p.done : p.ready;
+  const running = f.ended ? 0 : p.running - (f.kind === "batch" ? 0 : p.ready);
+  const text = `${number(good)} of ${number(p.wanted)} ${f.kind === "batch" ? "done" : "ready"}`;
+  const parts = [[good, "fill"], [p.failed + p.skipped, "bad"], [running, "now"]];
+  return html`<span class="roll">${bar(parts, p.wanted, `${text}, ${p.failed} failed`)}${text}</span>`;
 }
-const done = (f) => (counts(f)?.wanted ? `${number(counts(f).done)} of ${number(f.progress.wanted)}` : "");
 
 /** The time left at the batch's speed since its first report to this leader. */
-function left({ progress: p, state, first_report: [first_us, ended_then] }) {
-  const gained = p?.wanted && state === "active" && p.running ? ended(p) - ended_then : 0;
+function left({ progress: p, ended: isOver, first_report: [first_us, ended_then] }) {
+  const gained = p?.wanted && !isOver && p.running && first_us ? ended(p) - ended_then : 0;
   return gained > 0 ? span(((p.wanted - ended(p)) * (nowUs() - first_us)) / gained) : "";
 }
 
-const STATE = ["State", "minmax(170px,2fr)", "second", (f) => stateWord(...judge(f))];
-const ROLE = ["Role", "120px", "wide", (f) => roleName(f.role)];
-const OWNER = ["Owner", "80px", "wide extra", (f) => f.principal];
+export const noJobs = html`No jobs yet. Run one with: ${command("mesos-actor run -- echo hello")}`;
 
-function frameworkList(ui, title, note, none, columns) {
-  const q = (ui.params.q ?? "").toLowerCase();
-  const all = model.view.frameworks.filter((f) => (ui.params.ended === "no" ? f.state !== "ended" : true));
-  const items = byNeed(all.filter((f) => `${f.name} ${f.role} ${f.principal}`.toLowerCase().includes(q)));
-  const link = (f) => to(PAGE_OF[f.kind], f.id);
+export function jobs(ui) {
+  const [q, all] = [(ui.params.q ?? "").toLowerCase(), model.view.frameworks];
+  const matches = (f) => `${f.name} ${f.number} ${f.state} ${f.role} ${f.principal}`.toLowerCase().includes(q) && [f.kind, undefined].includes(ui.params.kind);
+  const items = byNeed(all.filter(matches));
+  const active = all.filter((f) => !f.ended);
+  const columns = [
+    ["Job", "minmax(110px,.8fr)", "", (f) => f.name],
+    ["Kind", "70px", "", (f) => html`<small>${f.kind}</small>`],
+    ["State", "minmax(170px,2fr)", "second", jobState],
+    ["Progress", "230px", "wide", progress],
+    ["Time", "110px", "num wide extra", (f) => (f.ended ? `${since(f.since_us)} ago` : left(f) && `${left(f)} left`)],
+    ["Role", "110px", "wide extra", (f) => roleName(f.role)],
+    ["Owner", "70px", "wide extra", (f) => f.principal],
+    ...resourceColumns((f) => f.used),
+  ];
+  const present = [...new Set([...all.map((f) => f.kind), ui.params.kind].filter(Boolean))].sort();
   return page(
     "",
-    title,
-    note(model.view.frameworks.filter((f) => f.state !== "ended")),
-    html`<div class="tools">${filter(ui, "name, role or owner")}${chips(ui, "Ended ones", "ended", [["", "with ended ones"], ["no", "without"]])}</div>`,
-    items.length ? list(ui, { label: title, items, key: (f) => f.id, link, columns }) : empty(q ? "Nothing matches." : none),
+    "Jobs",
+    `${number(active.length)} active, with ${plural(active.reduce((sum, f) => sum + f.tasks, 0), "task")}`,
+    html`<div class="tools">${filter(ui, "name, state, role or owner")}${chips(ui, "Kind", "kind", [["", "all"], ...present.map((kind) => [kind, kind])])}</div>`,
+    items.length ? list(ui, { label: "Jobs", items, key: (f) => f.id, link: (f) => to("jobs", f.id), columns }) : empty(all.length ? "Nothing matches." : noJobs),
   );
 }
 
-const sum = (all, of) => all.reduce((total, one) => total + of(one), 0);
+function addresses(ui, f) {
+  const all = rowsOf(read(ui, { what: "addresses", id: f.id })).flatMap(({ host, ports }) =>
+    ports.map((port) => [`${host.includes(":") && !host.startsWith("[") ? `[${host}]` : host}:${port.number}`, port.name]),
+  );
+  const line = ([address, name]) => html`<div><code>${address}</code> <small>${name}</small></div>`;
+  return all.length > 0 && html`${all.slice(0, MAX_ADDRESSES).map(line)}${all.length > MAX_ADDRESSES ? `and ${number(all.length - MAX_ADDRESSES)} more` : ""}`;
+}
 
-export const services = (ui) =>
-  frameworkList(ui, "Services", (all) => `${plural(all.length, "service")} with ${plural(sum(all, (f) => f.tasks), "task")}`,
-    html`No services. Start one with: ${command("mesos-actor service apply web.toml")}`, [
-      ["Service", "minmax(110px,.8fr)", "", (f) => f.name],
-      ["Ready", "84px", "num", ({ progress: p, state }) => (p && state !== "ended" ? `${number(p.ready)} of ${number(p.wanted)}` : "")],
-      STATE,
-      ["Version", "170px", "wide", rollout],
-      [...ROLE.slice(0, 2), "wide extra", ROLE[3]],
-      ...resourceColumns((f) => f.used),
-    ]);
+/** What the job was given of each resource, and what it uses if all its tasks are measured. */
+function resources(ui, f, tasks) {
+  const live = tasks.rows.filter(isLive);
+  const use = measured(ui, live.map((task) => task.agent_id));
+  const own = [...new Set(live.map((task) => task.container_id))].map((id) => use.get(id));
+  const isWhole = live.length > 0 && live.length >= f.tasks && own.every(Boolean);
+  const sum = (field) => own.reduce((total, one) => total + one[field], 0);
+  const now = isWhole ? [own.some((one) => one.cpus !== null) && number(sum("cpus")), bytes(sum("bytes"))] : [];
+  return kinds().map((kind) => fact(RESOURCES[kind], f.used[kind] > 0 && `${now[kind] ? `${now[kind]} used of ` : ""}${amount(f.used[kind], kind)}`));
+}
 
-export const batches = (ui) =>
-  frameworkList(ui, "Batches", (all) => `${number(all.length)} active, with ${plural(sum(all, (f) => f.tasks), "task")}`,
-    html`No batches or cron jobs. Submit one with: ${command("mesos-actor submit jobs.toml")}`, [
-      ["Batch", "minmax(110px,.8fr)", "", (f) => f.name],
-      ["Done", "116px", "num", done],
-      ["Progress", "minmax(90px,1fr)", "wide", progress],
-      ["Failed", "48px", "num wide", (f) => (f.progress?.failed ? html`<span class="badtext">${number(f.progress.failed)}</span>` : "")],
-      STATE,
-      ["Ends in about", "110px", "num wide extra", (f) => (f.state === "ended" ? `${since(f.since_us)} ago` : left(f))],
-      [...ROLE.slice(0, 2), "wide extra", ROLE[3]],
-      OWNER,
-    ]);
+function definition(ui, f) {
+  const isKept = f.kind === "batch" ? f.progress || f.ended : ["service", "cron"].includes(f.kind) && f.connected && !f.ended;
+  if (!isKept || !f.may_read) return nothing;
+  const found = read(ui, { what: "definition", id: f.id, version: f.progress?.version ?? 0 }, () => f.kind === "batch");
+  return html`<section class="definition"><header><h2>Definition</h2><p>${found?.error ?? ""}</p></header>
+    ${found?.text ? html`<pre tabindex="0" role="region" aria-label="The job's definition">${found.text}</pre>` : nothing}</section>`;
+}
 
-export const frameworks = (ui) =>
-  frameworkList(ui, "Frameworks", (all) => `${plural(all.length, "scheduler")}, including those of services and batches`,
-    html`No frameworks. Run a task with: ${command("mesos-actor run -- echo hello")}`, [
-      ["Framework", "minmax(110px,.8fr)", "", (f) => f.name],
-      ["Tasks", "96px", "num", (f) => plural(f.tasks, "task")],
-      STATE,
-      ["Kind", "76px", "wide extra", (f) => f.kind],
-      ROLE,
-      OWNER,
-      ...resourceColumns((f) => f.used, ""),
-    ]);
+function actorTable(ui, f) {
+  if (!f.may_read) return empty("Only their owner, its team and operators may list these actors.");
+  const found = f.connected ? read(ui, { what: "actors", id: f.id }) : { error: "Their supervisor is not connected." };
+  if (!found?.length) return empty(found ? (found.error ?? "No actors.") : "");
+  const row = (one) => [
+    one.task_id ? html`<a data-row href=${to("tasks", f.id, one.task_id)}>${one.name}</a>` : one.name,
+    one.class_name,
+    stateWord(one.state, html`${one.state}<span class="why">${one.reason.trim().split("\n").at(-1)}</span>`),
+    one.group, one.hostname, number(one.restarts), bytes(one.state_bytes),
+  ];
+  const heads = [["Actor"], ["Class"], ["State", "wraps"], ["Group"], ["Host"], ["Restarts", "num"], ["Persisted", "num"]];
+  return html`${table(`Actors of ${f.name}`, heads, found.slice(0, MAX_ACTORS).map(row))}
+    ${found.length > MAX_ACTORS ? html`<p class="more">${MAX_ACTORS} of ${number(found.length)}; mesos-actor actors list has all.</p>` : nothing}`;
+}
 
-export const fact = (name, value) => (value === "" || value === undefined || value === false ? nothing : html`<dt>${name}</dt><dd>${value}</dd>`);
+export function actors(ui) {
+  const all = model.view.frameworks.filter((f) => !f.ended);
+  const namespace = (f, at) => html`<section><header><h2><a href=${to("jobs", f.id)}>${f.name.replace(/^actors-/, "")}</a></h2><p>owner: ${f.principal}</p></header>
+    ${at < MAX_NAMESPACES ? actorTable(ui, f) : nothing}</section>`;
+  return page("actors", "Actors", plural(all.length, "namespace"), all.length ? all.map(namespace) : empty("No actors. A Python program starts one with mesos_actor.Cluster().spawn(…)."));
+}
 
-export function framework(ui) {
+export function job(ui) {
   const { framework: f, funnels, tasks, stories } = model.view;
-  if (!f) return page("", ui.path[1], "The leader does not know this framework, or you may not see it.");
+  if (!f) return page("", ui.path[1], "The leader does not know this job, or you may not see it.");
   const p = f.progress;
-  const [state, words] = judge(f);
-  const hasProblem = state === "critical" || state === "warning";
+  const hasProblem = ["critical", "warning"].includes(judge(f)[0]);
   const failed = tasks.rows.find((task) => task.state === "failed");
   const where = funnels.length
     ? html`<h2>Where it could run</h2><p>coloured: the ${plural(funnels[0].among.length, "host")} that would fit it when empty</p>`
@@ -126,61 +153,23 @@ export function framework(ui) {
   return page(
     "one",
     f.name,
-    html`${f.kind === "cron" ? "cron job" : f.kind} ${stateWord(state, hasProblem ? "needs attention" : words)}`,
+    html`${f.kind === "cron" ? "cron job" : f.kind} ${hasProblem ? stateWord(judge(f)[0], "needs attention") : jobState(f)}`,
     html`<section class="facts" tabindex="0" aria-label="Facts">
       ${frameworkActions(ui, f)}${problemsOf((one) => one.framework_id === f.id)}
       ${funnels.map(funnel)}
       <dl>
-        ${f.kind === "service" && p ? [fact("Ready", `${p.ready} of ${p.wanted}`), fact("Version", rollout(f))] : nothing}
-        ${f.kind === "batch" && p ? [fact("Done", html`${done(f)} ${progress(f)}`), fact("Failed", number(p.failed)), fact("Ends in about", left(f))] : nothing}
-        ${f.kind === "cron" && p ? [fact("Schedule", progress(f)), fact("Kept runs", `${p.done} finished, ${p.failed} did not`)] : nothing}
+        ${fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
+        ${f.kind === "service" && p && !f.ended ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}
+        ${f.kind === "batch" && p ? [fact("Failed", p.failed > 0 && number(p.failed)), fact("Ends in about", left(f))] : nothing}
+        ${f.kind === "cron" && p ? fact("Kept runs", `${p.done} finished, ${p.failed} did not`) : nothing}
         ${fact("Last failure", failed && html`<a class="inline" href=${to("tasks", f.id, failed.task_id)}>${failed.task_id}</a>: ${failed.message}`)}
-        ${fact("Role", roleName(f.role))}${fact("Owner", f.principal)}
-        ${kinds().map((kind) => fact(RESOURCES[kind], f.used[kind] > 0 && amount(f.used[kind], kind)))}
-        ${fact("Id", html`<code>${f.id}</code>`)}
+        ${resources(ui, f, tasks)}${fact("Role", roleName(f.role))}${fact("Owner", f.principal)}${fact("Number", f.number)}
       </dl>
-      ${hasProblem ? nothing : command(commandLine("why", f.id))}${recentEvents(stories)}
+      ${hasProblem ? nothing : command(commandLine(f.state === "waiting" && f.kind !== "cron" ? "why" : "show", `${f.number}`))}${recentEvents(stories)}
     </section>
-    <section class="where"><header>${where}</header>${map(`Map of the hosts for ${f.name}`)}</section>
-    <section class="rest"><header><h2>Tasks</h2><p><a href=${filtered("tasks", `of:${f.id}`)}>filter them</a></p></header>${taskList(ui, tasks, "framework")}</section>`,
-  );
-}
-
-export const tasks = (ui) =>
-  page(
-    "",
-    "Tasks",
-    `${number(model.view.tasks.total)} ${ui.params.q ? "match" : "in all, including the last that ended"}`,
-    html`<div class="tools">${filter(ui, "words, or role:ml  host:a417  of:web  has:gpus")}${stateChips(ui, ["failed", "unhealthy", "running", "finished", "killed", "lost"])}</div>`,
-    taskList(ui, model.view.tasks),
-  );
-
-function output(ui) {
-  const { pieces, notice, ended } = model.output;
-  const piece = ({ file, text, skipped }) =>
-    html`${skipped ? html`<small>${bytes(skipped)} of ${file} are not shown\n</small>` : nothing}<span class=${file}>${file === "stderr" && text ? html`<b>stderr</b>` : nothing}${text}</span>`;
-  const position = ended.size === 2 ? (pieces.length ? "complete" : "the task wrote nothing") : ui.following ? "following the end" : html`<button @click=${ui.toEnd}>go to the end</button>`;
-  return html`<section class="rest tall log"><header><h2>Output</h2><p>${notice || position}</p></header>
-    <pre tabindex="0" role="log" aria-live="off" aria-label="Output of the task" @scroll=${ui.logScroll}>${repeat(pieces, (one) => one.id, piece)}</pre></section>`;
-}
-
-export function task(ui) {
-  const t = model.view.task;
-  const logs = (...options) => command(commandLine("logs", ...options, ui.path[2] ?? "", "--framework", ui.path[1]));
-  if (!t) return page("", ui.path[2] ?? "Task", "The leader does not know this task, or you may not see it.", html`<div class="hint">${logs()}</div>`);
-  const isLive = ["starting", "running", "unhealthy", "stopping"].includes(t.state);
-  return page(
-    "one",
-    t.task_id,
-    html`${stateWord(t.state)} ${isLive ? `for ${since(t.since_us)}` : `${since(t.since_us)} ago`} on <a href=${to("hosts", t.agent_id)}>${t.host}</a>`,
-    html`<section class="facts" tabindex="0" aria-label="Facts">
-      ${isLive ? taskActions(ui, t) : nothing}
-      ${t.message ? html`<h2>Why</h2><p class="answer">${t.message}</p><p>${t.blame}</p>` : nothing}
-      <h2 class=${t.message ? "part" : ""}>States</h2>
-      <ul class="events">${t.history.map(([us, state, reason, message]) => html`<li><time>${clock(us)}</time><span>${state.toLowerCase()}${message || reason ? `: ${message || reason}` : ""}</span></li>`)}</ul>
-      <dl>${fact("Part of", html`<a href=${to("frameworks", t.framework_id)}>${t.framework}</a>`)}${fact("Name", t.name)}${fact("Role", roleName(t.role))}
-        ${fact("Resources", t.all_resources.replaceAll(";", "; "))}${Object.entries(t.labels).map(([name, value]) => fact(name, value))}</dl>
-      ${isLive ? logs("-f") : logs()}
-    </section>${output(ui)}`,
+    <div class="detail">
+      <div class="beside">${f.kind === "actors" && !f.ended ? html`<section>${actorTable(ui, f)}</section>` : definition(ui, f)}${isSmall() ? nothing : html`<section class="where"><header>${where}</header>${map(`Map of the hosts for ${f.name}`)}</section>`}</div>
+      <section class="rest"><header><h2>Tasks</h2><p><a href=${filtered("tasks", `job:${f.id}`)}>filter them</a></p></header>${taskList(ui, tasks, "job")}</section>
+    </div>`,
   );
 }

@@ -1,0 +1,183 @@
+"""Reads of what the mirror lacks. Each is one question to the leader or to an agent, made when a page asks for it.
+
+    GET /page/read?what=definition|actors|addresses&id=JOB
+    GET /page/read?what=launch|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
+    GET /page/read?what=usage&host=AGENT
+
+The answer is JSON, which has only an `error` if the question has failed. A gateway asks with the cluster's key, so
+the reader's rights are checked here.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from ...actors.actor import SECOND_US, Context
+from ...actors.composition import timer
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, AgentId, FrameworkId, OperationId
+from ...protocol.messages.base import Message
+from ...protocol.messages.bounds import MAX_ID_CHARS
+from ...protocol.messages.clients import Instruct, Query, QueryResult
+from ...protocol.messages.containers import FileData, FileList, ListFiles, ReadFile
+from ...protocol.messages.history import QueryHistory
+from ...protocol.messages.http import Headers, HttpRequest, HttpResponse
+from ...protocol.messages.jobs import JobPage, ReadJob
+from ...protocol.messages.scheduler import OperationResult, Refused
+from ..gateway import routes
+from ..gateway.answers import HTTP, JSON, CallError, check_method
+from ..gateway.mirroring.feed import Feed
+from ..jobs.hosting.log import JobLog
+from ..jobs.hosting.submission import SUBMISSION, read_state
+from ..jobs.specs.definition import definition_text
+from .budget import ROWS_PER_REQUEST, Budget
+from .scene import number
+from .views import find_task, kind_of
+from .visibility import Visibility
+
+MAX_READS = 200
+"""Limit on unanswered reads. A team gets half of what the others leave."""
+TIMEOUT_US = 5 * SECOND_US
+PIECE_BYTES = 256 << 10
+_SHOW = b'{"do": "show"}'
+_UNSET = OperationId("")
+
+
+class _Question(NamedTuple):
+    """`convert` makes the JSON value from the answer's rows or data, or from the whole answer if it is about files."""
+
+    to: Address
+    message: Query | QueryHistory | Instruct | ReadJob | ReadFile | ListFiles
+    convert: Callable[[Any], object] = lambda found: found
+
+
+class Reads:
+    """The actor passes every message to `take` first. `headers` are added to each response."""
+
+    def __init__(self, feed: Feed, budget: Budget, headers: Headers) -> None:
+        self._feed = feed
+        self._budget = budget
+        self._headers = (("Content-Type", JSON), *headers)
+        self._open: dict[str, tuple[HttpRequest, _Question]] = {}
+
+    def on_request(self, ctx: Context, request: HttpRequest) -> None:
+        """Send the question. Raises CallError for an invalid request, a missing right, or too many reads."""
+        check_method(request, "GET")
+        state, principal, query = self._feed.mirror.state, request.principal, routes.query_of(request)
+        if not (self._feed.mirror.whole and self._feed.leader):
+            raise CallError(503, "No leading master answers")
+        readers = (one.principal for one, _ in self._open.values())
+        is_full = state.access.is_full_for(principal, len(self._open), MAX_READS, readers)
+        if is_full or not self._budget.allows(principal, ctx.now_us):
+            raise CallError(503, "Your pages ask for too much at once; try again")
+        known = state.frameworks.get(FrameworkId(query.get("id", "")))
+        scanned = len(known.tasks) + len(known.ended) if known and "task" in query else 0
+        self._budget.spend(principal, ROWS_PER_REQUEST + scanned // 4, ctx.now_us)
+        question, name = self._question(Visibility(state, principal), query), f"{ctx.rng.getrandbits(128):032x}"
+        self._open[name] = (replace(request, body=b"", headers={}), question)
+        ctx.send(question.to, replace(question.message, operation_id=OperationId(name)))
+        ctx.set_timer(f"page-read:{name}", TIMEOUT_US)
+
+    def _question(self, visibility: Visibility, query: dict[str, str]) -> _Question:
+        state, leader, what = visibility.state, self._feed.leader, query.get("what")
+        if what == "usage" and (agent := state.agents.get(AgentId(query.get("host", "")))):
+            return _Question(agent.row.info.address, Query(_UNSET, "usage"), partial(_visible, visibility))
+        job = state.frameworks.get(job_id := FrameworkId(query.get("id", "")))
+        if job is None or not visibility.sees(job_id):
+            raise CallError(404, "The leader does not know this job or host, or you may not see it")
+        if what == "addresses":
+            return _Question(leader, Query(_UNSET, "endpoints", {"service": job_id}), lambda rows: rows[1:])
+        if what in ("files", "file"):
+            return _about_files(visibility, query)
+        if not state.access.may_read(visibility.principal, job.row.info):
+            raise CallError(403, "Only the job's owner, its team and operators may read this")
+        if what == "launch" and (task := find_task(visibility, query)):
+            match = {"framework_id": job_id, "task_id": task.task_id}
+            return _Question(leader, QueryHistory(_UNSET, "tasks", match, limit=1))
+        if what not in ("definition", "actors"):
+            raise CallError(
+                400, "what: give definition, actors, addresses, launch, files, file or usage, and its subject"
+            )
+        if (kind := kind_of(job)) == "batch":
+            return _Question(leader, ReadJob(_UNSET, job_id), _submitted)
+        return _Question(leader, Instruct(_UNSET, job_id, _SHOW), partial(_shown, kind))
+
+    def take(self, ctx: Context, sender: Address, message: Message) -> bool:
+        """Respond if `message` is the answer to a read, and return whether it is."""
+        if not isinstance(message, QueryResult | OperationResult | FileData | FileList | Refused):
+            return False
+        request, question = self._open.get(message.operation_id, (None, None))
+        if request is None or question is None or sender != question.to:
+            return False
+        try:
+            value = question.convert(_content(message))
+        except InvalidInput as error:
+            value = {"error": str(error)}
+        except Exception as error:  # noqa: BLE001 - any scheduler can answer, and must not end the gateway
+            ctx.warn("page_read_failed", kind=type(error).__name__)
+            value = {"error": "The answer cannot be read."}
+        ctx.cancel_timer(f"page-read:{message.operation_id}")
+        self._respond(ctx, message.operation_id, value)
+        if isinstance(message, OperationResult | QueryResult):  # parsing a byte or a row costs about this many rows
+            rows = len(message.data) if isinstance(message, OperationResult) else 10 * len(message.rows)
+            self._budget.spend(request.principal, rows, ctx.now_us)
+        return True
+
+    @timer("page-read")
+    def give_up(self, ctx: Context, name: str) -> None:
+        """End a read that has not been answered."""
+        self._respond(ctx, name, {"error": "There was no answer."})
+
+    def _respond(self, ctx: Context, name: str, value: object) -> None:
+        request, _ = self._open.pop(name)
+        ctx.send(HTTP, HttpResponse(request.exchange, 200, self._headers, msgspec.json.encode(value)))
+
+
+def _about_files(visibility: Visibility, query: dict[str, str]) -> _Question:
+    task, path, after = find_task(visibility, query), query.get("path", ""), query.get("after", "")
+    if task is None or not (task.container_id and (agent := Address(visibility.state.address_of(task)))):
+        raise CallError(404, "The task has no sandbox")
+    if not visibility.may_read_sandbox(task):
+        raise CallError(403, "Only the task's owner, its team and operators may read its files")
+    if max(len(path), len(after)) > MAX_ID_CHARS:
+        raise CallError(400, f"path: has more than {MAX_ID_CHARS} characters; use mesos-actor files")
+    if query["what"] == "files":
+        return _Question(agent, ListFiles(_UNSET, task.framework_id, task.container_id, path, after))
+    offset_bytes = number(query, "offset", 0, 1 << 60)
+    return _Question(agent, ReadFile(task.container_id, task.framework_id, path, offset_bytes, PIECE_BYTES))
+
+
+def _content(answer: QueryResult | OperationResult | FileData | FileList | Refused) -> object:
+    """Raises InvalidInput with the text of a failure."""
+    if isinstance(answer, QueryResult):
+        return [msgspec.json.decode(row) for row in answer.rows]
+    if isinstance(answer, OperationResult) and answer.ok:
+        return answer.data
+    if isinstance(answer, FileData | FileList) and not answer.error:
+        return answer
+    raise InvalidInput(answer.error if isinstance(answer, FileData | FileList) else answer.text)
+
+
+def _visible(visibility: Visibility, rows: list[dict[str, Any]]) -> object:
+    return [row for row in rows if visibility.sees(row["framework_id"])]
+
+
+def _submitted(data: bytes) -> object:
+    """Only the first page of the job's log is read, which bounds the work."""
+    log, page = JobLog(), msgspec.msgpack.decode(data, type=JobPage)
+    log.replay(page.chunks)
+    if SUBMISSION not in log.state:
+        raise InvalidInput(
+            "It is too large for this page." if page.has_more else "It was not kept after the job's end."
+        )
+    return {"text": definition_text("batch", read_state(log.state)[0].spec)}
+
+
+def _shown(kind: str, data: bytes) -> object:
+    shown = msgspec.json.decode(data)
+    return shown["actors"] if kind == "actors" else {"text": definition_text(kind, shown["spec"])}

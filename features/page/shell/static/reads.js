@@ -1,0 +1,74 @@
+// What a view reads on request: definitions, files, measured use. See features/page/reads.py.
+
+import { ask } from "./stream.js";
+
+const AGAIN_MS = 3000;
+const MAX_AT_ONCE = 2; // a browser opens only six connections to a server
+const MAX_MEASURED_HOSTS = 8;
+const MAX_DOWNLOAD_TRIES = 10;
+const MAX_DOWNLOAD_BYTES = 512 * 2 ** 20;
+
+let known = new Map();
+let open = 0;
+/** Drop all answers; the page has gone to another view. */
+export const forget = () => (known = new Map());
+
+function entryOf(ui, params, isFinal) {
+  const key = JSON.stringify(params);
+  if (!known.has(key)) known.set(key, { due: 0 });
+  const entry = known.get(key);
+  if (performance.now() < entry.due || open >= MAX_AT_ONCE) return entry;
+  [entry.due, open] = [Infinity, open + 1];
+  ask("read", params)
+    .catch((error) => ({ error: error.message }))
+    .then((value) => {
+      const due = !value.error && isFinal(value) ? Infinity : performance.now() + AGAIN_MS;
+      Object.assign(entry, { before: entry.value, value, due });
+      open -= 1;
+      ui.redraw();
+    });
+  return entry;
+}
+
+/** The latest answer, which may be `{ error }`; undefined before the first. Painting repeats the read until `isFinal`. */
+export const read = (ui, params, isFinal = () => false) => entryOf(ui, params, isFinal).value;
+export const rowsOf = (answer) => (Array.isArray(answer) ? answer : []);
+
+/** The containers on the first of these hosts: id -> { job, cpus, bytes }. `cpus` is null until two readings differ. */
+export function measured(ui, agentIds) {
+  const found = new Map();
+  for (const host of [...new Set(agentIds)].sort().slice(0, MAX_MEASURED_HOSTS)) {
+    const { value, before } = entryOf(ui, { what: "usage", host }, () => false);
+    const earlier = new Map(rowsOf(before).map((row) => [row.container_id, row]));
+    for (const row of rowsOf(value)) {
+      const then = earlier.get(row.container_id);
+      const us = then ? row.timestamp_us - then.timestamp_us : 0;
+      const cpus = us > 0 ? Math.max(0, (1000 * (row.cpu_time_ms - then.cpu_time_ms)) / us) : null;
+      found.set(row.container_id, { job: row.framework_id, cpus, bytes: row.rss_bytes });
+    }
+  }
+  return found;
+}
+
+/** Save a file of a sandbox, up to the size that it has at first. Rejects with the reason. */
+export async function download(params, name) {
+  const pieces = [];
+  let [offset, size, failures] = [0, Infinity, 0];
+  while (offset < size) {
+    const piece = await ask("read", { ...params, what: "file", offset }).catch((error) => ({ error: error.message, mayPass: true }));
+    if (piece.mayPass && ++failures < MAX_DOWNLOAD_TRIES) {
+      await new Promise((resolve) => setTimeout(resolve, 1000));
+      continue;
+    }
+    if (piece.error) throw new Error(piece.error);
+    const data = Uint8Array.from(atob(piece.data ?? ""), (character) => character.charCodeAt(0));
+    if (size === Infinity) size = piece.size_bytes;
+    if (size > MAX_DOWNLOAD_BYTES) throw new Error("It is too large for a browser; use mesos-actor files cp.");
+    if (piece.offset_bytes !== offset || (!data.length && offset < size)) throw new Error("A part of it has been dropped; mesos-actor files cp gets the rest.");
+    pieces.push(data);
+    [offset, failures] = [offset + data.length, 0];
+  }
+  const href = URL.createObjectURL(new Blob(pieces, { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60000);
+}

@@ -1,0 +1,92 @@
+// The views of tasks: the list, and one task with its output and files.
+
+import { html, nothing } from "./vendor/lit-html/lit-html.js";
+import { repeat } from "./vendor/lit-html/directives/repeat.js";
+import { taskActions } from "./actions.js";
+import { model } from "./model.js";
+import { amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, jobNumber, number, page, roleName, since, stateChips, stateWord, table, to } from "./parts.js";
+import { download, measured, read, rowsOf } from "./reads.js";
+import { isLive, taskList } from "./sections.js";
+
+export const tasks = (ui) =>
+  page(
+    "",
+    "Tasks",
+    `${number(model.view.tasks.total)} ${ui.params.q ? "match" : "in all, including the last that ended"}`,
+    html`<div class="tools">${filter(ui, "words, or role:ml  host:a417  job:web  has:gpus")}${stateChips(ui, ["failed", "unhealthy", "running", "finished", "killed", "lost"])}</div>`,
+    taskList(ui, model.view.tasks),
+  );
+
+const hasFiles = (t) => t.may_read && t.container_id;
+const tabs = (ui) => chips(ui, "Sandbox", "tab", [["", "Output"], ["files", "Files"]]);
+
+/** The last download: the task's number, and what to say. */
+let saving = [];
+
+function files(ui, t) {
+  const { path = "", after = "" } = ui.params;
+  const which = { id: t.framework_id, task: t.task_id };
+  const found = read(ui, { what: "files", ...which, path, after });
+  const parts = path.split("/").filter(Boolean);
+  const go = (to, text) => html`<button @click=${() => ui.set({ path: to.join("/"), after: "" })}>${text}</button>`;
+  const tell = (text) => ((saving = [t.number, text]), ui.redraw());
+  const save = (name) => {
+    tell(`reading ${name} …`);
+    download({ ...which, path: [...parts, name].join("/") }, name).then(() => tell(""), (error) => tell(`${name}: ${error.message}`));
+  };
+  const row = ({ name, mode, size_bytes, modified_s }) => {
+    const [isFolder, isFile] = [4, 8].map((type) => mode >> 12 === type);
+    const label = isFolder ? go([...parts, name], `${name}/`) : isFile ? html`<button title="Download" @click=${() => save(name)}>${name}</button>` : name;
+    return [label, isFile ? bytes(size_bytes) : "", clock(modified_s * 1e6)];
+  };
+  const entries = found?.entries ?? [];
+  return html`<section class="rest tall files"><header>${tabs(ui)}
+      <p>${go([], "sandbox")}${parts.map((name, at) => html` / ${go(parts.slice(0, at + 1), name)}`)}</p><p role="status">${saving[0] === t.number ? saving[1] : ""}</p></header>
+    ${entries.length ? table("Files", [["Name"], ["Size", "num"], ["Changed", "num"]], entries.map(row)) : empty(found ? (found.error ?? "The folder is empty.") : "")}
+    ${found?.next ? html`<p class="more"><button @click=${() => ui.set({ after: found.next })}>Next page</button></p>` : nothing}</section>`;
+}
+
+/** The measured use of a running task against what it was given; the totals of an ended one, if they were measured. */
+function use(ui, t, launch) {
+  if (!isLive(t)) return [fact("CPU time", launch?.cpu_time_ms != null && `${number(launch.cpu_time_ms / 1000)} s`), fact("Peak memory", launch?.memory_peak_bytes != null && bytes(launch.memory_peak_bytes))];
+  const now = measured(ui, [t.agent_id]).get(t.container_id);
+  const meter = (used, kind) => {
+    const text = `${amount(used, kind)} of ${amount(t.resources[kind], kind)}`;
+    return html`<span class="roll">${bar([[used, "fill"]], Math.max(used, t.resources[kind]), text)}${text}</span>`;
+  };
+  return now ? [fact("CPUs used", now.cpus === null ? "measuring …" : meter(now.cpus, 0)), fact("Memory used", meter(now.bytes / 2 ** 20, 1))] : nothing;
+}
+
+function output(ui, t) {
+  const { pieces, notice, ended } = model.output;
+  const piece = ({ file, text, skipped }) =>
+    html`${skipped ? html`<small>${bytes(skipped)} of ${file} are not shown\n</small>` : nothing}<span class=${file}>${file === "stderr" && text ? html`<b>stderr</b>` : nothing}${text}</span>`;
+  const position = ended.size === 2 ? (pieces.length ? "complete" : "the task wrote nothing") : ui.following ? "following the end" : html`<button @click=${ui.toEnd}>go to the end</button>`;
+  return html`<section class="rest tall log"><header>${hasFiles(t) ? tabs(ui) : html`<h2>Output</h2>`}<p>${notice || position}</p></header>
+    <pre tabindex="0" role="log" aria-live="off" aria-label="Output of the task" @scroll=${ui.logScroll}>${repeat(pieces, (one) => one.id, piece)}</pre></section>`;
+}
+
+export function task(ui) {
+  const t = model.view.task;
+  const logs = (...options) => command(commandLine("logs", ...options, ui.path[2] ?? "", "--job", jobNumber(ui.path[1])));
+  if (!t) return page("", ui.path[2] ?? "Task", "The leader does not know this task, or you may not see it.", html`<div class="hint">${logs()}</div>`);
+  const isFinal = ([row]) => row && (isLive(t) || row.ended_us);
+  const launches = t.may_read && read(ui, { what: "launch", id: t.framework_id, task: t.task_id, state: t.state }, isFinal);
+  const launch = rowsOf(launches).find((row) => row.task_id === t.task_id);
+  return page(
+    "one",
+    t.task_id,
+    html`${stateWord(t.state)} ${isLive(t) ? `for ${since(t.since_us)}` : `${since(t.since_us)} ago`} on <a href=${to("hosts", t.agent_id)}>${t.host}</a>`,
+    html`<section class="facts" tabindex="0" aria-label="Facts">
+      ${isLive(t) ? taskActions(ui, t) : nothing}
+      ${t.message ? html`<h2>Why</h2><p class="answer">${t.message}</p><p>${t.blame}</p>` : nothing}
+      <dl>${fact("Job", html`<a class="inline" href=${to("jobs", t.framework_id)}>${t.framework}</a>`)}
+        ${fact("Command", launches?.error ? html`<small>${launches.error}</small>` : launch?.command && html`<code>${launch.command}${launch.command.length >= 200 ? " …" : ""}</code>`)}
+        ${use(ui, t, launch)}${fact("Resources", t.all_resources.replaceAll(";", "; "))}${fact("Name", t.name)}${fact("Role", roleName(t.role))}
+        ${Object.entries(t.labels).map(([name, value]) => fact(name, value))}</dl>
+      <h2 class="part">States</h2>
+      <ul class="events">${t.history.map(([us, state, reason, message]) => html`<li><time>${clock(us)}</time><span>${state.toLowerCase()}${message || reason ? `: ${message || reason}` : ""}</span></li>`)}</ul>
+      ${isLive(t) ? logs("-f") : logs()}
+    </section>${ui.params.tab === "files" && hasFiles(t) ? files(ui, t) : output(ui, t)}`,
+  );
+}

@@ -1,0 +1,133 @@
+"""Stories: an event, and below it what followed from it.
+
+The journal does not link its events. The links follow from how the leader works: an agent's tasks are lost because the
+agent is, and agents register again because a leader was elected. Events of one kind in a story are counted together.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+from msgspec import Struct
+
+from ...actors.actor import SECOND_US
+
+Event = dict[str, Any]
+
+ELECTION_US = 60 * SECOND_US
+"""Agents and frameworks that register within this time after an election do so because of it."""
+TOGETHER_US = 5 * SECOND_US
+"""Hosts to which the same happens within this time share a story."""
+QUIET_US = 600 * SECOND_US
+"""A story about a framework, or a host's story after its last step, takes events until it is quiet for this long."""
+_OPENS = {
+    *("agent-disconnected", "agent-unreachable", "agent-gone", "agent-not-ready"),
+    *("agent-cordoned", "agent-draining", "agent-quarantined"),
+}
+_CLOSES = {"agent-reconnected", "agent-ready", "agent-uncordoned", "agent-released"}
+_FOLLOWS = {
+    "agent-reconnected": ("agent-disconnected", "agent-unreachable"),
+    "agent-unreachable": ("agent-disconnected",),
+    "agent-gone": ("agent-disconnected", "agent-unreachable"),
+    "agent-ready": ("agent-not-ready",),
+    "agent-drained": ("agent-draining",),
+    "agent-uncordoned": ("agent-cordoned", "agent-draining"),
+    "agent-released": ("agent-quarantined",),
+    "task-lost": ("agent-gone", "agent-unreachable", "agent-disconnected"),
+    "task-killed": ("agent-draining",),
+    "task-failed": ("agent-not-ready",),
+}
+"""Kind of event -> the kinds of events on the same host that explain it."""
+_OF_FRAMEWORK = {
+    "task-failed": ("task-failed", "service-changed"),
+    "task-refused": ("task-refused", "task-failed", "service-changed"),
+    "task-lost": ("task-lost",),
+    "task-killed": ("service-changed", "task-failed", "framework-removed", "task-killed"),
+    "task-preempted": ("task-preempted",),
+    "agent-withheld": ("task-failed", "service-changed"),
+    "framework-subscribed": ("framework-disconnected",),
+    "framework-removed": ("framework-disconnected", "task-failed", "task-killed"),
+}
+"""Kind of event -> the kinds that begin a story of the same framework to which it belongs."""
+_ROUTINE = {"framework-subscribed", "framework-removed", "task-killed"}
+
+
+class Step(Struct):
+    """Events of one kind in a story."""
+
+    first: Event
+    last: Event
+    count: int = 1
+
+
+class Story(Struct):
+    """The first step is the cause. `events` has all events in order."""
+
+    steps: dict[str, Step] = {}
+    events: list[Event] = []
+
+    def add(self, event: Event) -> None:
+        self.events.append(event)
+        if (step := self.steps.get(event["kind"])) is None:
+            self.steps[event["kind"]] = Step(event, event)
+        else:
+            step.last, step.count = event, step.count + 1
+
+    @property
+    def last_us(self) -> int:
+        return int(self.events[-1]["time_us"])
+
+    @property
+    def is_routine(self) -> bool:
+        """Whether it is only work that began, or ended as it should."""
+        return _ROUTINE.issuperset(self.steps) and not any(one["cause"].startswith("failed") for one in self.events)
+
+
+class _Teller:
+    def __init__(self) -> None:
+        self.stories: list[Story] = []
+        #: agent -> kind of the event that still affects it -> that event's story
+        self._of_agent: dict[str, dict[str, Story]] = {}
+        #: (framework or nothing, kind of the first event) -> the latest such story
+        self._latest: dict[tuple[str, str], Story] = {}
+
+    def add(self, event: Event) -> None:
+        kind, agent_id = event["kind"], event["agent_id"]
+        story = self._story_of(event)
+        if story is None:
+            story = self._latest[event["framework_id"], kind] = Story()
+            self.stories.append(story)
+        story.add(event)
+        if kind in _OPENS:
+            self._of_agent.setdefault(agent_id, {})[kind] = story
+        elif kind in _CLOSES:
+            for opened in _FOLLOWS[kind]:
+                self._of_agent.get(agent_id, {}).pop(opened, None)
+
+    def _story_of(self, event: Event) -> Story | None:
+        kind, time_us, framework_id = event["kind"], event["time_us"], event["framework_id"]
+        affecting = self._of_agent.get(event["agent_id"], {})
+        if story := next((affecting[one] for one in _FOLLOWS.get(kind, ()) if one in affecting), None):
+            return story
+        election = self._latest.get(("", "leader-elected"))
+        is_return = kind == "agent-reconnected" or (kind == "framework-subscribed" and election is not self._first())
+        if is_return and election and time_us - election.events[0]["time_us"] < ELECTION_US:
+            return election
+        causes = (self._latest.get((framework_id, one)) for one in _OF_FRAMEWORK.get(kind, ()))
+        if recent := [one for one in causes if one is not None and time_us - one.last_us < QUIET_US]:
+            return max(recent, key=lambda one: one.events[0]["time_us"])
+        same = self._latest.get(("", kind)) if event["agent_id"] and not framework_id else None
+        return same if same and time_us - same.steps[kind].last["time_us"] < TOGETHER_US else None
+
+    def _first(self) -> Story | None:
+        """The story of the cluster's first election, after which no framework returns."""
+        return self.stories[0] if self.stories and self.stories[0].events[0]["position"] == "1.1" else None
+
+
+def stories(events: Iterable[Event]) -> list[Story]:
+    """Return the stories of `events`, which are rows of the query `events` in order. The latest active comes first."""
+    teller = _Teller()
+    for event in events:
+        teller.add(event)
+    return sorted(teller.stories, key=lambda story: story.last_us)[::-1]

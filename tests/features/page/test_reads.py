@@ -1,0 +1,89 @@
+"""A page reads definitions, files and measured use with its reader's rights, not with its server's."""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Any
+from urllib.parse import urlencode
+
+import pytest
+
+from mesos_actor.features.page import reads
+from mesos_actor.protocol.ids import OperationId
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.simulation.cluster.gateways import page_server
+from mesos_actor.simulation.world.containers import Run
+from mesos_actor.testing import cluster
+from tests.features.jobs.job_cluster import ask, submit
+from tests.features.page.test_server import SHOP, make_teams
+from tests.features.user_actors.samples import Ledger
+
+
+class Bench:
+    """Ann runs a service and a batch. Bob is of another team, and Eve may see everything but read nothing."""
+
+    def __init__(self, key: str = "") -> None:
+        self.sim = sim = cluster(
+            1, resources="cpus:4;mem:1024;ports:[1-9]", runs=lambda _: Run(duration_us=900_000_000, stdout=b"hello")
+        )
+        make_teams(sim)
+        ask(sim, ChangeAccess(OperationId("eve"), (AccessRule("eve", rights=("view",)),)), "cluster")
+        self.shop = submit(sim, "service", SHOP | {"instances": 1, "ports": 1})
+        self.batch = submit(sim, "batch", {"name": "b", "role": "web", "task": [{"name": "t", "command": ["work"]}]})
+        self.server, self.key = page_server(sim, "server", key), key
+        sim.run(3)
+
+    def read(self, reader: str, what: str, wait_s: float = 0.5, **query: str) -> Any:
+        """Return the answer, or the status of a refusal."""
+        query = {"what": what, "id": self.shop, "task": "shop.0.1", "host": self.sim.agents[0].agent_id} | query
+        exchange = self.server.request(f"/page/read?{urlencode(query)}", b"", {}, LOCAL if self.key else reader, "GET")
+        self.sim.run(wait_s)
+        return json.loads(exchange.body) if exchange.status == 200 else exchange.status
+
+
+@pytest.mark.parametrize("key", ["", "ann"], ids=["gateway", "own process"])
+def test_an_owner_reads_everything(key: str) -> None:
+    bench = Bench(key)
+
+    assert '"9000"' in bench.read("ann", "definition")["text"]
+    assert '"work"' in bench.read("ann", "definition", id=bench.batch)["text"]
+    assert [len(row["ports"]) for row in bench.read("ann", "addresses")] == [1]
+    assert {row["task_id"] for row in bench.read("ann", "usage")} == {"shop.0.1", "t.0"}
+    assert "stdout" in [entry["name"] for entry in bench.read("ann", "files")["entries"]]
+    assert base64.b64decode(bench.read("ann", "file", path="stdout", offset="1")["data"]) == b"ello"
+    assert list(bench.read("ann", "file", path="../other")) == ["error"]
+
+
+def test_others_read_only_what_their_rights_allow() -> None:
+    bench = Bench()
+    private = ("definition", "actors", "launch", "files", "file")
+
+    assert [bench.read("bob", what) for what in (*private, "addresses", "usage")] == [404] * 6 + [[]]
+    assert [bench.read("eve", what) for what in private] == [403] * 5
+    assert (len(bench.read("eve", "addresses")), len(bench.read("eve", "usage"))) == (1, 2)
+    assert bench.read("", "usage") == 401
+
+
+def test_actors_are_listed_without_their_keys() -> None:
+    bench = Bench()
+    bench.sim.actors(role="web", principal="ann").spawn(Ledger, name="books")
+    bench.sim.run(2)
+    (job_id,) = [key for key, one in bench.sim.leader.cluster.frameworks.items() if one.info.name == "actors-default"]
+
+    (row,) = bench.read("cluster", "actors", id=job_id)
+
+    assert (row["name"], row["class_name"], "address" in row) == ("books", "Ledger", False)
+
+
+def test_reads_are_checked_and_bounded_and_end_without_an_answer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(reads, "MAX_READS", 4)
+    bench = Bench()
+    assert [bench.read("ann", "moon"), bench.read("ann", "file", path="x" * 5_000)] == [400, 400]
+
+    bench.sim.agents[0].crash(machine=True)
+
+    assert [bench.read("ann", "files") for _ in range(5)][-1] == 503
+    bench.sim.run(5)
+    assert bench.read("ann", "files", wait_s=6) == {"error": "There was no answer."}

@@ -45,6 +45,7 @@ MAX_READS = 200
 TIMEOUT_US = 5 * SECOND_US
 PIECE_BYTES = 256 << 10
 _SHOW = b'{"do": "show"}'
+_NOT_KEPT = "The cluster has not kept it. Each task shows its command."
 _UNSET = OperationId("")
 
 
@@ -160,6 +161,8 @@ def _content(answer: QueryResult | OperationResult | FileData | FileList | Refus
         return answer.data
     if isinstance(answer, FileData | FileList) and not answer.error:
         return answer
+    if isinstance(answer, Refused) and answer.reason == "unknown-framework":  # a `run`, or a large finished batch
+        raise InvalidInput(_NOT_KEPT)
     raise InvalidInput(answer.error if isinstance(answer, FileData | FileList) else answer.text)
 
 
@@ -172,9 +175,7 @@ def _submitted(data: bytes) -> object:
     log, page = JobLog(), msgspec.msgpack.decode(data, type=JobPage)
     log.replay(page.chunks)
     if SUBMISSION not in log.state:
-        raise InvalidInput(
-            "It is too large for this page." if page.has_more else "It was not kept after the job's end."
-        )
+        raise InvalidInput("It is too large for this page." if page.has_more else _NOT_KEPT)
     return {"text": definition_text("batch", read_state(log.state)[0].spec)}
 
 

@@ -484,11 +484,15 @@ def frameworks(scene: Scene, query: Query) -> Parts:
 
 
 def _find_framework(scene: Scene, name: str) -> MirroredFramework | None:
-    """By id; or by name, preferring one that has not ended, and then the newest."""
+    """By id; or by name or number, preferring one that has not ended, and then the newest."""
     known = scene.visibility.state.frameworks.get(FrameworkId(name))
     if known is not None and scene.visibility.sees(name):
         return known
-    named = [one for one in scene.visibility.frameworks() if one.row.info.name == name]
+    named = [
+        one
+        for one in scene.visibility.frameworks()
+        if name in (one.row.info.name, str(id_number(one.row.framework_id)))
+    ]
     return min(reversed(named), key=lambda one: bool(one.row.unregistered_us), default=None)
 
 

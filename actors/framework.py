@@ -3,7 +3,7 @@
 Override the `on_…` callbacks. Inside them, read `now_s`, `rng`, `tasks` and `kept`, and call actions such as `accept`,
 `decline` and `kill`. Callbacks are synchronous and run one at a time. The same class runs unchanged on a cluster
 (`mesos_actor.run`), inside an asyncio program (`mesos_actor.running`) and in the simulator (`FrameworkActor`); see
-`docs/frameworks.md`. Updates are delivered at least once, so `on_update` must tolerate duplicates.
+`docs/python/schedulers.md`. Updates are delivered at least once, so `on_update` must tolerate duplicates.
 """
 
 from __future__ import annotations
@@ -116,9 +116,9 @@ class Framework(Callbacks):
     roles: Sequence[str] = ("*",)
     """The roles in which it receives offers."""
     priority: int = 0
-    """From -1000 to 1000. Its declared demand preempts its own team's tasks of lower priority (docs/quotas.md)."""
+    """From -1000 to 1000. Its declared demand preempts its team's tasks of lower priority (docs/operate/quotas.md)."""
     takes_revocable: bool = False
-    """True: offers include revocable resources. Ask for them with `Resources.as_revocable` (docs/quotas.md)."""
+    """True: offers include revocable resources. Ask for them with `Resources.as_revocable` (docs/operate/quotas.md)."""
     failover_timeout_s: float = 0.0
     """How long its tasks keep running while it is disconnected; 0: they end as soon as it disconnects."""
     user: str = ""
@@ -218,7 +218,7 @@ class Framework(Callbacks):
         `operation_id`, `on_operation` also reports the result. With nothing to do, this is the same as `decline`.
 
         `operations` are carried out in order, so a `Launch` can use the `result` of a `reserve` or `create_volume`
-        before it (docs/volumes.md).
+        before it (docs/work/volumes.md).
 
         Raises LocalError for offers of several agents, or a task id that is in use by a live task.
         """
@@ -239,7 +239,7 @@ class Framework(Callbacks):
         """Launch tasks on offers of several agents, all or none; a `Launch` is a task group. If one is not RUNNING
         after `start_timeout_s`, is unreachable, or ends other than FINISHED, the others are killed. To get the offers
         together, declare a `Demand` with `gang=True`. Commands get their ranks, in this order, and the addresses of all
-        as MESOS_ACTOR_GANG_* (docs/quotas.md).
+        as MESOS_ACTOR_GANG_* (docs/operate/quotas.md).
 
         Raises LocalError for two offers of one agent, a task id that is in use, or more than 500 tasks.
         """

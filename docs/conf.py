@@ -6,18 +6,19 @@ from pathlib import Path
 from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
-PAGES = ["*.md", "benchmarks/README.md", "docs/*.md", "docs/*/*.md", "examples/*/README.md"]
+PAGES = ["*.md", "benchmarks/README.md", "docs/**.md", "examples/*/README.md"]
 SECTIONS = {
-    "Start": "docs/tutorial docs/operations/installing docs/operations/production docs/from-mesos",
-    "Use": "docs/run docs/commands docs/callables docs/actors docs/placement docs/discovery "
-    "docs/volumes docs/terminal examples/*/README",
-    "Integrations": "docs/integrations docs/integrations/*",
-    "Operate": "docs/operations docs/operations/* docs/page docs/teams SECURITY docs/quotas docs/metrics",
-    "Write frameworks": "docs/frameworks docs/testing docs/resources docs/http docs/agent-api",
-    "Internals": "docs/design docs/allocator docs/registry CONTRIBUTING benchmarks/README",
-    "Reference": "docs/reference/* docs/parity docs/* CHANGELOG",
+    "Start": ("docs/start", "install tutorial concepts comparison from-mesos *"),
+    "Run work": ("docs/work", "commands batches services cron terminal page resources placement containers *"),
+    "Python": ("docs/python", "calls commands actors schedulers simulator *"),
+    "Integrations": ("docs/python/integrations", "*"),
+    "Examples": ("examples", "*/README"),
+    "Operate": ("docs/operate", "production configuration isolation keys teams quotas monitoring maintenance *"),
+    "Reference": ("docs", "reference/job-files reference/python-api reference/cli reference/settings * reference/*"),
+    "Internals": ("docs/internals", "architecture *"),
+    "Project": (".", "CHANGELOG benchmarks/README SECURITY CONTRIBUTING"),
 }
-"""The navigation. A page appears under the first pattern that matches it."""
+"""The navigation: each section's folder, and patterns for its pages in their order."""
 
 project = "mesos-actor"
 extensions = ["myst_parser"]
@@ -34,11 +35,9 @@ html_copy_source = False
 def _add_navigation(_app: Any, page: str, source: list[str]) -> None:
     if page != root_doc:
         return
-    listed: set[Path] = set()
-    for caption, patterns in SECTIONS.items():
-        found = dict.fromkeys(path for pattern in patterns.split() for path in sorted(ROOT.glob(f"{pattern}.md")))
-        names = "\n".join(str(path.relative_to(ROOT)) for path in found if path not in listed)
-        listed.update(found)
+    for caption, (folder, patterns) in SECTIONS.items():
+        found = (path for pattern in patterns.split() for path in sorted((ROOT / folder).glob(f"{pattern}.md")))
+        names = "\n".join(str(path.relative_to(ROOT)) for path in dict.fromkeys(found))
         source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{names}\n```\n"
 
 

@@ -1,4 +1,4 @@
-"""An executor that greets: it runs any number of tasks in one process. See docs/frameworks.md for who starts it."""
+"""An executor that greets: it runs any number of tasks in one process. docs/python/schedulers.md shows its use."""
 
 from __future__ import annotations
 

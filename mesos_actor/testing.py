@@ -7,7 +7,7 @@
     sim.until(lambda: mine.ended, within_s=60)
     sim.check()
 
-`docs/testing.md` is the guide. See `mesos_actor.simulation.world.plan` for how faults are written, and
+`docs/python/simulator.md` is the guide. See `mesos_actor.simulation.world.plan` for how faults are written, and
 `mesos_actor.simulation.world.world` for simulating other actors.
 """
 

@@ -5,7 +5,7 @@
     access.sees_all(principal)                     if so, no answer needs filtering
     access.has(principal, "hosts")                 does it have this right?
 
-Holders of the cluster's key may do everything. docs/teams.md describes the table for operators.
+Holders of the cluster's key may do everything. docs/operate/teams.md describes the table for operators.
 """
 
 from __future__ import annotations

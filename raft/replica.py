@@ -7,7 +7,7 @@ Pure except for writing the journal and snapshots: messages and the time come in
 2. send a leader's AppendEntries at once, so that followers write in parallel with us;
 3. sync the journal; 4. `tick`, and sync again if that wrote; 5. send the rest, apply, answer.
 
-Messages may be lost, duplicated, delayed and reordered. docs/registry.md lists the defects of stock pysyncobj. Those
+Messages may be lost, duplicated, delayed and reordered. docs/internals/registry.md lists pysyncobj's defects. Those
 fixed here: R1 R3 L1 `_on_append`, R7 R10 `_on_chunk` and `_restore`, R12 `submit` (positions, never ids), R13 terms in
 every answer, L3 refusals carry the term, L7 `_on_vote`.
 """

@@ -53,7 +53,7 @@ _NAME = re.compile(r"log-([0-9a-f]{16})")
 REPAIR = (
     "keep this directory for a report and start this master with --replace on an empty one while the other masters "
     "run; a single master goes on from a backup, or from what `mesos-actor registry export --work-dir` can read of it; "
-    "see docs/operations/failures.md"
+    "see docs/operate/recovery.md"
 )
 
 

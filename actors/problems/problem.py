@@ -17,7 +17,7 @@ _PLAIN = re.compile(r"[\w@%+=:,./][\w@%+=:,./-]*", re.ASCII)
 
 
 class Problem(msgspec.Struct, frozen=True, kw_only=True):
-    """Something that needs a person. docs/operations/problems.md lists the kinds."""
+    """Something that needs a person. docs/operate/monitoring.md lists the kinds."""
 
     kind: str
     severity: Severity

@@ -1,4 +1,4 @@
-"""Parts that share the cluster among teams, beyond the allocator's fair order. See docs/quotas.md.
+"""Parts that share the cluster among teams, beyond the allocator's fair order. See docs/operate/quotas.md.
 
 `quotas` takes operators' orders and passes them to the allocator; `consumption` adds up what roles consume.
 `preemption` makes room for waiting tasks: `victims` plans whom it ends. `gang_launches`

@@ -1,4 +1,4 @@
-# Installs or upgrades a cluster: the masters one at a time, then the agents. See docs/operations/installing.md.
+# Installs or upgrades a cluster: the masters one at a time, then the agents. See docs/start/install.md.
 - name: Set up the masters
   hosts: mesos_actor_masters
   serial: 1

@@ -1,4 +1,4 @@
-# Scrapes a cluster that runs with `--http on`. See docs/operations/monitoring.md.
+# Scrapes a cluster that runs with `--http on`. See docs/operate/monitoring.md.
 global:
   scrape_interval: 5s
   evaluation_interval: 5s

@@ -1,4 +1,4 @@
-"""Users' own actors: `mesos_actor.Actor`, the calls to it, its durable state and its supervision (docs/actors.md).
+"""Users' own actors: `mesos_actor.Actor`, its calls, its durable state and its supervision (docs/python/actors.md).
 
     program (`client`) ── spawn, locate ──▶ `supervisor`, a job; its `directory` is stored in the registry
          │ calls, over the lane                   ▲ commits, leases

@@ -1,4 +1,4 @@
-"""The classes that an actor's author uses: `Actor`, `Ref`, `Group` and the errors. The guide is docs/actors.md."""
+"""The classes that an actor's author uses: `Actor`, `Ref`, `Group` and the errors. See docs/python/actors.md."""
 
 from __future__ import annotations
 

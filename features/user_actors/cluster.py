@@ -30,7 +30,7 @@ CLOSE_S = 10.0
 
 
 class SpawnOptions(TypedDict, total=False):
-    """The options of `spawn` and `spawn_group`; see docs/actors.md."""
+    """The options of `spawn` and `spawn_group`; see docs/python/actors.md."""
 
     kwargs: Mapping[str, Any]
     """Keyword arguments for the constructor."""
@@ -41,7 +41,7 @@ class SpawnOptions(TypedDict, total=False):
     resources: Mapping[str, float]
     """Further scalar resources, such as `{"gpus": 1}`."""
     constraints: Sequence[str]
-    """Conditions on the agent, such as `"rack==r1"` (docs/placement.md), without relations."""
+    """Conditions on the agent, such as `"rack==r1"` (docs/work/placement.md), without relations."""
     detached: bool
     """True: the actor outlives this program. It needs a name."""
     restart: RestartType

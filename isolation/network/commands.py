@@ -1,7 +1,7 @@
 """Configures the network by running `ip`, `tc` (iproute2), `nft` (nftables) and `conntrack`, without a shell.
 
 Netlink is not used directly: importing pyroute2 takes 130 ms and 24 MiB, more than all other isolation code, and it
-lacks nftables maps, dnat and fib (see docs/design.md). Calls block; use them only from a thread.
+lacks nftables maps, dnat and fib. Calls block; use them only from a thread.
 """
 
 from __future__ import annotations

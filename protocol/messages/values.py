@@ -599,7 +599,7 @@ class Condition(Value, frozen=True):
     """A current problem of an agent. (Kubernetes: NodeCondition)"""
 
     kind: Id[str]
-    """One word, listed in docs/operations/monitoring.md, such as `launcher`. An agent has at most one per kind."""
+    """One word, listed in docs/operate/monitoring.md, such as `launcher`. An agent has at most one per kind."""
     text: Text
     """A description for operators."""
     since_us: int
@@ -688,4 +688,4 @@ class Demand(Value, frozen=True):
     spare: int = 0
     """How many of `count` are not tasks, but ask for more agents to choose from. Nothing is preempted for them."""
     constraints: Few[Id[str]] = ()
-    """What an agent must meet (docs/placement.md). Agents that suit no demand of the role are usually not offered."""
+    """What an agent must meet (docs/work/placement.md). Agents that suit no demand of the role are rarely offered."""

@@ -187,7 +187,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Generator[None, Any, Any]:
 
 @pytest.fixture
 def sim(request: pytest.FixtureRequest) -> SimCluster:
-    """A simulated cluster: three masters, three agents, virtual time; see docs/testing.md.
+    """A simulated cluster: three masters, three agents, virtual time; see docs/python/simulator.md.
 
     `@pytest.mark.sim(agents=5, masters=1, …)` gives other arguments to `mesos_actor.testing.cluster`;
     `chances=Chances(…)` lets the seed draw faults as well.

@@ -286,7 +286,7 @@ def test_restarted_agent_finds_its_containers_and_removes_the_others(bench: Benc
     assert bench.expect(ContainersRecovered).containers == ()
 
 
-@pytest.mark.xfail(strict=True, reason="podman 4.3 does not say that memory ran out; see docs/parity.md")
+@pytest.mark.xfail(strict=True, reason="podman 4.3 does not say that memory ran out; see docs/reference/parity.md")
 def test_that_memory_ran_out_is_told(bench: Bench) -> None:
     bench.launch("hog", "exec tail /dev/zero", "mem:32;cpus:0.5")
 

@@ -1,5 +1,5 @@
-"""The dangers of stock pysyncobj 0.3.17 (docs/registry.md), each against our replica: R1 to R15 lose or corrupt what
-was acknowledged, L1 to L7 hold the group up. One test at least for each, with the danger in its first sentence.
+"""The dangers of stock pysyncobj 0.3.17 (docs/internals/registry.md), each against our replica: R1 to R15 lose or
+corrupt what was acknowledged, L1 to L7 hold the group up. Each has a test, with the danger in its first sentence.
 """
 
 from __future__ import annotations

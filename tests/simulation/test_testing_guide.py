@@ -1,4 +1,4 @@
-"""The guide's own examples run: docs/testing.md."""
+"""The guide's own examples run: docs/python/simulator.md."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from mesos_actor.simulation.cluster.fault_builder import Faults
 pytest_plugins = ["pytester"]
 
 ROOT = Path(__file__).resolve().parents[2]
-GUIDE = (ROOT / "docs" / "testing.md").read_text()
+GUIDE = (ROOT / "docs/python/simulator.md").read_text()
+INVARIANTS_PAGE = (ROOT / "docs/reference/invariants.md").read_text()
 PIECES = re.findall(r"```python\n(.*?)```", GUIDE, re.DOTALL)
 
 
@@ -36,29 +37,12 @@ def test_the_other_pieces_of_the_guide_mean_something() -> None:
 
 
 def test_every_invariant_and_every_fault_is_explained() -> None:
-    watched = [
-        kind
-        for kind in INVARIANTS
-        if kind.name
-        not in [
-            "copies-keep-their-distance",
-            "jobs-repeat-nothing",
-            "no-volume-is-lost",
-            "one-scheduler-per-job",
-            "orders-are-authorized-and-audited",
-            "overfull-volumes-get-no-writer",
-            "sandboxes-are-private",
-            "secrets-stay-secret",
-            "signalled-after-the-delay",
-            "tasks-run-as-granted",
-            "teams-see-only-their-own",
-            "usage-is-counted-once",
-            "volumes-have-one-owner",
-        ]
-    ]
+    sources = "".join(path.read_text() for path in (ROOT / "simulation").rglob("*.py"))
+    listed = re.findall(r"`([a-z]+(?:-[a-z]+)+)`", "".join(re.findall(r"^\| `.*?\|", INVARIANTS_PAGE, re.MULTILINE)))
     faults = [
         name for name in vars(Faults) if not name.startswith("_") and name not in ("add", "host", "unmet", "never_came")
     ]
 
-    assert [kind.name for kind in watched if f"`{kind.name}`" not in GUIDE] == []
+    assert [kind.name for kind in INVARIANTS if kind.name not in listed] == []
+    assert [name for name in listed if f'"{name}"' not in sources] == []
     assert [name for name in faults if f"`{name}(" not in GUIDE] == []

@@ -15,11 +15,11 @@ from mesos_actor.apps.daemon.config import load_config
 from mesos_actor.raft.registry_records import VERSION
 
 ROOT = Path(__file__).resolve().parents[2]
-OPERATIONS = ROOT / "docs" / "operations"
+DOCS = ROOT / "docs"
 
 
 def test_the_page_on_upgrades_names_the_registry_version_of_this_release() -> None:
-    page = (OPERATIONS / "upgrade.md").read_text()
+    page = (DOCS / "operate/maintenance.md").read_text()
 
     assert re.findall(r"\| (\d\S+).*\| (\d+) \|", page)[-1] == (__version__.removesuffix(".dev0"), str(VERSION))
 
@@ -38,15 +38,15 @@ def test_systemd_accepts_the_units(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("role", ["master", "agent"])
 def test_the_settings_for_production_are_valid(tmp_path: Path, role: str) -> None:
-    (text,) = re.findall(rf"{role}\.toml <<END\n(.*?)END", (OPERATIONS / "production.md").read_text(), re.DOTALL)
+    (text,) = re.findall(rf"{role}\.toml <<END\n(.*?)END", (DOCS / "operate/production.md").read_text(), re.DOTALL)
     (tmp_path / "file.toml").write_text(text)
 
     assert len(load_config({"as": role}, {}, tmp_path / "file.toml").masters) == 3
 
 
-@pytest.mark.parametrize("page", ["installing", "production", "ports", "upgrade"])
+@pytest.mark.parametrize("page", ["start/install", "operate/production", "operate/maintenance"])
 def test_every_shell_block_is_valid_and_names_its_hosts(page: str) -> None:
-    blocks = re.findall(r"^```sh\n(.*?)^```", (OPERATIONS / f"{page}.md").read_text(), re.MULTILINE | re.DOTALL)
+    blocks = re.findall(r"^```sh\n(.*?)^```", (DOCS / f"{page}.md").read_text(), re.MULTILINE | re.DOTALL)
 
     assert blocks and all(re.match(r"# On (the control host|([ma]\d(, | and )?)+):\n", block) for block in blocks)
     subprocess.run(["bash", "-n"], input="".join(blocks), text=True, check=True)

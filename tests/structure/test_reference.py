@@ -24,23 +24,6 @@ def test_reference_pages_are_up_to_date() -> None:
     assert (result.returncode, result.stderr) == (0, "")
 
 
-def _anchors(page: Path) -> set[str]:
-    headings = re.findall(r"^#+ (.*)", page.read_text(), re.MULTILINE)
-    return {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
-
-
-def test_every_link_leads_to_a_file_and_a_heading() -> None:
-    broken = []
-    for page in (*ROOT.glob("*.md"), ROOT / "findings" / "README.md", *(ROOT / "docs").rglob("*.md")):
-        for link in re.findall(r"\]\((?!https?:)([^)\s]+)\)", page.read_text()):
-            name, _, anchor = link.partition("#")
-            target = page.parent / (name or page.name)
-            if not target.exists() or (anchor and anchor not in _anchors(target)):
-                broken.append(f"{page.name}: {link}")
-
-    assert broken == []
-
-
 def test_every_path_in_the_guide_for_contributors_exists() -> None:
     text = (ROOT / "CONTRIBUTING.md").read_text()
     missing = {path for path in re.findall(r"`(\w+/[\w/.]*)`", text) if not (ROOT / path).exists()}

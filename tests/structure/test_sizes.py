@@ -26,7 +26,7 @@ BUDGETS = {
     "simulation": 12_220,
     "apps": 12_260,
 }
-"""The most lines of Python in each source folder. Raising one needs a reason in docs/design.md."""
+"""The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")
 
 

@@ -216,7 +216,7 @@ def one_command(
     ] = None,
     stdout: Annotated[
         str,
-        typer.Option(metavar="FILE", help="Save its standard output in: out/%a.txt, %a its index; see docs/run.md."),
+        typer.Option(metavar="FILE", help="Save its stdout in: out/%a.txt, %a its index; see docs/work/commands.md."),
     ] = "",
     stderr: Annotated[str, typer.Option(metavar="FILE", help="Save its standard error, likewise.")] = "",
     instances: Annotated[int, number_option("How many copies, told apart by MESOS_ACTOR_INDEX.", 1)] = 1,

@@ -1,4 +1,4 @@
-"""`Commands`: starts commands on the cluster from any thread or event loop. See docs/commands.md."""
+"""`Commands`: starts commands on the cluster from any thread or event loop. See docs/python/commands.md."""
 
 from __future__ import annotations
 
@@ -98,7 +98,7 @@ class Commands:
         PORT1, ... `files` maps names in the sandbox to contents, 4 MiB in all. `env` is added to the agent's PATH, HOME
         and LANG; this program's environment is not passed on. `time_limit_s` 0 is no limit. `retries` is how often the
         command may run again after it failed, was lost or was evicted. With `on_output(stream, data)`, the job is done
-        only after its last output. The other arguments are the fields of a batch's task. docs/commands.md has a table.
+        only after its last output. The other arguments are the fields of a batch's task.
 
         Raises InvalidInput for an argument, and LocalError after `close` or if the framework has failed.
         """

@@ -1,7 +1,7 @@
 """Remembers the segment from which each native driver has connected, so that the connection back to it has that mark.
 
 A driver names a port at its own address. For a team's container, that address is its host's, where other teams publish
-ports too. Their segments drop the gateway's connection only if it has the mark that the caller's had (docs/teams.md).
+ports too. Their segments drop the gateway's connection only if it has the mark that the caller's had.
 Kernel document: tcp(7), TCP_SAVE_SYN.
 """
 

@@ -21,7 +21,7 @@ from .threaded import ThreadedCluster
 
 
 class Cluster(ThreadedCluster):
-    """Spawns and calls actors on the cluster's agents. Thread-safe; see docs/actors.md.
+    """Spawns and calls actors on the cluster's agents. Thread-safe; see docs/python/actors.md.
 
     Actors' names are unique within a `namespace`, and each principal has namespaces of its own. The first program to
     use a namespace chooses the `role` of its resources. `timeout_s` limits the wait for the supervisor in `spawn`,

@@ -24,7 +24,7 @@ from mesos_actor_parsl import MesosActorProvider
 
 pytestmark = pytest.mark.usefixtures("two_agents", "in_tmp_path")
 
-PAGE = (Path(__file__).parents[3] / "docs/integrations/parsl.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/python/integrations/parsl.md").read_text()
 LIMIT_S = 120
 IMPORTS = f"export PYTHONPATH={shlex.quote(str(Path(__file__).parent))}"
 

@@ -21,7 +21,7 @@ from snakemake_executor_plugin_mesos_actor.resources import request_of
 
 pytestmark = pytest.mark.usefixtures("two_agents")
 
-PAGE = (Path(__file__).parents[3] / "docs/integrations/snakemake.md").read_text()
+PAGE = (Path(__file__).parents[3] / "docs/python/integrations/snakemake.md").read_text()
 SCATTER_GATHER = """
 scattergather:
     split=4

@@ -1,4 +1,4 @@
-"""Each rule of the allocator, in the words of docs/allocator.md."""
+"""Each rule of the allocator, in the words of docs/internals/allocator.md."""
 
 from __future__ import annotations
 

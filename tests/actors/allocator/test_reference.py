@@ -41,7 +41,7 @@ def _name_of(pool: AgentPool) -> str:
 
 
 class Naive:
-    """The rules of docs/allocator.md but demand and hoarding, written down in the shortest way."""
+    """The rules of docs/internals/allocator.md but demand and hoarding, written down in the shortest way."""
 
     def __init__(self) -> None:
         self.totals: dict[str, Resources] = {}

@@ -17,8 +17,18 @@ from tests.cluster.real_cluster import until
 from tests.cluster.real_masters import Masters
 
 DOCS = Path(__file__).resolve().parents[3] / "docs"
-PAGES = (DOCS / "page.md", *sorted(DOCS.glob("operations/*.md"), key=lambda page: (page.stem == "maintenance", page)))
-"""The commands of maintenance.md stop an agent, so they come last."""
+OPERATE = (
+    "configuration",
+    "isolation",
+    "keys",
+    "monitoring",
+    "production",
+    "recovery",
+    "troubleshooting",
+    "maintenance",
+)
+PAGES = (DOCS / "work/page.md", *(DOCS / f"operate/{name}.md" for name in OPERATE))
+"""The commands of maintenance.md stop an agent, so they come last. test_teams.py follows teams.md."""
 NAMES = ("run", "exec", "kill", "teardown", "gone", "access remove", "start", "chaos", "why")
 """Commands that the pages only name, without the arguments that they need."""
 ELSEWHERE = (
@@ -52,7 +62,7 @@ def commands_of(page: Path) -> list[str]:
 
 def test_the_commands_of_the_other_guides_have_the_options_that_they_are_given() -> None:
     top = typer.main.get_command(app.application())
-    pages = sorted({DOCS.parent / "README.md", *DOCS.rglob("*.md")} - {*PAGES, DOCS / "design.md"})
+    pages = sorted({DOCS.parent / "README.md", DOCS.parent / "benchmarks/README.md", *DOCS.rglob("*.md")} - {*PAGES})
     commands = [command for page in pages for command in commands_of(page)]
     assert len(commands) > 150
 

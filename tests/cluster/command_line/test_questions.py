@@ -1,4 +1,4 @@
-"""The questions of docs/terminal.md get their answers from a real cluster, in a narrow and in a wide terminal."""
+"""The questions of docs/work/terminal.md get their answers from a real cluster, in a narrow and in a wide terminal."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from mesos_actor.apps.cli import app
 from tests.cluster.real_cluster import Cluster, gate, until
 
-DOCS = Path(__file__).parents[3] / "docs"
+DOCS = Path(__file__).parents[3] / "docs/work"
 ANSWERS = {
     "What needs me now?": ("CRITICAL: pay keeps failing", r"mesos-actor logs --stderr pay\.0\.", "1 cordoned"),
     "Which service is unhealthy, and why?": ("pay keeps failing", "wrong password"),

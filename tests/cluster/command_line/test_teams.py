@@ -1,4 +1,4 @@
-"""The commands of docs/teams.md, and what a team's tasks can reach, on one real cluster whose gateway has TLS."""
+"""The commands of docs/operate/teams.md, and what a team's tasks can reach, on one real cluster with TLS."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
 from tests.features.gateway.shell.test_tls import make_certificate
 
-PAGE = (Path(__file__).resolve().parents[3] / "docs" / "teams.md").read_text()
+PAGE = (Path(__file__).resolve().parents[3] / "docs/operate/teams.md").read_text()
 SECRET = f"s{secrets.token_hex(4)}"
 """Replaces the guide's secret, and is as long. A worker's sandbox has a copy of the sources, so none may name it."""
 HAS_TLS = bool(shutil.which("openssl"))

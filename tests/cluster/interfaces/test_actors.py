@@ -1,4 +1,4 @@
-"""Users' actors on real processes, and the examples of docs/actors.md."""
+"""Users' actors on real processes, and the examples of docs/python/actors.md."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.features.user_actors.samples import Ledger, Point
 
 ROOT = Path(__file__).resolve().parents[3]
 EXAMPLES = ROOT / "examples" / "actors"
-PIECES = re.findall(r"```python\n(.*?)```", (ROOT / "docs" / "actors.md").read_text(), re.DOTALL)
+PIECES = re.findall(r"```python\n(.*?)```", (ROOT / "docs/python/actors.md").read_text(), re.DOTALL)
 
 
 def python(cluster: Cluster, *arguments: str | Path) -> str:

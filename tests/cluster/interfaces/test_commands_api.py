@@ -1,4 +1,4 @@
-"""`mesos_actor.Commands` on one real cluster: the examples of docs/commands.md, and what the simulator cannot show."""
+"""`mesos_actor.Commands` on a real cluster: the examples of docs/python/commands.md, and what is not simulated."""
 
 from __future__ import annotations
 
@@ -14,7 +14,8 @@ import pytest
 from mesos_actor import Commands, InvalidInput, JobFailed, JobState, LocalError, Unavailable
 from mesos_actor.testing import LocalCluster
 
-EXAMPLES = re.findall(r"```python\n(.*?)```", (Path(__file__).parents[3] / "docs/commands.md").read_text(), re.DOTALL)
+PAGE = Path(__file__).parents[3] / "docs/python/commands.md"
+EXAMPLES = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
 LIMIT_S = 60
 
 

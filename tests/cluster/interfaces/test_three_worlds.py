@@ -1,4 +1,4 @@
-"""The example of docs/testing.md: one suite, simulated, on processes of its own, and on a cluster that runs already."""
+"""The example of docs/python/simulator.md: one suite, simulated, on its own processes, and on a running cluster."""
 
 from __future__ import annotations
 

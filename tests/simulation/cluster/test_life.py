@@ -531,7 +531,7 @@ def test_hosts_have_telling_names() -> None:
 
 
 def test_a_group_that_was_never_founded_gets_its_dead_founder_back() -> None:
-    """The first leader is elected when all have heard from each other (docs/operations/starting.md)."""
+    """The first leader is elected when all have heard from each other (docs/operate/production.md)."""
     faults = (Cut("master1", "master2", 0), Crash("master2", 100_000))
 
     run = play(Trial(seed=1, shape=Shape(masters=3, agents=1), bad_us=10_000_000, faults=faults))

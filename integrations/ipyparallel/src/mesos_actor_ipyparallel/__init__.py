@@ -1,4 +1,4 @@
-"""An IPython Parallel launcher that runs engines on a mesos-actor cluster. See docs/integrations/ipyparallel.md."""
+"""Launches IPython Parallel engines on a mesos-actor cluster. See docs/python/integrations/ipyparallel.md."""
 
 from mesos_actor_ipyparallel.launcher import MesosActorEngineSetLauncher
 

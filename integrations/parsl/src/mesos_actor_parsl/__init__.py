@@ -1,4 +1,4 @@
-"""A Parsl execution provider that runs blocks of workers on a mesos-actor cluster. See docs/integrations/parsl.md."""
+"""A Parsl provider that runs blocks of workers on a mesos-actor cluster. See docs/python/integrations/parsl.md."""
 
 from mesos_actor_parsl.provider import MesosActorProvider
 

@@ -1,6 +1,7 @@
 """A Snakemake executor plugin that runs each job on a mesos-actor cluster: `snakemake --executor mesos-actor`.
 
-Snakemake finds the plugin by the package's name, and reads the three names below. See docs/integrations/snakemake.md.
+Snakemake finds the plugin by the package's name, and reads the three names below.
+See docs/python/integrations/snakemake.md.
 """
 
 from snakemake_interface_executor_plugins.settings import CommonSettings

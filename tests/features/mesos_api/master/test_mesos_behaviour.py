@@ -6,7 +6,7 @@ replaced. More malformed requests are in test_scheduler_api.py and ../encoding; 
 endpoints are in test_captures.py.
 
 Reservations and volumes are in test_operations.py. ACLs, `--roles`,
-`--root_submissions` and quota cannot be set up here, and no master redirects (docs/http.md).
+`--root_submissions` and quota cannot be set up here, and no master redirects (docs/reference/http.md).
 """
 
 from __future__ import annotations

@@ -1,0 +1,71 @@
+"""The documents stay short enough to read, and whatever points at them finds them."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from tests.structure.sources import ROOT
+
+DOCS = sorted((ROOT / "docs").rglob("*.md"))
+HAND_WRITTEN = [page for page in DOCS if "scripts/reference" not in page.read_text().partition("\n")[0]]
+PAGE_BYTES = 20_000
+ALL_PAGES_BYTES = 300_000
+FRONT_PAGES_BYTES = {"README.md": 6_000, "CHANGELOG.md": 8_000, "benchmarks/README.md": 10_000}
+FOREIGN = {
+    "attributes-resources",
+    "executor-http-api",
+    "oversubscription",
+    "reconciliation",
+    "roles",
+    "scheduler-http-api",
+    "spec/auth/token",
+    "CGROUP_DELEGATION",
+}
+"""Pages of other projects, mostly Apache Mesos, that comments cite as their sources."""
+
+
+def _files(pattern: str) -> list[Path]:
+    """The matching files of the project's folders, without environments, caches and build results."""
+    folders = [
+        one for one in ROOT.iterdir() if one.is_dir() and one.name[0] != "." and one.name not in ("build", "dist")
+    ]
+    return [path for one in folders for path in one.rglob(pattern) if path.is_file() and path.suffix != ".pyc"]
+
+
+def _exists(target: Path, anchor: str) -> bool:
+    if not anchor or not target.exists():
+        return target.exists()
+    headings = re.findall(r"^#+ (.*)", target.read_text(), re.MULTILINE)
+    return anchor in {re.sub(r"[^\w -]", "", heading.lower()).replace(" ", "-") for heading in headings}
+
+
+def test_the_pages_keep_their_sizes() -> None:
+    limits = dict.fromkeys(HAND_WRITTEN, PAGE_BYTES) | {ROOT / name: most for name, most in FRONT_PAGES_BYTES.items()}
+
+    assert 30 < len(HAND_WRITTEN) < len(DOCS)
+    assert {str(page): page.stat().st_size for page, most in limits.items() if page.stat().st_size > most} == {}
+    assert sum(page.stat().st_size for page in HAND_WRITTEN) <= ALL_PAGES_BYTES
+
+
+def test_every_link_leads_to_a_file_and_a_heading() -> None:
+    broken = [
+        f"{page.relative_to(ROOT)}: {name}#{anchor}"
+        for page in (*ROOT.glob("*.md"), *_files("*.md"))
+        for name, anchor in re.findall(r"\]\((?!http)([^)\s#]*)#?([^)\s]*)\)", page.read_text())
+        if not _exists(page.parent / (name or page.name), anchor)
+    ]
+
+    assert broken == []
+
+
+def test_every_page_that_code_or_a_message_names_exists() -> None:
+    named = {
+        (str(path.relative_to(ROOT)), name.decode(), anchor.decode())
+        for path in _files("*")
+        for name, anchor in re.findall(rb"docs/([\w/-]+)\.md#?([\w-]*)", path.read_bytes())
+    }
+    missing = [one for one in named if one[1] not in FOREIGN and not _exists(ROOT / f"docs/{one[1]}.md", one[2])]
+
+    assert len(named) > 50
+    assert sorted(missing) == []

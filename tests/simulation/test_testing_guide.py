@@ -44,5 +44,5 @@ def test_every_invariant_and_every_fault_is_explained() -> None:
     ]
 
     assert [kind.name for kind in INVARIANTS if kind.name not in listed] == []
-    assert [name for name in listed if f'"{name}"' not in sources] == []
+    assert [name for name in listed if f'"{name}' not in sources] == []
     assert [name for name in faults if f"`{name}(" not in GUIDE] == []

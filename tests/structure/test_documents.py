@@ -1,10 +1,13 @@
-"""The documents stay short enough to read, and whatever points at them finds them."""
+"""The documents stay short enough to read, their job files are valid, and whatever points at them finds them."""
 
 from __future__ import annotations
 
 import re
+import tomllib
 from pathlib import Path
 
+from mesos_actor.features.jobs.specs.cron import cron_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from tests.structure.sources import ROOT
 
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
@@ -69,3 +72,13 @@ def test_every_page_that_code_or_a_message_names_exists() -> None:
 
     assert len(named) > 50
     assert sorted(missing) == []
+
+
+def test_the_job_files_are_valid() -> None:
+    texts = "".join(page.read_text() for page in (ROOT / "README.md", *HAND_WRITTEN))
+    texts = texts.replace('uris = ["', 'uris = ["/')  # the command line reads relative paths before it checks a file
+    files = [tomllib.loads(block) for block in re.findall(r"```toml\n((?:#.*\n)?name = [^`]*)```", texts)]
+
+    assert len(files) >= 10
+    for data in files:
+        (cron_spec if "schedule" in data else batch_spec if "task" in data else service_spec)(data)

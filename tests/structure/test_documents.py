@@ -55,7 +55,7 @@ def test_every_link_leads_to_a_file_and_a_heading() -> None:
     broken = [
         f"{page.relative_to(ROOT)}: {name}#{anchor}"
         for page in (*ROOT.glob("*.md"), *_files("*.md"))
-        for name, anchor in re.findall(r"\]\((?!http)([^)\s#]*)#?([^)\s]*)\)", page.read_text())
+        for name, anchor in re.findall(r"\]\((?!https?:)([^)\s#]*)#?([^)\s]*)\)", page.read_text())
         if not _exists(page.parent / (name or page.name), anchor)
     ]
 

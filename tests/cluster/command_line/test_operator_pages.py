@@ -29,7 +29,7 @@ OPERATE = (
 )
 PAGES = (DOCS / "work/page.md", *(DOCS / f"operate/{name}.md" for name in OPERATE))
 """The commands of maintenance.md stop an agent, so they come last. test_teams.py follows teams.md."""
-NAMES = ("run", "exec", "kill", "teardown", "gone", "access remove", "start", "chaos", "why")
+NAMES = ("run", "exec", "kill", "teardown", "gone", "access remove", "init", "start", "chaos", "why")
 """Commands that the pages only name, without the arguments that they need."""
 ELSEWHERE = (
     "chaos --",  # starts a cluster of its own: test_chaos.py
@@ -102,6 +102,8 @@ def test_every_command_succeeds(
     (tmp_path / "agent.toml").write_text('isolation = "process"\nport = 0\nwork_dir = "checked"')
     words = {"HOST": "h7", "TASK": "web.0.1", "SERVICE": "web", "FRAMEWORK": "web", "BATCH": batch, "NAME": "ann"}
     words |= {"sleep-39e999.0": "t.0", "ID": batch, "AGENT": cluster.rows("agents", hostname="h8")[0]["agent_id"]}
+    words["JOB"] = cluster.batch("fails", shell="exit 3", group="f")
+    assert cluster.cli("wait", "fails").status != 0
     commands = [command for page in PAGES for command in commands_of(page)]
     assert len(commands) > 80 and all(any(one.startswith(start) for one in commands) for start in ELSEWHERE)
 

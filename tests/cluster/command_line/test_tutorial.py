@@ -1,0 +1,67 @@
+"""The tutorial works as it is printed, and so do the first programs of the README and of the guide to schedulers."""
+
+from __future__ import annotations
+
+import re
+import shlex
+import socket
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
+
+ROOT = Path(__file__).resolve().parents[3]
+TUTORIAL = (ROOT / "docs/start/tutorial.md").read_text()
+PROGRAMS = {"README.md": "[1, 1, 4, 27, 256]", "docs/python/schedulers.md": "hello FINISHED"}
+"""Page -> what its first program prints."""
+
+
+def python(cluster: Cluster, *arguments: str) -> str:
+    command, env = [sys.executable, *arguments], cluster.environment()
+    return subprocess.check_output(command, cwd=cluster.directory, env=env, text=True, timeout=2 * LIMIT_S)
+
+
+def words(line: str) -> list[str]:
+    """The words that are the same in every run: those without digits, and no bars."""
+    return [word for word in line.split() if re.fullmatch(r"[A-Za-z:;,-]{2,}", word)]
+
+
+def has_line(printed: str, shown: str) -> bool:
+    """Whether one printed line has the words of the shown one, in their order."""
+    return any(all(word in rest for word in words(shown)) for rest in map(iter, map(words, printed.splitlines())))
+
+
+def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
+    for name, text in re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL, re.DOTALL):
+        bare.file(name, text)
+    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
+        ports = ",".join(f"{port}-{port}" for port in (one.getsockname()[1], other.getsockname()[1]))
+    work_dir = ("--work-dir", str(bare.directory / "work"))
+    steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", TUTORIAL, re.MULTILINE)
+    assert len(steps) > 12
+
+    for line, shown in steps:
+        program, command, *arguments = shlex.split(line)
+        if program == "python3":
+            printed = python(bare, command)
+            assert printed == shown
+            for page, expected in PROGRAMS.items():
+                assert expected in python(bare, "-c", (ROOT / page).read_text().split("```python")[1].split("```")[0])
+        elif command == "start":
+            options = ("--port", "0", "--hostname", "laptop", "--resources", f"cpus:2;mem:2048;ports:[{ports}]")
+            started = bare.start("cluster", *options, *work_dir)
+            bare.masters = bare.ready("cluster")["address"]
+            until(lambda: "stop" in started.out(), "start has greeted")  # noqa: B023
+            printed = started.out()
+        elif command == "page":
+            printed = until(bare.spawn("page", "--port", "0").out, "page prints its link")
+            assert "/page/?token=" in printed
+        elif command == "status":
+            until(lambda: bare.rows("problems"), "the job has declared what it needs")
+            printed = bare.ok(command)
+        else:
+            ended = bare.cli(command, *arguments, *work_dir * (command == "stop"))
+            assert ended.status == 0, (line, ended)
+            printed = ended.err + ended.out
+        assert [one for one in shown.splitlines() if not has_line(printed, one)] == [], (line, printed)

@@ -23,9 +23,11 @@ from .exit_status import Exit
 from .names import Target, find_job, find_task, job_id, label, latest_run, resolve, runs_of
 from .options import CLUSTER, OfJob, seconds, seconds_option
 from .output import fail, note, printable
-from .submission.jobs import OUTPUT_LABEL, instruct
+from .submission.jobs import OUTPUT_LABEL, POLL_INTERVAL_S, instruct
 from .views.tables import REPORT_AWAY_S, away_s, away_text, progress_of
 
+CANCEL_S = 30.0
+"""How long `cancel` waits for the copies of services to stop."""
 FETCH_S = 10.0
 """How often `wait` fetches the output files of a batch that still runs."""
 
@@ -105,6 +107,7 @@ def cancel(
     async def find(client: Client) -> list[Target]:
         return [await resolve(client, name) for name in names]
 
+    cancelled: list[Row] = []
     for target in cluster.call(find):  # a misspelt name ends nothing
         job = target.job
         if has_ended(job):
@@ -113,7 +116,15 @@ def cancel(
             _cancel_instance(cluster, target)
         else:
             _cancel_job(cluster, job)
-            print(printable(f"{label(job)} is cancelled"))
+            cancelled.append(job)
+    deadline_s = time.monotonic() + CANCEL_S
+    for ending in cancelled:
+        job = ending
+        with activity(f"waiting for {label(job)} to end"):
+            while not has_ended(job) and time.monotonic() < deadline_s:
+                time.sleep(POLL_INTERVAL_S)
+                job = cluster.call(partial(find_job, word=job["framework_id"]))
+        print(printable(f"{label(job)} is {'cancelled' if has_ended(job) else 'being cancelled; its tasks still end'}"))
 
 
 def _cancel_job(cluster: Connection, job: Row) -> None:

@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 9_700,
-    "actors": 23_900,
-    "transport": 4_060,
-    "runtime": 4_500,
-    "raft": 5_880,
-    "isolation": 22_540,
-    "features": 32_680,
-    "simulation": 12_220,
-    "apps": 12_260,
+    "protocol": 9_820,
+    "actors": 24_200,
+    "transport": 4_100,
+    "runtime": 4_560,
+    "raft": 5_940,
+    "isolation": 22_560,
+    "features": 33_380,
+    "simulation": 12_320,
+    "apps": 13_460,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

@@ -70,7 +70,7 @@ def _sentences(row: Row, is_content: bool, quota: str) -> Iterator[str]:
     match row["kind"]:
         case "framework":
             text = "It asks for no resources now" if is_content and "mesos-actor/kind" in row["labels"] else row["text"]
-            yield f"job {row['name']} ({row['framework_id']}): {text[:1].lower()}{text[1:]}."
+            yield f"job {row['name']} ({row['number']}): {text[:1].lower()}{text[1:]}."
             yield from _progress(row, is_content)
             if quota:
                 yield f"A quota holds it back: {quota}."

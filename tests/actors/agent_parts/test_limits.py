@@ -79,7 +79,7 @@ def test_agent_that_keeps_no_limits_drops_what_has_some() -> None:
     assert [(s.task_id, s.state, s.reason) for s in dropped] == [
         (name, TaskState.DROPPED, Reason.TASK_INVALID) for name in ("a", "b", "d")
     ]
-    assert "--isolation process" in dropped[0].message
+    assert "does not use cgroup v2" in dropped[0].message
     assert only(LaunchContainer, messages).env["MESOS_TASK_ID"] == "c"
 
 

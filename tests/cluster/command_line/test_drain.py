@@ -16,7 +16,7 @@ def test_a_copy_stays_until_another_host_has_replaced_it(bare: Cluster) -> None:
 
     bare.ok("drain", "h1", "--reason", "new disk", *patient)
     assert "draining (new disk) and has 1 task\n" in bare.ok("why", "h1", *patient)
-    assert "(web) is " in bare.ok("why", "web", *patient)
+    assert "job web (" in bare.ok("why", "web", *patient)
     bare.start_agent("h2")
 
     assert bare.ok("drain", "h1", "--watch", *patient).endswith(": drained\n")

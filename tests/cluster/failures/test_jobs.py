@@ -39,7 +39,7 @@ def test_a_cron_run_outlives_its_client_and_the_leader(three: Masters, tmp_path:
     task = {"name": "t", "shell": line, "files": [{"name": "data", "data": "AAAA" * 150_000}]}  # two chunks
     spec = {"name": "leap", "schedule": "0 0 29 2 *", "time_zone": "Asia/Tokyo", "task": [task]}
     three.ok("cron", "apply", "--key-dir", str(tmp_path / "ann"), three.file("leap.json", json.dumps(spec)))
-    assert "(leap)" in three.ok("why", "--timeout", "60", "leap")
+    assert "job leap (" in three.ok("why", "--timeout", "60", "leap")
     assert three.ok("cron", "trigger", "--timeout", "60", "leap") == "leap: run 1 triggered\n"
     batch = three.until_task("t.0", "RUNNING")["framework_id"]
     leader, schedulers = three.until_leader(), three.pids_with("apps.daemon.schedulers")

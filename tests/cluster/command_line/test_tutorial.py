@@ -32,6 +32,16 @@ def has_line(printed: str, shown: str) -> bool:
     return any(all(word in rest for word in words(shown)) for rest in map(iter, map(words, printed.splitlines())))
 
 
+def once_reported(cluster: Cluster, arguments: list[str], shown: str) -> str:
+    """Repeat a question until it has the shown answer: schedulers report their progress a moment after a change."""
+
+    def answer() -> str:
+        printed = cluster.ok(*arguments)
+        return printed if all(has_line(printed, line) for line in shown.splitlines()) else ""
+
+    return until(answer, f"{arguments[0]} prints\n{shown}")
+
+
 def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
     for name, text in re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL, re.DOTALL):
         bare.file(name, text)
@@ -57,9 +67,8 @@ def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
         elif command == "page":
             printed = until(bare.spawn("page", "--port", "0").out, "page prints its link")
             assert "/page/?token=" in printed
-        elif command == "status":
-            until(lambda: bare.rows("problems"), "the job has declared what it needs")
-            printed = bare.ok(command)
+        elif command in ("show", "status", "jobs"):
+            printed = once_reported(bare, [command, *arguments], shown)
         else:
             ended = bare.cli(command, *arguments, *work_dir * (command == "stop"))
             assert ended.status == 0, (line, ended)

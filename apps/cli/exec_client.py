@@ -91,7 +91,7 @@ def signal_command(
     number = signal_number(signal)
 
     async def send(client: Client) -> None:
-        tasks, errors = await chosen_tasks(client, await resolve(client, name, job), must_run=True), []
+        tasks, errors = await chosen_tasks(client, await resolve(client, name, job, exact=True), must_run=True), []
         for task in tasks:
             try:
                 await send_signal(client, task, number)

@@ -91,7 +91,7 @@ class _Printer:
         tasks = await tasks_of(self._client, self._target)
         if not tasks:
             await chosen_tasks(self._client, self._target)
-        tasks = self._wanted(tasks if self._only_failed else latest_attempts(self._target, tasks))
+        tasks = self._wanted(tasks if self._only_failed else latest_attempts(tasks))
         self._has_prefixes = len(tasks) > 1 or (self._only_failed and not self._target.part)
         for task in tasks:
             for path in self._descriptors:
@@ -101,10 +101,10 @@ class _Printer:
         """Print what there is, and then all that the target's tasks write, also those that start later."""
         client, target, job = self._client, self._target, self._target.job
         tasks = await tasks_of(client, target)
-        is_one_task = any(task["task_id"] == target.part for task in tasks)
+        is_one_task = target.part != instance_of(target.part)
         instances = max(len({instance_of(one["task_id"]) for one in tasks}), job.get("progress", {}).get("wanted", 2))
         self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
-        wanted = tasks if self._only_failed else latest_attempts(target, tasks)
+        wanted = tasks if self._only_failed else latest_attempts(tasks)
         seen = {task["task_id"] for task in tasks} - {task["task_id"] for task in wanted}
         turns, is_last = asyncio.Semaphore(MAX_FOLLOWED), has_ended(job)
 

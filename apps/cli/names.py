@@ -2,13 +2,18 @@
 
 In this order, a word is: a job's id or number; the id of a live task; a job's name, or `NAME.ROLE`; an instance or a
 copy, `web.0`; the id of an ended task; a job or a task that only the history remembers; the beginning of just one job's
-name or id, or of one task's id. Of several that have ended, it means the newest.
+name or id, or of one task's id. Of several that have ended, it means the newest. An instance means its latest attempt;
+the first, whose id is the instance's name, is `web.0.0`.
+
+A command that changes something resolves with `exact`, which refuses the beginning of a name: `cancel build` must not
+end `build-prod`.
 """
 
 from __future__ import annotations
 
 import difflib
 from collections.abc import Sequence
+from functools import partial
 from typing import Literal, NamedTuple
 
 from ...features.jobs.summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
@@ -33,7 +38,7 @@ class Target(NamedTuple):
 
     def has(self, task: Row) -> bool:
         """Whether one of the job's tasks is meant."""
-        return self.part in ("", task["task_id"], instance_of(task["task_id"]))
+        return self.part in ("", task["task_id"], instance_of(task["task_id"]), f"{task['task_id']}.0")
 
 
 def label(job: Row) -> str:
@@ -65,23 +70,23 @@ async def read_history(
 # -- jobs -----------------------------------------------------------------------------------------------------------
 
 
-def job_id(cluster: Connection, word: str) -> str:
+def job_id(cluster: Connection, word: str, exact: bool = False) -> str:
     """Return the id of the job that `word` means; "" for "". Raises like `find_job`."""
-    return word and str(cluster.call(lambda client: find_job(client, word))["framework_id"])
+    return word and str(cluster.call(lambda client: find_job(client, word, exact=exact))["framework_id"])
 
 
-async def find_job(client: Client, word: str, kind: str = "") -> Row:
+async def find_job(client: Client, word: str, kind: str = "", exact: bool = False) -> Row:
     """Return the job that `word` means, among those of `kind` if that is given. Raises NotFound if there is none, and
     InvalidInput if it could mean several."""
-    for search in (_by_id, _by_name, _in_history, _by_prefix):
+    for search in (_by_id, _by_name, _in_history, partial(_by_prefix, exact=exact)):
         if found := [job for job in await search(client, word) if kind in ("", kind_of(job))]:
             return the_only(word, found)
     raise await _not_found(client, word, {"": "job", "cron": "cron job"}.get(kind, kind))
 
 
 async def find_live_job(client: Client, word: str, kind: str) -> Row:
-    """Like `find_job`, but raises NotFound for a job that has ended."""
-    if has_ended(job := await find_job(client, word, kind)):
+    """Like `find_job` with `exact`, but raises NotFound for a job that has ended."""
+    if has_ended(job := await find_job(client, word, kind, exact=True)):
         raise NotFound(f"{label(job)} is {state_of(job)}; start it again with: mesos-actor {kind} apply FILE")
     return job
 
@@ -98,7 +103,12 @@ def the_only(word: str, jobs: Sequence[Row]) -> Row:
 
 
 async def _by_id(client: Client, word: str) -> list[Row]:
-    return await client.query("frameworks", {"number" if word.isdecimal() else "framework_id": word})
+    jobs = await client.query("frameworks", {"number" if word.isdecimal() else "framework_id": word})
+    named = await client.query("frameworks", {"name": word}) if jobs and word.isdecimal() else []
+    if others := [job for job in named if job["number"] != jobs[0]["number"]]:
+        ids = f"{jobs[0]['framework_id']} or {others[-1]['framework_id']}"
+        raise InvalidInput(f"{word} is the number of {jobs[0]['name']} and the name of another job; give an id: {ids}")
+    return jobs
 
 
 async def _by_name(client: Client, word: str) -> list[Row]:
@@ -117,13 +127,15 @@ async def _in_history(client: Client, word: str) -> list[Row]:
     return []
 
 
-async def _by_prefix(client: Client, word: str) -> list[Row]:
+async def _by_prefix(client: Client, word: str, exact: bool) -> list[Row]:
     if word.isdecimal() or not word:  # a number that is not known must not mean some other job
         return []
     jobs = await client.query("frameworks")
     named = [job for job in jobs if job["name"].startswith(word)]
     if len(names := sorted({job["name"] for job in named})) > 1:
         raise InvalidInput(f"{word!r} is the beginning of several jobs' names; say which: {_listed(names)}")
+    if named and exact:
+        raise NotFound(f"there is no job {word!r}; if you mean {names[0]!r}, write its whole name, or its number")
     if len(found := [job for job in jobs if job["framework_id"].startswith(word)]) > 1 and not named:
         raise InvalidInput(f"{word!r} is the beginning of {len(found)} jobs' ids; give a number; see: mesos-actor jobs")
     return named or found
@@ -153,30 +165,40 @@ async def latest_run(client: Client, job: Row) -> Row:
 # -- tasks ----------------------------------------------------------------------------------------------------------
 
 
-async def resolve(client: Client, word: str, job_word: str = "") -> Target:
+async def resolve(client: Client, word: str, job_word: str = "", exact: bool = False) -> Target:
     """Return the job or the task that `word` means; with `job_word`, a task of that job. Raises like `find_job`."""
     if job_word:
-        return Target(await latest_run(client, await find_job(client, job_word)), word)
+        return Target(await latest_run(client, await find_job(client, job_word, exact=exact)), word)
     if jobs := await _by_id(client, word):
         return Target(jobs[0])
     tasks = await client.query("tasks", {"task_id": word})
+    first_id = word.removesuffix(".0") if word == f"{instance_of(word)}.0" else word
     live = [task for task in tasks if task["state"] not in TERMINAL]
     if len(live) > 1:
         numbers = _listed([str(id_number(task["framework_id"])) for task in live])
         raise InvalidInput(f"{len(live)} jobs have a task {word!r}; say which with --job: {numbers}")
-    if not live and (target := await _by_job_name(client, word, bool(tasks))):
+    target = await _by_job_name(client, word, bool(tasks))
+    if target and live and target.part and target.job["framework_id"] != live[0]["framework_id"]:
+        numbers = f"{target.job['number']} or {id_number(live[0]['framework_id'])}"
+        raise InvalidInput(
+            f"{word!r} is an instance of {label(target.job)} and a task of another job; add --job {numbers}"
+        )
+    if target and not live:
         return target
     tasks = (
-        live or tasks or [row for row in await read_history(client, "tasks", {"task_id": word}, 1) if "," not in word]
+        live
+        or tasks
+        or [row for row in await read_history(client, "tasks", {"task_id": first_id}, 1) if "," not in word]
     )
     if not tasks:
-        if jobs := await _in_history(client, word) or await _by_prefix(client, word):
+        if jobs := await _in_history(client, word) or await _by_prefix(client, word, exact):
             return Target(the_only(word, jobs))
         tasks = [task for task in await client.query("tasks") if word and task["task_id"].startswith(word)]
-        if len({task["task_id"] for task in tasks}) != 1:
+        if exact or len({task["task_id"] for task in tasks}) != 1:
             raise await _not_found(client, word, "job or task")
+        word = tasks[0]["task_id"]
     task = max(tasks, key=lambda one: one["launched_us"])
-    return Target(await find_job(client, task["framework_id"]), task["task_id"])
+    return Target(await find_job(client, task["framework_id"]), word)
 
 
 async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | None:
@@ -190,7 +212,7 @@ async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | 
     instances = {instance_of(task["task_id"]) for task in await tasks_of(client, Target(job))}
     groups = {instance.rpartition(".")[0] for instance in instances}
     part = f"{groups.pop() if len(groups) == 1 else job['name']}.{index}"  # an only group may have any name
-    return None if is_task_id and word not in instances else Target(job, part)
+    return None if is_task_id and part not in instances else Target(job, part)
 
 
 async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list[Row]:
@@ -213,22 +235,18 @@ async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list
     return sorted(filter(target.has, tasks.values()), key=lambda task: task["launched_us"])
 
 
-def latest_attempts(target: Target, tasks: Sequence[Row]) -> list[Row]:
-    """Return the task whose id was given, or else each instance's live tasks, or its last one."""
+def latest_attempts(tasks: Sequence[Row]) -> list[Row]:
+    """Return each instance's live tasks, or else its last one."""
     last = {instance_of(task["task_id"]): task for task in tasks}
-    return [task for task in tasks if task["task_id"] == target.part] or [
-        task for task in tasks if task["state"] not in TERMINAL or last[instance_of(task["task_id"])] is task
-    ]
+    return [task for task in tasks if task["state"] not in TERMINAL or last[instance_of(task["task_id"])] is task]
 
 
 async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -> list[Row]:
     """Return the tasks that a command on `target` is about, without sidecars unless one is named. Raises NotFound if
     there are none, or with `must_run` if none is live."""
-    tasks = await tasks_of(client, target, None)
-    if not must_run and not any(task["task_id"] == target.part for task in tasks):
-        tasks = await tasks_of(client, target)
+    tasks = await tasks_of(client, target, None if must_run else 0)
     tasks = [task for task in tasks if target.part or not is_sidecar(task["task_id"])]
-    if found := [one for one in tasks if one["state"] not in TERMINAL] if must_run else latest_attempts(target, tasks):
+    if found := [one for one in tasks if one["state"] not in TERMINAL] if must_run else latest_attempts(tasks):
         return found
     job = target.job
     if target.part and tasks:
@@ -241,8 +259,8 @@ async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -
 
 async def find_task(client: Client, word: str, job_word: str = "", must_run: bool = False) -> Row:
     """Return the one task that `word` means, which may be a job's only task. Raises NotFound, InvalidInput."""
-    tasks = await chosen_tasks(client, await resolve(client, word, job_word), must_run)
-    if len(tasks := [task for task in tasks if task["task_id"] == word] or tasks) > 1:
+    tasks = await chosen_tasks(client, await resolve(client, word, job_word, exact=must_run), must_run)
+    if len(tasks) > 1:
         ids = _listed([task["task_id"] for task in tasks])
         raise InvalidInput(f"{word!r} has {len(tasks)} tasks, and this command takes one; say which: {ids}")
     return tasks[0]

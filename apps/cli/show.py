@@ -18,13 +18,14 @@ from ..terminal.listing import Sort, listing, watchable
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
 from .events import agents_named
-from .names import Target, find_job, job_id, latest_attempts, resolve, tasks_of
+from .names import Target, find_job, job_id, resolve, tasks_of
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
 from .output import Row, fail, note, print_object, print_rows
 from .views.status_view import print_status
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
 
-MAX_ENDED = 20
+MAX_ENDED, MAX_ATTEMPTS = 20, 3
+"""`jobs` lists so many jobs that have ended, and `why` so many attempts of an instance."""
 AGENT_STATES = ("active", "disconnected", "recovering", "unreachable", "gone")
 FRAMEWORK_STATES = ("active", "disconnected", "removed")
 TASK_STATES = tuple(state.value for state in TaskState if state is not TaskState.UNKNOWN)
@@ -228,8 +229,9 @@ async def _explain(client: Client, subject: str, job: str) -> Sequence[Row]:
     of_job = _match(framework_id=target.job["framework_id"])
     if not target.part:
         return await client.query("why", of_job)
-    tasks = latest_attempts(target, await tasks_of(client, target))
-    rows = await client.query("why", of_job | _match(task_id=tasks[-1]["task_id"] if tasks else target.part))
+    tasks = (await tasks_of(client, target))[-MAX_ATTEMPTS:]
+    ids = [task["task_id"] for task in tasks] or [target.part]
+    rows = [row for task_id in ids for row in await client.query("why", of_job | _match(task_id=task_id))]
     return rows if rows or tasks else await client.query("why", of_job)  # an instance that waits has no task yet
 
 

@@ -105,7 +105,7 @@ def cancel(
     """
 
     async def find(client: Client) -> list[Target]:
-        return [await resolve(client, name) for name in names]
+        return [await resolve(client, name, exact=True) for name in names]
 
     cancelled: list[Row] = []
     for target in cluster.call(find):  # a misspelt name ends nothing
@@ -149,7 +149,7 @@ def _cancel_instance(cluster: Connection, target: Target) -> None:
         )
     shown = instruct(cluster, job["framework_id"], {"do": "cancel", "task": target.part})
     told = {"cancelling": "is ended for good", "cancelled": "is not run any more"}
-    print(f"{shown['instance']} {told.get(shown['state'], 'has ended already')}")
+    print(printable(f"{label(job)}: {shown['instance']} {told.get(shown['state'], 'has ended already')}"))
 
 
 def kill(
@@ -172,7 +172,7 @@ def kill(
     """
     if for_good and grace is not None:
         raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
-    target = cluster.call(lambda client: resolve(client, task, job))
+    target = cluster.call(lambda client: resolve(client, task, job, exact=True))
     if not target.part:
         fail(
             f"{task!r} is a job; end it with: mesos-actor cancel {task}; or see: mesos-actor tasks {task}",
@@ -194,6 +194,6 @@ def teardown(
     cluster: Connection = CLUSTER,
 ) -> None:
     """End a framework at once: its tasks are killed and it may not come back."""
-    framework = job_id(cluster, framework)
+    framework = job_id(cluster, framework, exact=True)
     cluster.order(Teardown(FrameworkId(framework), new_id(), CANCELLED))
     print(f"{framework} is torn down")

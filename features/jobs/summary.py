@@ -11,7 +11,7 @@ from typing import Any, Literal, get_args
 
 Row = Mapping[str, Any]
 
-JobState = Literal["waiting", "running", "finished", "failed", "cancelled"]
+JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled"]
 JOB_STATES: tuple[JobState, ...] = get_args(JobState)
 CANCELLED = "cancelled"
 """The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
@@ -31,9 +31,12 @@ def has_ended(job: Row) -> bool:
 
 
 def state_of(job: Row) -> JobState:
-    """Return the job's state. It waits while none of its tasks is launched; a cron job, between its runs."""
+    """Return the job's state. It waits while none of its tasks is launched; a cron job, between its runs. A service
+    without copies is idle, and so is a namespace without actors."""
     if has_ended(job):
         return state_of_outcome(job["outcome"])
+    if kind_of(job) in ("service", "actors") and not job["tasks"] and job.get("progress", {}).get("wanted") == 0:
+        return "idle"
     return (
         "running" if job["tasks"] or (kind_of(job) == "cron" and job.get("progress", {}).get("running")) else "waiting"
     )

@@ -24,7 +24,7 @@ BUDGETS = {
     "isolation": 22_560,
     "features": 33_380,
     "simulation": 12_320,
-    "apps": 13_460,
+    "apps": 13_480,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

@@ -129,7 +129,7 @@ def _with_id(cluster: Connection, after: str) -> str:
     name, condition = parse_dependency(after, "--after")
     if condition == SAME_INDEX or id_error(name):
         return after  # refused with the rest of the spec, without a question to the cluster
-    return f"{job_id(cluster, name)}:{condition}"
+    return f"{job_id(cluster, name, exact=True)}:{condition}"
 
 
 @with_task_options
@@ -196,7 +196,7 @@ def submit(
     predecessor = ""
     if again:
         changes = with_local_files(changed_fields(ctx, given))
-        data, predecessor = rest_of(cluster, job_id(cluster, again), changes)
+        data, predecessor = rest_of(cluster, job_id(cluster, again, exact=True), changes)
     elif by_options:
         data = with_local_files(given(words or []))
     else:

@@ -35,7 +35,7 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
         assert "counted" in bare.ok("why", word)
         assert [task["task_id"] for task in bare.json("tasks", word)] == ["t.0", "t.1"]
         assert tomllib.loads(bare.json("show", word)["definition"])["task"][0]["instances"] == 2
-        assert "has ended already: finished" in bare.ok("cancel", word)
+        assert word == "cou" or "has ended already: finished" in bare.ok("cancel", word)
     assert (
         bare.ok("logs", "t.1") == bare.ok("logs", "counted.1") == "out 1\n"
         and bare.ok("files", "cat", "t.0", "n") == "0\n"
@@ -45,6 +45,10 @@ def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_th
     assert {path.parent.name: path.read_text() for path in tmp_path.glob("copies/*/n")} == {"t.0": "0\n", "t.1": "1\n"}
     for words, status, text in (
         (("logs", "countde"), 1, "did you mean 'counted'?"),
+        *(
+            ((*verb.split(), "cou"), 1, "if you mean 'counted'")
+            for verb in ("cancel", "teardown", "kill", "submit --again")
+        ),
         (("wait", "999"), 1, "there is no job '999'"),
         (("cancel", ""), 1, "there is no job or task ''"),
         (("files", "cat", "counted", "n"), 2, "say which: t.0, t.1"),
@@ -64,6 +68,7 @@ def test_logs_follows_tasks_that_start_later_and_finds_the_failed_attempts(share
 
     assert {"[try.0] well", "[try.1.1] well"} <= set(following.ended().out.splitlines())
     assert shared.ok("logs", "retried") == "[try.0] well\n[try.1.1] well\n"
+    assert [shared.ok("logs", word) for word in ("try.1", "retried.1", "try.1.0")] == ["well\n", "well\n", "a\nb"]
     assert shared.ok("logs", "--failed", "retried") == "[try.1] a\n[try.1] b\n"
     assert shared.ok("logs", "--failed", "--tail", "1", "retried") == "[try.1] b\n"
 
@@ -74,13 +79,16 @@ def test_jobs_have_true_states_and_a_name_that_means_several_ends_none(shared: C
     fails = shared.batch("twine", shell="exit 3")
     shared.cli("wait", fails)
     until(lambda: shared.cli("logs", runs).out, "the trap is set")
-    refusals = [shared.cli("cancel", *words) for words in (["twin"], ["twi"], [waits, "no-such-job"])]
+    number = str(job(shared, runs)["number"])
+    for name in (number, "hears"):  # the first is named as `runs` is numbered, the second as its group is named
+        shared.ok("wait", shared.batch(name, shell="true"))
+    lines = (["twin"], ["twi"], [number], ["hears.0"], [waits, "no-such-job"])
 
-    assert [ended.status for ended in refusals] == [2, 2, 1]
+    assert [shared.cli("cancel", *words).status for words in lines] == [2, 2, 2, 2, 1]
     assert [job(shared, one)["job_state"] for one in (waits, runs, fails)] == ["waiting", "running", "failed"]
     shared.ok("signal", runs, "HUP")
     until(lambda: "heard" in shared.ok("logs", runs), "the signal has arrived")
-    assert shared.json("show", "hears.0")["tasks"][0]["rss_bytes"] > 0
+    assert shared.json("show", "--job", runs, "hears.0")["tasks"][0]["rss_bytes"] > 0
     shared.ok("cancel", waits, runs)
     assert {waits, runs} <= {row["framework_id"] for row in shared.json("jobs", "--state", "cancelled")}
 
@@ -97,8 +105,11 @@ def test_a_service_shows_its_addresses_and_a_cron_job_stands_for_its_latest_run(
     assert tomllib.loads(shown["definition"]) == tomllib.loads(service)
     assert tomllib.loads(shared.json("show", "nightly")["definition"]) == tomllib.loads(cron)
     assert "has not run yet" in shared.cli("logs", "nightly").err
-    shared.ok("cron", "trigger", "night")
+    shared.ok("cron", "trigger", "nightly")
     until(lambda: shared.cli("logs", "nightly").out == "ran\n", "the run's output")
+    assert shared.cli("service", "scale", "show", "0").status == 1
+    shared.ok("service", "scale", "shown", "0")
+    until(lambda: [row["name"] for row in shared.json("jobs", "--state", "idle")].count("shown"), "it is idle")
     shared.ok("cancel", "nightly", "shown")
     assert [shared.cli("wait", name).out.split()[1] for name in ("nightly", "shown")] == ["cancelled"] * 2
     assert {row["job_state"] for row in shared.json("jobs") if row["name"] in ("nightly", "shown")} == {"cancelled"}

@@ -72,7 +72,7 @@ def test_an_instance_is_ended_for_good(shared: Cluster, tmp_path: Path) -> None:
     until(lambda: (tmp_path / "runs").exists(), "the task runs")
 
     assert shared.ok("kill", "--for-good", "endless.0", "--framework", framework_id) == (
-        "endless[0] is ended for good\n"
+        f"endless ({shared.framework(framework_id)['number']}): endless[0] is ended for good\n"
     )
     assert shared.cli("wait", framework_id).out == f"{framework_id} finished\n"
 

@@ -75,6 +75,7 @@ const SIGNS = {
   cancelled: ["failed"],
   pending: ["waiting", "warn"],
   scheduled: ["waiting"],
+  idle: ["good"],
   stopped: ["good"],
   gone: ["failed"],
   running: ["running"],

@@ -51,7 +51,7 @@ def test_why_counts_many_hosts_by_reason_and_shows_the_closest(capsys: pytest.Ca
     host: dict[str, object] = {"kind": "agent", "holders": [{}]}
     host |= {"agent_id": "S", "role": "*", "text": "no", "reason": "too-small"}
     rows: list[dict[str, object]] = [
-        {"kind": "framework", "framework_id": "F", "name": "web", "state": "active", "text": "It waits"},
+        {"kind": "framework", "framework_id": "F", "number": 1, "name": "web", "state": "active", "text": "It waits"},
         *({**host, "hostname": f"far{number}", "reason": "constraint"} for number in range(30)),
         *({**host, "hostname": f"lacks{cpus}", "missing": {"cpus": cpus}} for cpus in (40, 2, 16, 8)),
     ]

@@ -2,19 +2,23 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Sequence
 from pathlib import Path
 
 from ..protocol.environment import SECRETS
+from ..protocol.errors import ConfigError
 from ..protocol.ids import Address
 from ..protocol.validation.network import is_loopback
-from ..transport.security import Keys, choose_keys
+from ..transport.security import Keys, choose_keys, replace_file, user_key_dir
 from .config_values import host_and_port, master_addresses, name_of
 from .logs import Log
 
 DEFAULT_MASTERS = "127.0.0.1:5050"
 """This user's one-host cluster."""
+MASTERS_FILE = "masters"
+"""In a key directory: one line `host:port,...`."""
 
 Masters = str | Sequence[str] | None
 
@@ -25,9 +29,11 @@ def credentials(
     """Return the masters' mailboxes and the client's keys. If security is off, keys are None and a warning is logged.
 
     `masters`: `host:port` items, as comma-separated text or a list. If None or empty, MESOS_ACTOR_MASTERS is used, else
-    the one-host cluster, for which this user's key is created if missing. Raises ConfigError, SecurityError.
+    the key directory's list, else the one-host cluster, for which this user's key is created if missing. Raises
+    ConfigError, SecurityError.
     """
-    addresses = master_addresses(masters or os.environ.get("MESOS_ACTOR_MASTERS") or DEFAULT_MASTERS)
+    given = masters or os.environ.get("MESOS_ACTOR_MASTERS")
+    addresses = master_addresses(given or stored_masters(given_key_dir(key_dir) or user_key_dir()) or DEFAULT_MASTERS)
     if insecure:
         if log is not None:
             text = "no encryption, no authentication: anybody may act as anybody"
@@ -35,6 +41,27 @@ def credentials(
         return addresses, None
     hosts = (host_and_port("masters", name_of(address))[0] for address in addresses)
     return addresses, choose_keys(given_key_dir(key_dir), on_loopback=all(map(is_loopback, hosts)))
+
+
+def stored_masters(key_dir: Path) -> tuple[Address, ...]:
+    """Return the masters' mailboxes that a key directory lists; none if it has no list. Raises ConfigError."""
+    path = key_dir / MASTERS_FILE
+    try:
+        return master_addresses(path.read_text().strip())
+    except (FileNotFoundError, NotADirectoryError):
+        return ()
+    except (OSError, ValueError, ConfigError) as error:
+        raise ConfigError(f"{path} is no list of masters ({error}); write HOST:PORT,… into it, or delete it") from None
+
+
+def store_masters(key_dir: Path, masters: Sequence[str]) -> None:
+    """Replace a key directory's list of masters, given as `host:port` or as mailboxes, if it differs. Raises
+    SecurityError if it cannot be written."""
+    addresses = master_addresses(masters)
+    with contextlib.suppress(ConfigError):  # a damaged list is replaced
+        if stored_masters(key_dir) == addresses:
+            return
+    replace_file(key_dir / MASTERS_FILE, ",".join(map(name_of, addresses)).encode(), 0o644)
 
 
 def given_key_dir(key_dir: str | Path | None) -> Path | None:

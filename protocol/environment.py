@@ -36,6 +36,9 @@ PORTS = "MESOS_ACTOR_PORTS"
 EXECUTOR_PORT = "MESOS_ACTOR_EXECUTOR_PORT"
 """A TCP port that leads from the host to an executor which the access table keeps off the host's network."""
 
+RELAYS = "MESOS_ACTOR_RELAYS"
+"""The pass for relays and the masters' mailboxes, separated by spaces, for `Routes`. Executors only."""
+
 PYTHON = "MESOS_ACTOR_PYTHON"
 """The absolute path of the interpreter that the agent itself runs on. Executors only; the containerizer sets it."""
 

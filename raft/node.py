@@ -256,7 +256,7 @@ class RegistryPort:
         elif isinstance(message, DescribeMember):
             self._outlet.send(sender, self.describe(message))
         elif isinstance(message, TransferLeadership | ReadRegistry):
-            self._operators.serve(sender, principal, message, self._leader())
+            self._operators.serve(sender, principal, message, self.leader())
         elif isinstance(message, Propose):
             self._on_propose(sender, message)
         elif isinstance(message, DiskSpace | ReportCondition):
@@ -440,7 +440,7 @@ class RegistryPort:
         if refusal := self.room.refusal(message.command):
             self._refuse(sender, message.operation_id, "full", refusal)
         elif not replica.leadership.ready:
-            self._refuse(sender, message.operation_id, "not-leading", "This master does not lead", self._leader())
+            self._refuse(sender, message.operation_id, "not-leading", "This master does not lead", self.leader())
         elif message.term != term:
             text = f"Proposed in term {message.term}, but it is term {term}"
             self._refuse(sender, message.operation_id, "stale-term", text)
@@ -462,7 +462,7 @@ class RegistryPort:
         """Answer the proposal at the committed `index`; refuse it if another term's entry took its place."""
         expected, operation_id, sender = self._pending.pop(index)
         if term != expected or result is None:
-            self._refuse(sender, operation_id, "stale-term", "Another leader wrote this entry", self._leader())
+            self._refuse(sender, operation_id, "stale-term", "Another leader wrote this entry", self.leader())
         elif isinstance(result.outcome, Applied):
             committed = Committed(operation_id, index, result.outcome.records, result.outcome.removed, size_bytes)
             self._outlet.send(sender, committed)
@@ -506,7 +506,7 @@ class RegistryPort:
                     self._led_in = engine.term
                     self._log("registry_leads", cluster=cluster.cluster_id, term=engine.term)
         elif not engine.leads:
-            following = Following(Term(engine.term), self._leader())
+            following = Following(Term(engine.term), self.leader())
             if following != told and (isinstance(told, Leading) or told is None or following.leader):
                 self._notified = following
                 self._pending.clear()
@@ -519,7 +519,12 @@ class RegistryPort:
             for condition in self._conditions.changes(self.replica.leadership.progress, self.replica.now_s):
                 self._outlet.send(self._master, condition)
 
-    def _leader(self) -> Address:
+    @property
+    def member_names(self) -> tuple[str, ...]:
+        """The masters' `host:port`."""
+        return self._members
+
+    def leader(self) -> Address:
         """The leading master's mailbox; empty when none is known."""
         leader = self.replica.engine.leader
         return Address(f"tcp://{leader}/master") if leader and leader != self.me else NOBODY
@@ -527,7 +532,7 @@ class RegistryPort:
     # -- operators ----------------------------------------------------------------------------------------------------
 
     def describe(self, request: DescribeMember) -> MemberDescription:
-        return self._operators.describe(request, self._leader(), self._now_s(), self.room)
+        return self._operators.describe(request, self.leader(), self._now_s(), self.room)
 
     def _refuse_stranger(self, sender: Address, principal: Principal, message: Message) -> None:
         """Refuse an unauthorized message, logging once per sender and kind. Raft messages get no answer."""

@@ -28,6 +28,7 @@ from ..protocol.resources.text import shown
 from ..protocol.senders import Sender
 from ..protocol.validation.network import is_loopback
 from ..transport.codec import encode_message
+from ..transport.routes import is_unknown
 from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
@@ -85,7 +86,9 @@ class Client:
         self._absent: dict[Address, str] = {}
 
         def transport(deliver: Deliver, lost: LinkLost) -> Transport:
-            self._transport = ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, report=self._on_report)
+            self._transport = ZmqTransport(
+                security=keys, on_deliver=deliver, on_link_lost=lost, masters=self.masters, report=self._on_report
+            )
             return self._transport
 
         self._runtime = Runtime(transport=transport, log=Log(level="error"))
@@ -151,7 +154,7 @@ class Client:
         if answer is not None:
             self._absent.clear()
         elif self._transport.is_absent(node_of(to)) and to not in self._absent and len(self._absent) < MAX_MASTERS:
-            self._absent[to] = await _why_absent(name_of(to))
+            self._absent[to] = _why_absent(name_of(to))
             if self._is_nobody_there() and self.timeout_s > ASK_AGAIN_S:
                 tell_once(f"{self.hint()} (trying for {self.timeout_s:g} s)")
         return answer
@@ -223,12 +226,10 @@ class Client:
         return "is its host up, and does a firewall let us through?"
 
 
-async def _why_absent(master: str) -> str:
+def _why_absent(master: str) -> str:
     """Say why `host:port` takes no connection, and what to do."""
-    host, port = host_and_port("masters", master)
-    try:
-        await asyncio.get_running_loop().getaddrinfo(host, port)
-    except (OSError, UnicodeError):
+    host, _ = host_and_port("masters", master)
+    if is_unknown(host):
         return f"the name {host} does not resolve; correct --masters or MESOS_ACTOR_MASTERS"
     if is_loopback(host):
         return f"no cluster runs at {master}; start one with: mesos-actor start"

@@ -219,9 +219,11 @@ class LoopHost:
                 self._runtime.post(self._mailbox, Posted())
 
 
-def client_session(author: A, driver: Callable[[LoopHost], CallbackActor], keys: Keys | None, log: Log) -> Session[A]:
+def client_session(
+    author: A, driver: Callable[[LoopHost], CallbackActor], masters: Sequence[Address], keys: Keys | None, log: Log
+) -> Session[A]:
     """Return a session for a driver that only dials out and persists nothing."""
-    return Session(author, driver, _runtime(keys, None, log), "client")
+    return Session(author, driver, _runtime(masters, keys, None, log), "client")
 
 
 # -- executors --------------------------------------------------------------------------------------------------------
@@ -247,7 +249,7 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
         return ExecutorActor(executor, agent, framework_id, executor_id, container_id, host)
 
     async def main(log: Log) -> None:
-        session = Session(executor, driver, _runtime(keys, None, log), "executor")
+        session = Session(executor, driver, _runtime((), keys, None, log), "executor")
         with loop_signals((signal.SIGTERM, signal.SIGINT), lambda _: session.request_stop()):
             async with session.opened():
                 await session.ended()
@@ -280,24 +282,25 @@ def _framework_session(framework: F, cluster: Connection, state_dir: str | Path 
         raise LocalError(f"this {type(framework).__name__} has run already; make a new one for the next run")
     log = log or Log(level="warning")
     addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)
-    runtime = _runtime(keys, state_dir, log)
+    runtime = _runtime(addresses, keys, state_dir, log)
     return Session(framework, lambda host: FrameworkActor(framework, addresses, host), runtime, "framework")
 
 
-def _runtime(keys: Keys | None, state_dir: str | Path | None, log: Log) -> Runtime:
+def _runtime(masters: Sequence[Address], keys: Keys | None, state_dir: str | Path | None, log: Log) -> Runtime:
     store = SqliteStore(Path(state_dir).expanduser() / STATE_FILE) if state_dir is not None else MemoryStore()
     # The driver's own handlers take microseconds. A slow one is a user callback, which LoopHost logs.
     settings = RuntimeSettings(slow_handler_ms=10_000, commit_thread=True, commit_lingers=False)
-    return Runtime(transport=dialling(keys, log), store=store, log=log, settings=settings)
+    return Runtime(transport=dialling(keys, log, masters), store=store, log=log, settings=settings)
 
 
-def dialling(keys: Keys | None, log: Log) -> TransportFactory:
-    """Return the factory of a transport that does not listen, and that writes its warnings to `log`."""
+def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] = ()) -> TransportFactory:
+    """Return the factory of a transport that does not listen, and that writes its warnings to `log`. `masters` may
+    relay for it."""
 
     def make(deliver: Deliver, lost: LinkLost) -> Transport:
         def report(event: str, fields: Mapping[str, object]) -> None:
             log.event("warning", event, fields, actor="transport")
 
-        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, report=report)
+        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters, report=report)
 
     return make

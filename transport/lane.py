@@ -14,13 +14,17 @@ import errno
 import os
 import socket
 from collections.abc import Callable, Sequence
+from functools import partial
 
 import zmq
 from zmq.utils import z85
 
 from ..protocol import environment
+from ..protocol.validation.network import is_loopback
 from .descriptors import reserved
+from .routes import Route, Routes, split
 from .zap import ZAP_ADDRESS
+from .zmq_links import is_dialable
 from .zmq_sockets import FRAMING_BYTES, MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
 
 PART_BYTES = 32 << 10
@@ -39,6 +43,8 @@ MAX_CONNECTIONS = 128
 flood closes the client's before it has shown its key. Each can take about 100 KiB."""
 MAX_CLIENT_CONNECTIONS = 512
 """Limit on the connections that a `SharedLaneListener` exempts: those that have sent a frame last."""
+SILENT_S = 2.0
+"""A link whose frames get no answer for so long checks its route."""
 _SOURCE = int(zmq.SRCFD)
 
 
@@ -241,40 +247,109 @@ def _bind(router: Socket, host: str, ports: Sequence[int]) -> int:
     raise OSError(errno.EADDRINUSE, f"all ports from {ports[0]} to {ports[-1]} are in use")
 
 
+class _Lane:
+    """A client's link to one worker. ZeroMQ connects again by itself, but only by the same route; so a link that gets
+    no answers looks for another. `make_socket` and this constructor raise zmq.ZMQError."""
+
+    def __init__(
+        self,
+        make_socket: Callable[[], Socket],
+        endpoint: str,
+        routes: Routes,
+        on_message: Callable[[list[zmq.Frame]], None],
+    ) -> None:
+        self._make_socket, self._endpoint, self._routes, self._deliver = make_socket, endpoint, routes, on_message
+        self._loop = asyncio.get_running_loop()
+        self._via: Route | None = None
+        self._reader: _Reader | None = None
+        #: The frames that wait for the first route.
+        self._early: list[bytes] = []
+        self._search: asyncio.Task[None] | None = None
+        #: When the oldest frame without a later answer was sent; 0 if there is none.
+        self._asked_s = 0.0
+        via = routes.usual(endpoint)
+        if via is not None and (not routes.masters or is_loopback(split(endpoint)[0])):
+            self._use(via)
+        else:
+            self._search = self._loop.create_task(self._find())
+
+    def send(self, frame: bytes) -> None:
+        if self._reader is not None:
+            self._reader.send(*_split(frame))
+        elif len(self._early) < MAX_QUEUED_FRAMES:
+            self._early.append(frame)
+        self._asked_s = self._asked_s or self._loop.time()
+        if self._loop.time() - self._asked_s > SILENT_S and (self._search is None or self._search.done()):
+            self._asked_s, self._search = 0.0, self._loop.create_task(self._find())
+
+    def _receive(self, parts: list[zmq.Frame]) -> None:
+        self._asked_s = 0.0
+        self._deliver(parts)
+
+    async def _find(self) -> None:
+        via = await self._routes.find(self._endpoint, self._via) or self._via or self._routes.usual(self._endpoint)
+        if via is not None and via != self._via:
+            with contextlib.suppress(zmq.ZMQError):  # no descriptor is left; the next silence tries again
+                self._use(via)
+
+    def _use(self, via: Route) -> None:
+        with contextlib.ExitStack() as on_error:
+            via.connect(dealer := on_error.enter_context(self._make_socket()))
+            on_error.pop_all()
+        if self._reader is not None:
+            self._reader.close()
+        self._via, self._reader, early, self._early = via, _Reader(dealer, self._receive), self._early, []
+        for frame in early:
+            self._reader.send(*_split(frame))
+
+    def close(self) -> None:
+        if self._search is not None:
+            self._search.cancel()
+        if self._reader is not None:
+            self._reader.close()
+
+
 class LaneDialer:
     """A client's sockets, one for each named worker. `key` is its public key (Z85)."""
 
-    def __init__(self, max_frame_bytes: int, max_queued_frames: int = MAX_QUEUED_FRAMES) -> None:
+    def __init__(
+        self, max_frame_bytes: int, max_queued_frames: int = MAX_QUEUED_FRAMES, routes: Routes | None = None
+    ) -> None:
         public, self._secret = zmq.curve_keypair()
         self.key = public.decode()
         self._max_frame_bytes, self._max_queued_frames = max_frame_bytes, max_queued_frames
+        self._routes = routes or Routes()
         self._context: Context | None = None
-        self._links: dict[str, _Reader] = {}
+        self._links: dict[str, _Lane] = {}
 
     def dial(self, name: str, endpoint: str, key: str, on_frame: Callable[[bytes], None], secret: str = "") -> str:
         """Replace the link to a worker with a new one, which uses `secret` (Z85) if given, and else the dialer's own
         key. Returns the reason if no socket can be made, else ""."""
         self.hang_up(name)
+        if not is_dialable(endpoint):
+            return f"{endpoint!r:.100} is not of the form tcp://host:port"
+        join = partial(_join, max_frame_bytes=self._max_frame_bytes, on_frame=on_frame)
         try:
-            self._context = self._context or zmq.Context()
-            with contextlib.ExitStack() as on_error:
-                dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_queued_frames))
-                dealer.curve_serverkey = key.encode()
-                own = secret.encode() or self._secret
-                dealer.curve_publickey, dealer.curve_secretkey = zmq.curve_public(own), own
-                keep_alive(dealer, HEARTBEAT_MS, 2 * HEARTBEAT_MS)
-                dealer.ipv6 = "[" in endpoint
-                dealer.connect(endpoint)
-                on_error.pop_all()
+            make_socket = partial(self._socket, key.encode(), secret.encode() or self._secret)
+            self._links[name] = _Lane(make_socket, endpoint, self._routes, join)
         except zmq.ZMQError as error:
             return str(error)
-        self._links[name] = _Reader(dealer, lambda parts: _join(parts, self._max_frame_bytes, on_frame))
         return ""
+
+    def _socket(self, key: bytes, secret: bytes) -> Socket:
+        self._context = self._context or zmq.Context()
+        with contextlib.ExitStack() as on_error:
+            dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_queued_frames))
+            dealer.curve_serverkey = key
+            dealer.curve_publickey, dealer.curve_secretkey = zmq.curve_public(secret), secret
+            keep_alive(dealer, HEARTBEAT_MS, 2 * HEARTBEAT_MS)
+            on_error.pop_all()
+        return dealer
 
     def send(self, name: str, frame: bytes) -> None:
         """Send a frame to a worker, if it has a link."""
         if link := self._links.get(name):
-            link.send(*_split(frame))
+            link.send(frame)
 
     def hang_up(self, name: str) -> None:
         """Close the link to a worker, if it has one."""

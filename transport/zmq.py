@@ -20,7 +20,7 @@ import logging
 import os
 import time
 import zlib
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 
 import zmq
 
@@ -34,6 +34,7 @@ from .codec import Batch, Bulk, Frame
 from .intake import is_trusted, room_for
 from .key_ring import Handshake, KeyRing, agent_at
 from .link import EpochMint, Outgoing
+from .routes import HEAD_START_S, Route, Routes, addresses_of, is_unknown, relay_pass, split
 from .security import ANONYMOUS, CLUSTER, Keys
 from .settings import LISTENER_INTERVALS, TransportSettings
 from .transport import Deliver, LinkLost
@@ -70,6 +71,9 @@ _ZERO_COPY_RECV = 10
 """An option of zmq_ctx_set(3), for which pyzmq has no name."""
 _LOCAL = Principal("local")
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
+AGENT_MAILBOXES = ("agent", "tunnels")
+SEARCH_PAUSES_S = (0, 1, 2)
+"""The pauses before each search for another route to a peer that takes no connection."""
 _REKEY_RETRY_S = 1.0
 _PROBE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
 
@@ -86,6 +90,7 @@ class ZmqTransport:
         security: Keys | None,
         on_deliver: Deliver,
         on_link_lost: LinkLost,
+        masters: Sequence[Address] = (),
         listen: str = "",
         advertise_host: str = "",
         behind: str = "",
@@ -95,7 +100,8 @@ class ZmqTransport:
     ) -> None:
         """Must be called inside the running loop.
 
-        `security` None switches encryption and authentication off: every peer is `anonymous`. `listen` is
+        `security` None switches encryption and authentication off: every peer is `anonymous`. Peers that cannot be
+        reached directly are reached through one of `masters`. `listen` is
         `tcp://host:port` (port 0: any free port), or empty to accept no connections. `advertise_host` is the host in
         our node name, required if `listen` covers every interface. `behind` is a unix socket (`ipc://...`) to listen on
         instead, to which another process relays connections from `listen`, and counts their input in `relayed_bytes`.
@@ -111,6 +117,7 @@ class ZmqTransport:
         self._state = state = TransportState(settings, self._loop, report or _log_event, self._end_link)
         self.counters, self._links, self._connections = state.counters, state.links, state.connections
         self._keys = security
+        self.routes = Routes(masters, relay_pass(security))
         self._ring: KeyRing | None = None
         if security is not None:
             self._ring = KeyRing(security, lambda error: state.count("keys_unusable", error=str(error)))
@@ -243,8 +250,7 @@ class ZmqTransport:
             self._authenticator.close()
         for link in self._links.values():
             self.counters["dropped.closed"] += link.queued_messages
-            if link.dialled is not None:
-                link.dialled.close(self._settings.linger_ms)
+            self._close_dialled(link, self._settings.linger_ms)
         if self._state.listener is not None:
             self._state.listener.close(self._settings.linger_ms)
         self._context.term()  # blocks until all is sent or the linger expires, so no port stays bound
@@ -269,7 +275,7 @@ class ZmqTransport:
             if node in ("", self.node):
                 self._loop.call_soon(self._deliver_local, actor, address(self.node, sender), cause, message)
             return
-        if link.may_be_agent and actor != "agent":
+        if link.may_be_agent and actor not in AGENT_MAILBOXES:
             # The agents' key is on every agent's host, so whoever proves it must not get what is meant for a master.
             if link.dialled is not None and link.dialled.principal.startswith(AGENT_PRINCIPAL):
                 self._state.count("dropped.not-a-master", node=node)
@@ -316,8 +322,9 @@ class ZmqTransport:
         now_us = monotonic_us()
         link = Link(node, self._name_for(node), node, now_us, now_us)
         link.may_be_agent = self._ring is not None
-        if not self._dial(link, next(iter(self._handshakes_for(link)), None)):
+        if (via := self.routes.usual(node)) is not None and not self._dial(link, via):
             return None
+        link.search = self._loop.call_later(HEAD_START_S if via else 0, self._start_search, link)
         self._links[node] = self._dialled[node] = link
         self._sweep_later()
         return link
@@ -349,8 +356,10 @@ class ZmqTransport:
         self._receiver.report_link_lost(link.node, link.account)
 
     def _close_dialled(self, link: Link, linger_ms: int) -> None:
+        self._dialled.pop(link.node, None)
+        if link.search is not None:
+            link.search.cancel()
         if link.dialled is not None:
-            self._dialled.pop(link.node, None)
             link.dialled.close(linger_ms)
             link.dialled = None
 
@@ -381,14 +390,37 @@ class ZmqTransport:
             may_be_agent = self._authenticator.is_admitted(agent_at(link.node))
         return self._ring.handshakes(link.node, may_be_agent)
 
-    def _dial(self, link: Link, handshake: Handshake | None) -> bool:
-        """Give the link a new outbound connection. If that is impossible, count the drop and return False."""
+    def _start_search(self, link: Link) -> None:
+        link.search = None if link.path is not None else self._loop.create_task(self._search(link))
+
+    async def _search(self, link: Link) -> None:
+        """While the peer takes no connection, look for another address of its name, or a master that relays."""
+        if link.dialled is None:
+            await addresses_of(split(link.node)[0], HEAD_START_S)
+            if (via := self.routes.usual(link.node)) is not None and self._dial(link, via):
+                await asyncio.sleep(HEAD_START_S)
+        for pause_s in SEARCH_PAUSES_S:
+            await asyncio.sleep(pause_s)
+            if _stands(link):
+                continue
+            via = await self.routes.find_other(link.node, link.dialled.via if link.dialled else None)
+            if via is not None and not _stands(link):
+                if link.dialled is not None:
+                    link.dialled.close(0)
+                self.counters["routes_relayed" if via.request else "routes_changed"] += 1
+                if not self._dial(link, via):
+                    self._end_link(link, "cannot-connect")
+
+    def _dial(self, link: Link, via: Route, handshake: Handshake | None = None) -> bool:
+        """Give the link a new outbound connection, by default with the first key. If that is impossible, count the drop
+        and return False."""
         try:
             link.dialled = Dialled(
                 self._context,
                 self._loop,
                 link.node,
-                handshake,
+                via,
+                handshake or next(iter(self._handshakes_for(link)), None),
                 self._settings,
                 self._mint.next(time.time_ns() // 1_000),
                 self._on_dialled_event,
@@ -410,20 +442,32 @@ class ZmqTransport:
             self._state.count("handshakes_failed", node=link.node)
         elif not dialled.up:
             dialled.close(0)
-            if not self._dial(link, ways[following % len(ways)]):
+            if not self._dial(link, dialled.via, ways[following % len(ways)]):
                 self._end_link(link, "cannot-connect")
 
     def is_absent(self, node: Node) -> bool:
         """Whether our latest attempt to connect to `node` found nobody there."""
         link = self._links.get(node)
-        return link is not None and link.dialled is not None and link.dialled.is_absent
+        if link is None or link.path is not None:
+            return False
+        return is_unknown(split(node)[0]) if link.dialled is None else link.dialled.is_absent
+
+    def connected_at(self, node: Node, but: Collection[Node]) -> Node | None:
+        """Return `node` if a link to it is up, or else such a node on the same host that is not among `but`."""
+        if (link := self._links.get(node)) is not None and link.path is not None:
+            return node
+        host = f"{node.rpartition(':')[0]}:"
+        return next(
+            (one for one, link in self._links.items() if one.startswith(host) and link.path and one not in but), None
+        )
 
     def _on_dialled_event(self, dialled: Dialled, event: int) -> None:
         link = self._links.get(dialled.node)
         if link is None or link.dialled is not dialled:
             return
         dialled.is_absent = event == zmq.EVENT_CONNECT_RETRIED and not (dialled.up or dialled.failures)
-        if event == zmq.EVENT_CONNECT_RETRIED:
+        dialled.is_connected = event in (zmq.EVENT_CONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED)
+        if event in (zmq.EVENT_CONNECT_RETRIED, zmq.EVENT_CONNECTED):
             return
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             dialled.up = True
@@ -663,6 +707,11 @@ class ZmqTransport:
             return
         except zmq.ZMQError:
             self._on_ended(connection)
+
+
+def _stands(link: Link) -> bool:
+    """Whether the link is up or about to be. A peer that is slow to shake hands would be no faster by another route."""
+    return link.path is not None or (link.dialled is not None and link.dialled.is_connected)
 
 
 def _log_event(event: str, fields: Mapping[str, object]) -> None:

@@ -167,6 +167,8 @@ class Link(Struct, eq=False):
     may_be_agent: bool = False
     """Whether the peer may be dialled with the agents' key. If it is, it gets only messages for an agent."""
     dialled: Dialled | None = None
+    search: asyncio.TimerHandle | asyncio.Task[None] | None = None
+    """The search for another route, while the outbound connection is not up."""
     route: Connection | None = None
     path: Dialled | Connection | None = None
     """None until a connection is established; messages stay queued until then."""

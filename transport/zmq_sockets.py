@@ -28,6 +28,7 @@ from .descriptors import reserved
 from .intake import room_for
 from .key_ring import Handshake
 from .link import Incoming, Outgoing
+from .routes import Route
 from .security import ANONYMOUS, Keys
 from .settings import TransportSettings
 
@@ -119,6 +120,7 @@ class Dialled:
         context: Context,
         loop: asyncio.AbstractEventLoop,
         node: Node,
+        via: Route,
         handshake: Handshake | None,
         settings: TransportSettings,
         epoch: int,
@@ -126,7 +128,7 @@ class Dialled:
         on_readable: Callable[[Dialled], None],
     ) -> None:
         """Raises zmq.ZMQError if the address is invalid or a host limit is reached."""
-        self.node = node
+        self.node, self.via = node, via
         self.handshake = handshake
         self.failures = 0
         #: Who the peer is once it has proved the key of the handshake.
@@ -137,8 +139,10 @@ class Dialled:
         self.outgoing = Outgoing(epoch)
         #: Whether the peer has accepted us.
         self.up = False
-        #: Whether connecting has failed before any handshake: nothing listens there, or the name does not resolve.
+        #: Whether connecting has failed before any handshake: nothing listens there.
         self.is_absent = False
+        #: Whether a TCP connection stands, with or without a handshake.
+        self.is_connected = False
         #: Whether the last read stopped before the socket was empty. If so, the next read is scheduled.
         self.unread = False
         self._loop = loop
@@ -151,14 +155,16 @@ class Dialled:
             self.socket.reconnect_ivl = settings.reconnect_ms
             self.socket.reconnect_ivl_max = RECONNECT_MAX_MS
             self.socket.connect_timeout = settings.connect_timeout_ms
-            self.socket.ipv6 = node.startswith("tcp://[")
             if handshake is not None:
                 self.socket.curve_serverkey = handshake.server_public
                 self.socket.curve_publickey = handshake.public
                 self.socket.curve_secretkey = handshake.secret
-            self.monitor = Monitor(context, loop, self.socket, str(epoch), lambda event, _value: on_event(self, event))
+            events = _EVENTS | zmq.EVENT_CONNECTED
+            self.monitor = Monitor(
+                context, loop, self.socket, str(epoch), lambda event, _: on_event(self, event), events
+            )
             on_error.callback(self.monitor.close)
-            self.socket.connect(node)
+            via.connect(self.socket)
             self._descriptor = self.socket.fileno()
             self._loop.add_reader(self._descriptor, on_readable, self)
             self._loop.call_soon(on_readable, self)

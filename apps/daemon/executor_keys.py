@@ -10,11 +10,12 @@ from functools import partial
 from pathlib import Path
 
 import zmq
+from msgspec.structs import replace
 
 from ...isolation.containerizer import Containerizer
 from ...isolation.pipeline.paths import sandbox_of
 from ...isolation.pipeline.threads import Threads
-from ...protocol.environment import AGENT_KEY_FILE
+from ...protocol.environment import AGENT_KEY_FILE, RELAYS
 from ...protocol.errors import InvalidInput, SecurityError
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
@@ -63,7 +64,7 @@ class ExecutorKeys:
 
 class KeyTrackingContainerizer:
     """Wraps a containerizer: authorizes the keys of recovered executors, revokes those of forgotten containers, and
-    writes the agent's public key into executors' sandboxes when it changes."""
+    writes the agent's public key into executors' sandboxes when it changes. It also tells executors the relays."""
 
     def __init__(self, containerizer: Containerizer, keys: ExecutorKeys) -> None:
         self._inner = containerizer
@@ -88,6 +89,8 @@ class KeyTrackingContainerizer:
             case LaunchContainer():
                 if message.executor:
                     self._executors[message.container_id] = message.framework_id
+                    routes = self._keys.transport().routes
+                    message = replace(message, env=message.env | {RELAYS: " ".join((routes.word, *routes.masters))})
             case ForgetContainer():
                 self._executors.pop(message.container_id, None)
                 self._keys.transport().revoke_executor(message.container_id)

@@ -97,8 +97,7 @@ class Listener:
 
     def _open_at(self, deliver: Deliver, lost: LinkLost, listen: str, advertise: str) -> ZmqTransport:
         behind = ""
-        # Without HTTP, only a one-host cluster pays for the relay, to tell a browser what to do.
-        if self.part.role == "both" or (self.config.http and self.part.role == "master"):
+        if self.part.role != "agent":
             from ...features.gateway.shell.port_sharing.shared_port import SharedPort
 
             self.close_shared_port()  # left over from a start that failed on a full disk
@@ -108,6 +107,7 @@ class Listener:
             security=self.keys,
             on_deliver=deliver,
             on_link_lost=lost,
+            masters=master_addresses(self.config.masters) if self.part.role == "agent" else (),
             listen=listen,
             advertise_host=advertise,
             behind=behind,
@@ -121,7 +121,7 @@ class Listener:
         return self.transport
 
     def close_shared_port(self) -> None:
-        """Stop sharing the port with HTTP, if it is shared."""
+        """Stop sharing the port, if it is shared."""
         if self.shared_port is not None:
             self.shared_port.close()
             self.shared_port = None

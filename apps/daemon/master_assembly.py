@@ -19,6 +19,7 @@ from ...actors.master_parts.registry_client import MAX_SAMPLES
 from ...actors.metrics.series import Histogram
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
+from ...features.gateway.shell.port_sharing.relay_port import RelayPort
 from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
 from ...features.jobs.shell.port import SchedulersPort
@@ -132,6 +133,8 @@ class MasterAssembly:
         if self.config.master.history_max_age_ms > 0:
             self._history = self._history_port(runtime)
             runtime.add_port("history", self._history)
+        self.relay = RelayPort(self._transport, lambda: self._registry.member_names, self._registry.leader)
+        runtime.add_port("relay", self.relay)
         schedulers = SchedulersPort(f"{__package__}.schedulers", self._transport, self.config.log_json)
         runtime.add_port("schedulers", schedulers)
         runtime.spawn("master", partial(self._master, runtime))

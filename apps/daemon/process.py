@@ -40,8 +40,9 @@ from ...runtime.work_directory import (
     check_use,
     forget_copied_launcher,
 )
-from ...transport import descriptors
+from ...transport import descriptors, tunnels
 from ...transport.codec import build_frame_decoder
+from ...transport.routes import split
 from ...transport.security import Keys, choose_keys
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
@@ -207,7 +208,9 @@ class Daemon:
         from .agent_assembly import AgentAssembly
 
         self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, self._transport)
-        self.agent.add_to(runtime, work_dir, self.keys, self.listener.addresses(self.part.port)[0])
+        self.agent.add_to(runtime, work_dir, self.keys, listen := self.listener.addresses(self.part.port)[0])
+        bind = {"0.0.0.0": "", "[::]": "[::1]"}.get(host := split(listen)[0], host)
+        runtime.add_port(tunnels.MAILBOX, tunnels.TunnelPort(lambda: self._transport().routes, bind))
 
     # -- running ----------------------------------------------------------------------------------------------------
 
@@ -254,10 +257,10 @@ class Daemon:
                 await asyncio.sleep(START_AGAIN_S)
 
     async def _serve_shared_port(self, runtime: Runtime) -> None:
-        if self.listener.shared_port is None:
+        if self.listener.shared_port is None or self.master is None:
             return
         try:
-            self.listener.shared_port.start(self._directory())
+            self.listener.shared_port.start(self._directory(), self._transport().routes.word, self.master.relay.decide)
         except OSError:
             await runtime.stop()
             raise

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from typing import Annotated
+
+from msgspec import Meta
+
 from ..ids import (
     AgentId,
     ClusterId,
@@ -233,3 +237,11 @@ class ShutdownAgent(Message, frozen=True):
     text: Text
     end_tasks: bool = False
     """The agent's tasks were reported as gone, so it must kill them before it exits."""
+
+
+class OpenTunnel(Message, frozen=True):
+    """A peer that cannot reach the agent's host waits at the sender's port. The agent connects there, shows `token`,
+    and joins the connection to `port` of its own host; see transport/tunnels.py. No answer."""
+
+    token: Annotated[str, Meta(pattern="^[0-9a-f]{32}$", max_length=32)]
+    port: Annotated[int, Meta(ge=1, le=65_535)]

@@ -66,6 +66,7 @@ def test_every_page_that_code_or_a_message_names_exists() -> None:
     named = {
         (str(path.relative_to(ROOT)), name.decode(), anchor.decode())
         for path in _files("*")
+        if not path.parent.name.endswith(".egg-info")  # made from an earlier README
         for name, anchor in re.findall(rb"docs/([\w/-]+)\.md#?([\w-]*)", path.read_bytes())
     }
     missing = [one for one in named if one[1] not in FOREIGN and not _exists(ROOT / f"docs/{one[1]}.md", one[2])]

@@ -11,10 +11,11 @@ import typer
 import zmq
 from msgspec.structs import replace
 
-from ....protocol.ids import Node, node_of
+from ....protocol.ids import Node, address, node_of
 from ....runtime.credentials import credentials
 from ....transport import key_files
 from ....transport.key_ring import Handshake, KeyRing
+from ....transport.routes import Routes, relay_pass
 from ....transport.security import Keys, user_key_dir
 from ....transport.settings import TransportSettings
 from ....transport.zmq_sockets import Dialled
@@ -53,7 +54,8 @@ def retire(
         agents = [row["address"] for row in cluster.query("agents", {"state": "active"})]
         of_masters = list(map(node_of, credentials(cluster.masters, cluster.key_dir)[0]))
         nodes = list(dict.fromkeys((*of_masters, *map(node_of, agents))))
-        old, silent = asyncio.run(_without_new_key(nodes, keys, cluster.timeout_s))
+        routes = Routes([address(node, "master") for node in of_masters], relay_pass(keys))
+        old, silent = asyncio.run(_without_new_key(nodes, keys, routes, cluster.timeout_s))
         if old:
             fail(f"{len(old)} processes do not know the new key yet; copy the files to {', '.join(old[:MAX_LISTED])}")
         if down := ", ".join(node for node in of_masters if node in silent):
@@ -69,7 +71,9 @@ def retire(
     )
 
 
-async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> tuple[list[Node], set[Node]]:
+async def _without_new_key(
+    nodes: list[Node], keys: Keys, routes: Routes, timeout_s: float
+) -> tuple[list[Node], set[Node]]:
     """The nodes that refuse the cluster's new key or listen with the previous `agents.key`, and the silent ones."""
     usable, silent = replace(keys, previous_agents_public=None), set[Node]()
     loop, room, ring = asyncio.get_running_loop(), asyncio.Semaphore(PROBES_AT_ONCE), KeyRing(usable, print)
@@ -79,9 +83,16 @@ async def _without_new_key(nodes: list[Node], keys: Keys, timeout_s: float) -> t
     async def outcome(node: Node, way: Handshake) -> int | None:
         events: asyncio.Queue[int] = asyncio.Queue()
         settings, number = TransportSettings(), next(numbers)
-        dialled = Dialled(context, loop, node, way, settings, number, lambda _, one: events.put_nowait(one), _discard)
+        if (via := await routes.find(node)) is None:
+            return None
+        dialled = Dialled(
+            context, loop, node, via, way, settings, number, lambda _, one: events.put_nowait(one), _discard
+        )
         try:
-            return await asyncio.wait_for(events.get(), timeout_s)
+            async with asyncio.timeout(timeout_s):
+                while (event := await events.get()) in (zmq.EVENT_CONNECTED, zmq.EVENT_CONNECT_RETRIED):
+                    pass
+            return event
         except TimeoutError:
             return None
         finally:

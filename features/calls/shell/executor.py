@@ -32,6 +32,7 @@ from ....runtime.credentials import Masters, credentials, given_key_dir
 from ....runtime.logs import Log
 from ....runtime.session import run
 from ....transport.lane import LaneDialer
+from ....transport.routes import Routes, relay_pass
 from ....transport.security import user_key_dir
 from ..lane import MAX_FRAME_BYTES
 from .content import CallContent
@@ -94,8 +95,8 @@ class ClusterExecutor(Executor):
         if problem := secrets_error(secrets):
             raise InvalidInput(f"secrets: {problem}")
         ports = _checked_ports(lane, lane_ports)
-        dialer = LaneDialer(MAX_FRAME_BYTES) if lane else None
-        addresses, _ = credentials(masters, key_dir, insecure, log)  # raise errors here, not in a thread
+        addresses, keys = credentials(masters, key_dir, insecure, log)  # raise errors here, not in a thread
+        dialer = LaneDialer(MAX_FRAME_BYTES, routes=Routes(addresses, relay_pass(keys))) if lane else None
         settings = WorkerSettings(
             (sys.version_info[0], sys.version_info[1]),
             slots,

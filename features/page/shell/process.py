@@ -47,7 +47,7 @@ async def serve(
         return LOCAL if hmac.compare_digest(given, f"Bearer {token}".encode()) else Principal("")
 
     def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
-        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost)
+        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters)
 
     actor, server = PageServer(masters, page_files(), read_only), HttpServer(LOOPBACK, port, authenticate)
     runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))

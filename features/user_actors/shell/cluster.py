@@ -12,6 +12,7 @@ from ....protocol.errors import LocalError
 from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import client_session
+from ....transport.routes import Routes, relay_pass
 from ...calls.shell.modules import OwnModules
 from ..api import Actor, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
@@ -45,14 +46,14 @@ class Cluster(ThreadedCluster):
         super().__init__(timeout_s, log, role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
         self._modules = OwnModules()
-        self._links = WorkerLinks(self._on_frame, self._warn)
+        self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
         self._callbacks = ClientCallbacks(self.identity, self._links)
         self._client = self._callbacks.client
         self._start()
 
     async def _run(self) -> None:
         driver = partial(ClientActor, self._callbacks, self._masters, self._namespace)
-        session = client_session(self._callbacks, driver, self._keys, self._log)
+        session = client_session(self._callbacks, driver, self._masters, self._keys, self._log)
         with contextlib.closing(self._links):
             async with session.opened():
                 self._is_ready.set()

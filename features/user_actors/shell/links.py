@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 from ....transport.lane import MAX_SHARED_FRAMES, LaneDialer
+from ....transport.routes import Routes
 from ..frames import MAX_FRAME_BYTES, LaneAddress
 
 MAX_LINKS = 256
@@ -17,10 +18,10 @@ SWEEP_S = 30.0
 class WorkerLinks:
     """Passes the frames from all workers to `on_frame`. Belongs to the thread of the running asyncio loop."""
 
-    def __init__(self, on_frame: Callable[[bytes], None], log: Callable[[str], None]) -> None:
+    def __init__(self, on_frame: Callable[[bytes], None], log: Callable[[str], None], routes: Routes) -> None:
         self._log = log
         self._on_frame = on_frame
-        self._dialer = LaneDialer(MAX_FRAME_BYTES, MAX_SHARED_FRAMES)
+        self._dialer = LaneDialer(MAX_FRAME_BYTES, MAX_SHARED_FRAMES, routes)
         #: A worker's key -> whether its link was used since the last sweep; least recently used first.
         self._used: dict[str, bool] = {}
         self._sweep_timer: asyncio.TimerHandle | None = None

@@ -18,8 +18,10 @@ import zmq
 
 from ....protocol import environment
 from ....protocol.errors import ConfigError, LocalError
+from ....protocol.ids import Address
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
+from ....transport.routes import Routes
 from ...calls.shell.output import has_output, print_by_line
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, LaneAddress
@@ -76,7 +78,9 @@ class WorkerPlatform(ThreadPlatform):
         first, last = assignment.lane_ports or (0, 0)
         public, secret = (key.decode() for key in zmq.curve_keypair())
         self._listener = SharedLaneListener(host, range(first, last + 1), public, MAX_FRAME_BYTES, on_request)
-        self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log)
+        word, *masters = os.environ.get(environment.RELAYS, "").split(" ")
+        routes = Routes(tuple(map(Address, masters)), word)
+        self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log, routes)
         self._sandbox = Path.cwd()
         self.address = LaneAddress(self._listener.endpoint, self._listener.key, secret)
         self.send, self.hang_up, self.reply = self._links.send, self._links.hang_up, self._listener.reply

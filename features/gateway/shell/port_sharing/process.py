@@ -15,8 +15,10 @@ import socket
 import sys
 import time
 
+from .....transport import socks
 from .....transport.handshakes import Handshakes
 from .relay import Relay, shared_counters
+from .relay_requests import WAIT_S, RelayRequests, read_request
 
 ZMTP = b"\xff"
 """The first byte of every ZeroMQ connection since ZMTP 2.0. Neither HTTP nor TLS starts with it."""
@@ -42,13 +44,15 @@ _HTTP_IS_OFF = (
 class Newcomer:
     """An accepted connection that has not been dispatched yet."""
 
-    __slots__ = ("first", "since_s", "socket")
+    __slots__ = ("first", "received", "since_s", "socket")
 
     def __init__(self, connection: socket.socket, since_s: float) -> None:
         self.socket = connection
         self.since_s = since_s
         #: The first byte; empty until it arrives.
         self.first = b""
+        #: What has been read of a request for a relay.
+        self.received = bytearray()
 
 
 class SharingProcess:
@@ -76,6 +80,7 @@ class SharingProcess:
         self._master = master
         self._epoll = select.epoll()
         self._relay = Relay(self._epoll, received_bytes)
+        self._requests = RelayRequests(self._relay, control, limit, self._join_or_close)
         #: By descriptor, oldest first.
         self._newcomers: dict[int, Newcomer] = {}
         self._silent = Handshakes(limit)
@@ -105,8 +110,9 @@ class SharingProcess:
                 elif descriptor == self._public.fileno():
                     self._accept()
                 elif descriptor == self._control.fileno():
-                    self._finish()
-                    return
+                    if not self._read_control():
+                        self._finish()
+                        return
                 elif descriptor == self._gateways_in.fileno():
                     self._accept_gateway()
                 elif descriptor in self._gateways:
@@ -142,6 +148,9 @@ class SharingProcess:
 
     def _peek(self, newcomer: Newcomer) -> None:
         """Peek at the first byte and dispatch the connection."""
+        if newcomer.first == socks.VERSION:
+            self._read_request(newcomer)
+            return
         if newcomer.first:
             return  # a stale event
         try:
@@ -153,10 +162,37 @@ class SharingProcess:
         if not newcomer.first:
             self._forget(newcomer).close()
             return
+        if newcomer.first == socks.VERSION:
+            return  # it stays readable
         # Unregister now: epoll keeps reporting a closed descriptor while another process holds a copy.
         self._epoll.unregister(newcomer.socket)
         if not self._dispatch(newcomer):
             self._held[newcomer.socket.fileno()] = newcomer
+
+    def _read_request(self, newcomer: Newcomer) -> None:
+        try:
+            request = read_request(newcomer.socket, newcomer.received)
+        except BlockingIOError:
+            return
+        except (OSError, ValueError):
+            self._forget(newcomer).close()
+            return
+        if request is not None:
+            self._epoll.unregister(newcomer.socket)
+            if not self._requests.add(self._forget(newcomer), request):
+                self._count("relays")
+
+    def _read_control(self) -> bool:
+        """Handle a line from the master. Returns False if the master has exited."""
+        try:
+            words = self._control.recv(1 << 12).decode().split()
+        except OSError as error:
+            return isinstance(error, BlockingIOError)
+        if words[:1] == ["pass"]:
+            self._requests.word = words[1]
+        elif words:
+            self._requests.on_answer(*words)
+        return bool(words)
 
     def _forget(self, newcomer: Newcomer) -> socket.socket:
         descriptor = newcomer.socket.fileno()
@@ -170,21 +206,31 @@ class SharingProcess:
         return self._pass_to_master(newcomer) if newcomer.first == ZMTP else self._pass_to_gateway(newcomer)
 
     def _pass_to_master(self, newcomer: Newcomer) -> bool:
-        inner = None
         try:
-            inner = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-            # The name is for `received_bytes` and `peer_address` in transport/zmq_sockets.py.
-            inner.bind(f"\0{newcomer.socket.fileno()}:{os.urandom(8).hex()} {newcomer.socket.getpeername()[0]}")
-            inner.connect(self._master)
+            inner = self._connect_to_master(newcomer.socket)
         except OSError as error:
-            if inner is not None:
-                inner.close()
             if error.errno in _NO_ROOM:
                 return False
             self._forget(newcomer).close()  # the master is ending, or the client has left
             return True
         self._relay.join(self._forget(newcomer), inner)
         return True
+
+    def _join_or_close(self, connection: socket.socket) -> None:
+        try:
+            self._relay.join(connection, self._connect_to_master(connection))
+        except OSError:  # its peer connects again
+            self._count("master")
+            connection.close()
+
+    def _connect_to_master(self, connection: socket.socket) -> socket.socket:
+        with contextlib.ExitStack() as on_error:
+            inner = on_error.enter_context(socket.socket(socket.AF_UNIX, socket.SOCK_STREAM | socket.SOCK_NONBLOCK))
+            # The name is for `received_bytes` and `peer_address` in transport/zmq_sockets.py.
+            inner.bind(f"\0{connection.fileno()}:{os.urandom(8).hex()} {connection.getpeername()[0]}")
+            inner.connect(self._master)
+            on_error.pop_all()
+        return inner
 
     def _pass_to_gateway(self, newcomer: Newcomer) -> bool:
         if not self._serves_http:
@@ -223,14 +269,17 @@ class SharingProcess:
             times.append(RETRY_S)
         if self._newcomers:
             times.append(next(iter(self._newcomers.values())).since_s + SILENT_S - time.monotonic())
+        if self._requests.waiting:
+            times.append(WAIT_S / 5)
         if self._closed:
             times.append(self._report_s - time.monotonic())
         return max(0.001, min(times)) if times else None
 
     def _on_time(self) -> None:
-        if not (self._newcomers or self._closed or self._accept_again_s):
+        if not (self._newcomers or self._closed or self._accept_again_s or self._requests.waiting):
             return
         now_s = time.monotonic()
+        self._requests.expire(now_s)
         if self._accept_again_s and now_s >= self._accept_again_s:
             self._accept_again_s = 0.0
             self._epoll.register(self._public, select.EPOLLIN)
@@ -260,7 +309,7 @@ class SharingProcess:
 
     def _close_timed_out(self, newcomer: Newcomer) -> None:
         """Close a connection that timed out. An HTTP client gets 503 first."""
-        if newcomer.first:
+        if newcomer.first not in (b"", socks.VERSION):
             self._count("master" if newcomer.first == ZMTP else "gateway")
         self._answer(newcomer, *_UNAVAILABLE)
 
@@ -283,6 +332,7 @@ class SharingProcess:
             one.close()
         for newcomer in list(self._newcomers.values()):
             self._forget(newcomer).close()
+        self._requests.expire(float("inf"))
         until_s = time.monotonic() + LINGER_S
         while self._relay.ends and (left_s := until_s - time.monotonic()) > 0:
             for descriptor, events in self._epoll.poll(left_s):

@@ -60,9 +60,11 @@ class Relay:
         self._epoll = epoll
         self._buffer = memoryview(bytearray(CHUNK_BYTES))
 
-    def join(self, one: socket.socket, other: socket.socket) -> None:
-        """Relay between two non-blocking connections until both directions have ended, then close them."""
+    def join(self, one: socket.socket, other: socket.socket, to_one: bytes = b"", to_other: bytes = b"") -> None:
+        """Relay between two non-blocking connections until both directions have ended, then close them. Each is first
+        sent the given bytes, and may still be connecting then."""
         first, second = End(one), End(other)
+        first.pending, second.pending = to_one, to_other
         first.peer, second.peer = second, first
         for end in (first, second):
             self.ends[end.socket.fileno()] = end

@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import mesos_actor
@@ -35,9 +36,13 @@ END_S = 3.0
 GATEWAYS = 8
 """Gateways that may wait to be accepted."""
 
+Decide = Callable[[str, int, str, int], str]
+"""See `RelayPort.decide`."""
+
 _CLOSED = {
     "crowded": "few file descriptors are left: the oldest connections that have said nothing yet are closed",
     "gateway": "no HTTP gateway took these connections within ten seconds",
+    "relays": "too many connections are relayed through this master, or from one address",
     "master": "this master did not take these connections within ten seconds",
 }
 """The log text for each reason that the process reports for closing connections."""
@@ -61,6 +66,8 @@ class SharedPort:
         self._counters = os.fdopen(os.memfd_create("received-bytes"), "rb")
         self.received_bytes = shared_counters(self._counters.fileno())
         """What each of the process's descriptors has received, for the transport's `relayed_bytes`."""
+        self._pass = ""
+        self._decide: Decide | None = None
         self._gateways: socket.socket | None = None
         self._socket_file: Path | None = None
         self._control: socket.socket | None = None
@@ -73,8 +80,10 @@ class SharedPort:
         """The process's id; 0 when there is none."""
         return self._process.pid if self._process is not None else 0
 
-    def start(self, directory: Path) -> None:
-        """Start serving, with the gateway's socket in `directory`. Needs a running event loop. Raises OSError."""
+    def start(self, directory: Path, relay_pass: str = "", decide: Decide | None = None) -> None:
+        """Start serving, with the gateway's socket in `directory`. Peers that show `relay_pass` are relayed as `decide`
+        says. Needs a running event loop. Raises OSError."""
+        self._pass, self._decide = relay_pass, decide
         self._socket_file = directory / GATEWAY_SOCKET
         self._socket_file.unlink(missing_ok=True)
         self._gateways = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -109,6 +118,8 @@ class SharedPort:
         self._started_s = time.monotonic()
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._control.setblocking(False)
+        if self._pass:
+            self._control.send(f"pass {self._pass}".encode())
         descriptors = [one.fileno() for one in (self._public, self._gateways, theirs, self._counters)]
         packages = str(Path(mesos_actor.__file__).parents[1])
         program = f"import sys; sys.path.append({packages!r}); from {__package__}.process import main; main()"
@@ -145,6 +156,11 @@ class SharedPort:
             return
         except OSError:
             data = b""
+        if data.startswith(b"? ") and self._decide is not None:
+            _, token, command, host, port = data.decode().split()
+            with contextlib.suppress(OSError):  # the process is busy or has ended, and the peer asks again
+                self._control.send(f"{token} {self._decide(token, int(command), host, int(port))}".encode())
+            return
         if data:
             self._log_closed(data.decode())
             return

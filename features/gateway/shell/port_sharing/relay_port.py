@@ -1,0 +1,57 @@
+"""The master's part in relaying: says where each requested connection goes, and asks agents for tunnels.
+
+A master relays only to the other masters, and to the hosts of agents that are connected to it or to the leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+
+from .....protocol.ids import Address, Node, Principal, address, node_of
+from .....protocol.messages.agents import OpenTunnel
+from .....protocol.messages.base import Message
+from .....protocol.ports import Outlet
+from .....transport import socks
+from .....transport.routes import split
+from .....transport.tunnels import MAILBOX
+from .....transport.zmq import ZmqTransport
+
+
+class RelayPort:
+    """`members()` returns the masters' `host:port`, and `leader()` the leader's mailbox if that is another master."""
+
+    def __init__(
+        self,
+        transport: Callable[[], ZmqTransport],
+        members: Callable[[], Collection[str]],
+        leader: Callable[[], Address],
+    ) -> None:
+        self._transport, self._members, self._leader = transport, members, leader
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        self._outlet.log("unexpected_message", "debug", sender=sender, about=type(message).__name__)
+
+    def close(self) -> None:
+        """It holds nothing."""
+
+    def decide(self, token: str, command: int, host: str, port: int) -> str:
+        """Return the answer to the sharing process; see relay_requests.py."""
+        transport, target = self._transport(), Node(f"tcp://{host}:{port}")
+        masters = {Node(f"tcp://{name}") for name in self._members()}
+        is_forwarded, command = bool(command & socks.FORWARDED), command & ~socks.FORWARDED
+        if target == transport.node:
+            return "no" if command == socks.ANSWER else "here"  # its token is not known
+        if target in masters:
+            return "no" if is_forwarded else self._forward(target, "is-target")
+        if command != socks.ANSWER and port and (agent := transport.connected_at(target, masters)):
+            if command == socks.CONNECT:
+                self._outlet.send(address(agent, MAILBOX), OpenTunnel(token, port))
+            return "tunnel"
+        return "no" if is_forwarded or not self._leader() else self._forward(node_of(self._leader()), "")
+
+    def _forward(self, master: Node, remark: str) -> str:
+        route = self._transport().routes.usual(master)
+        return "no" if route is None else "forward {} {} {}".format(*split(route.address), remark)

@@ -1,0 +1,220 @@
+"""How to reach a node: at which of its name's addresses, and whether directly or through a master's relay.
+
+ZeroMQ would resolve names on its one network thread, where a slow name server holds up all traffic (libzmq's issues
+2961 and 3243). So it only gets numeric addresses, and a name's last answer serves while there is no better one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import hashlib
+import ipaddress
+import socket
+import threading
+import time
+from collections.abc import Awaitable, Sequence
+from concurrent.futures import Future
+from typing import NamedTuple, TypeVar
+
+import zmq
+
+from ..protocol.ids import Address, Node, node_of
+from . import socks
+from .security import Keys
+
+T = TypeVar("T")
+
+HEAD_START_S = 0.25
+"""How long the usual route is tried alone (RFC 8305, "Connection Attempt Delay")."""
+PROBE_S = 3.0
+NAME_AGE_S = 30.0
+"""An older answer is still used, while the name is looked up again."""
+DETOUR_AGE_S = 60.0
+"""After this time without use, a new link tries the direct route first again."""
+MAX_REMEMBERED = 10_000
+
+
+def split(node: str) -> tuple[str, int]:
+    """Return the host, with an IPv6 address's brackets, and the port of `tcp://host:port` or `host:port`."""
+    host, _, port = node.removeprefix("tcp://").rpartition(":")
+    return host, int(port)
+
+
+def relay_pass(keys: Keys | None) -> str:
+    """Return the cluster's pass for relays. It derives from the cluster's public key, which every member and user has,
+    and which CURVE never sends."""
+    key = b"" if keys is None else keys.first_public or keys.server_public
+    return hashlib.blake2b(key, digest_size=socks.PASS_CHARS // 2, person=b"relay").hexdigest()
+
+
+def _remember(table: dict[str, T], key: str, value: T) -> None:
+    if key not in table and len(table) >= MAX_REMEMBERED:
+        table.clear()
+    table[key] = value
+
+
+# -- names ----------------------------------------------------------------------------------------------------------
+
+#: name -> (when it was last looked up, its addresses). Shared by all threads of the process, as is the next.
+_answers: dict[str, tuple[float, list[str]]] = {}
+_look_ups: dict[str, Future[None]] = {}
+
+
+def known_addresses(host: str) -> list[str]:
+    """Return a host's last known addresses, written as before a port; none before the first answer. Never blocks."""
+    with contextlib.suppress(ValueError):
+        ipaddress.ip_address(host.strip("[]"))
+        return [host]
+    asked_s, found = _answers.get(host, (-NAME_AGE_S, []))
+    if time.monotonic() - asked_s >= NAME_AGE_S:
+        _look_up(host)
+    return found
+
+
+def is_unknown(host: str) -> bool:
+    """Whether a name was looked up, and has never had an address."""
+    return host in _answers and not _answers[host][1]
+
+
+async def addresses_of(host: str, limit_s: float = PROBE_S) -> list[str]:
+    """Look a host up again, and return its addresses; the last known ones if there is no answer within `limit_s`."""
+    if known_addresses(host) != [host]:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(asyncio.shield(asyncio.wrap_future(_look_up(host))), limit_s)
+    return known_addresses(host)
+
+
+def _look_up(host: str) -> Future[None]:
+    """Start a look-up, unless one runs. On a daemon thread: a pool's would keep the process from exiting."""
+    if (running := _look_ups.get(host)) is not None:
+        return running
+    done = _look_ups[host] = Future()
+    done.set_running_or_notify_cancel()
+
+    def run() -> None:
+        found = _answers.get(host, (0.0, []))[1]
+        with contextlib.suppress(OSError, UnicodeError):
+            places = sorted(socket.getaddrinfo(host, 1, type=socket.SOCK_STREAM), key=lambda one: one[0])  # IPv4 first
+            ips = dict.fromkeys(str(place[4][0]) for place in places)
+            found = [f"[{ip}]" if ":" in ip else ip for ip in ips]
+        _remember(_answers, host, (time.monotonic(), found))
+        _look_ups.pop(host, None)
+        done.set_result(None)
+
+    threading.Thread(target=run, name="look-up", daemon=True).start()
+    return done
+
+
+# -- routes ---------------------------------------------------------------------------------------------------------
+
+
+class Route(NamedTuple):
+    """Where to open the TCP connection, as a numeric `host:port`; and what to ask for there if that is a relay."""
+
+    address: str
+    request: socks.Request | None = None
+
+    def connect(self, dealer: zmq.Socket[bytes]) -> None:
+        """Connect a new ZeroMQ socket this way: a proxy cannot be taken from one again. Raises zmq.ZMQError."""
+        dealer.ipv6 = self.address.startswith("[")
+        if (asked := self.request) is None:
+            dealer.connect(f"tcp://{self.address}")
+        else:
+            dealer.socks_proxy = self.address.encode()
+            dealer.connect(f"tcp://{asked.word}.{asked.host}:{asked.port}")
+
+
+async def open_connection(address: str, request: socks.Request | None = None) -> socket.socket:
+    """Return a non-blocking connection to a numeric `host:port`, once `request` is granted. Raises OSError."""
+    loop, (host, port) = asyncio.get_running_loop(), split(address)
+    with contextlib.ExitStack() as on_error:
+        connection = on_error.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
+        connection.setblocking(False)
+        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        async with asyncio.timeout(PROBE_S):
+            await loop.sock_connect(connection, (host.strip("[]"), port))
+            for said, wanted in ((socks.GREETING, socks.GREETED), (request.encode(), socks.GRANTED)) if request else ():
+                await loop.sock_sendall(connection, said)
+                if await receive(connection, len(wanted)) != wanted:
+                    raise ConnectionRefusedError(f"{address} does not relay this")
+        on_error.pop_all()
+    return connection
+
+
+async def receive(connection: socket.socket, size_bytes: int) -> bytes:
+    """Read so many bytes; fewer if the connection ends. Raises OSError."""
+    data, loop = b"", asyncio.get_running_loop()
+    while len(data) < size_bytes and (more := await loop.sock_recv(connection, size_bytes - len(data))):
+        data += more
+    return data
+
+
+#: "PASS NODE" -> (when it was last used, a route that is not the node's first address)
+_detours: dict[str, tuple[float, Route]] = {}
+
+
+class Routes:
+    """The routes of one process. `masters` are the masters that may relay; assign it when they change."""
+
+    def __init__(self, masters: Sequence[Address] = (), word: str = "") -> None:
+        """`word` is the cluster's `relay_pass`."""
+        self.masters, self.word = masters, word
+
+    def usual(self, node: str) -> Route | None:
+        """Return the route that was last found, or else the direct one; None while a name has no address."""
+        used_s, route = _detours.get(key := f"{self.word} {node}", (-DETOUR_AGE_S, None))
+        if route is not None and time.monotonic() - used_s < DETOUR_AGE_S:
+            return route
+        _detours.pop(key, None)
+        host, port = split(node)
+        return next((Route(f"{ip}:{port}") for ip in known_addresses(host)), None)
+
+    async def find_other(self, node: str, tried: Route | None) -> Route | None:
+        """Probe the routes other than `tried`, and return the first that works; None if none does."""
+        host, port = split(node)
+        relays = [one for one in map(node_of, self.masters) if one != node and len(host) <= socks.MAX_HOST_CHARS]
+        request = socks.Request(socks.CONNECT, self.word, host, port)
+        # If a relay was tried, or nothing yet, the direct route has its head start now.
+        wait_s = 0.0 if tried is not None and tried.request is None else HEAD_START_S
+        probes = [_probe_at(Node(node), None, tried, 0), *(_probe_at(one, request, tried, wait_s) for one in relays)]
+        if (route := await _first(probes)) is not None:
+            _remember(_detours, f"{self.word} {node}", (time.monotonic(), route))
+        return route
+
+    async def find(self, node: str, usual: Route | None = None) -> Route | None:
+        """Return a route that works now, if possible the usual one."""
+        usual = usual or self.usual(node)
+
+        async def other() -> Route | None:
+            await asyncio.sleep(HEAD_START_S * (usual is not None))
+            return await self.find_other(node, usual)
+
+        return await _first([other(), *([_probe(usual)] if usual else [])])
+
+
+async def _probe_at(node: Node, request: socks.Request | None, tried: Route | None, wait_s: float) -> Route | None:
+    await asyncio.sleep(wait_s)
+    host, port = split(node)
+    ips = await addresses_of(host, HEAD_START_S if known_addresses(host) else PROBE_S)
+    return await _first([_probe(route) for ip in ips if (route := Route(f"{ip}:{port}", request)) != tried])
+
+
+async def _probe(route: Route) -> Route | None:
+    try:
+        (await open_connection(route.address, route.request and route.request._replace(command=socks.PROBE))).close()
+    except OSError:
+        return None
+    return route
+
+
+async def _first(attempts: Sequence[Awaitable[Route | None]]) -> Route | None:
+    running = [asyncio.ensure_future(one) for one in attempts]
+    try:
+        for ended in asyncio.as_completed(running):
+            if (route := await ended) is not None:
+                return route
+        return None
+    finally:
+        for one in running:
+            one.cancel()

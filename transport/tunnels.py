@@ -1,0 +1,110 @@
+"""An agent's end of relayed connections. It connects outwards, so an agent needs no open port.
+
+    client ── TCP ─▶ a master's port ◀─ TCP ── this port ── TCP ─▶ the agent's own port, or a worker's
+
+The master asks with OpenTunnel, and joins the two connections. Back-pressure is TCP's own, from end to end.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import socket
+from collections.abc import Callable, Mapping
+
+from ..protocol.ids import Address, Principal, node_of
+from ..protocol.messages.agents import OpenTunnel
+from ..protocol.messages.base import Message
+from ..protocol.ownership import TRUSTED
+from ..protocol.ports import Outlet
+from ..protocol.senders import Sender
+from . import socks
+from .routes import PROBE_S, Routes, addresses_of, open_connection, receive, split
+
+MAILBOX = "tunnels"
+ACCEPTS: Mapping[type[Message], Sender] = {OpenTunnel: Sender.MASTER}
+MAX_TUNNELS = 1_024
+"""A further one is not opened, and its client tries again."""
+CHUNK_BYTES = 128 << 10
+"""The most that waits here for each direction of a tunnel."""
+KEEPALIVE_S, DEAD_MS = 10, 60_000
+_SIGNATURE_BYTES = 10
+_GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x00" + b"CURVE".ljust(52, b"\0")
+_MECHANISM = slice(12, 32)
+"""ZMTP's greeting (ZeroMQ's RFC 23)."""
+
+
+class TunnelPort:
+    """`routes()` are the agent's. `bind` is the host on which it listens; empty for every interface."""
+
+    def __init__(self, routes: Callable[[], Routes], bind: str) -> None:
+        self._routes, self._bind = routes, bind
+        self._tunnels: set[asyncio.Task[None]] = set()
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def close(self) -> None:
+        for tunnel in self._tunnels:
+            tunnel.cancel()
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not isinstance(message, OpenTunnel) or principal not in TRUSTED or not sender.startswith("tcp://"):
+            self._outlet.log("not_from_master", "warning", sender=sender, principal=principal)
+        elif len(self._tunnels) >= MAX_TUNNELS:
+            self._outlet.log("tunnel_refused", "warning", text=f"{MAX_TUNNELS} connections are relayed to this agent")
+        else:
+            self._tunnels.add(tunnel := asyncio.create_task(self._serve(node_of(sender), message)))
+            tunnel.add_done_callback(self._tunnels.discard)
+
+    async def _serve(self, master: str, message: OpenTunnel) -> None:
+        routes = self._routes()
+        with contextlib.ExitStack() as opened:
+            try:
+                inner = opened.enter_context(await self._open_inner(message.port))
+                if (route := await routes.find(master)) is None:
+                    raise ConnectionError(f"{master} cannot be reached")
+                answer = socks.Request(socks.ANSWER, routes.word + message.token, *split(master))
+                outer = opened.enter_context(await open_connection(route.address, answer))
+            except OSError as error:
+                self._outlet.log("tunnel_failed", "debug", port=message.port, text=str(error) or "no answer")
+                return
+            outer.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+            for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
+                outer.setsockopt(socket.IPPROTO_TCP, option, KEEPALIVE_S)
+            outer.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_MS)
+            copies = [asyncio.create_task(_copy(*ends)) for ends in ((inner, outer), (outer, inner))]
+            try:
+                await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)  # ZeroMQ never closes one direction
+            finally:
+                for one in copies:
+                    one.cancel()
+                await asyncio.wait(copies)
+
+    async def _open_inner(self, port: int) -> socket.socket:
+        """Connect to the agent, or to a worker. Other programs on this host may rely on a firewall, so a port must show
+        that it checks keys itself. Raises OSError."""
+        host, own_port = split(self._outlet.node)
+        if port == own_port:
+            host = self._bind or "127.0.0.1"
+        if not (ips := await addresses_of(host)):
+            raise ConnectionError(f"{host} has no address")
+        if port != own_port:
+            with await open_connection(f"{ips[0]}:{port}") as trial:
+                async with asyncio.timeout(PROBE_S):
+                    greeting = await receive(trial, _SIGNATURE_BYTES)
+                    if greeting[:1] + greeting[9:] == b"\xff\x7f":  # nothing is sent to any other program
+                        await asyncio.get_running_loop().sock_sendall(trial, _GREETING)
+                        greeting += await receive(trial, len(_GREETING) - _SIGNATURE_BYTES)
+            if greeting[_MECHANISM] != _GREETING[_MECHANISM]:
+                raise ConnectionRefusedError("no worker listens there")
+        return await open_connection(f"{ips[0]}:{port}")
+
+
+async def _copy(source: socket.socket, target: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    with contextlib.suppress(OSError):  # an end has gone, and the other learns it by the close
+        while data := await loop.sock_recv(source, CHUNK_BYTES):
+            await loop.sock_sendall(target, data)
+            if len(data) == CHUNK_BYTES:
+                await asyncio.sleep(0)  # neither call yields while the sockets are ready

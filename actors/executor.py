@@ -16,7 +16,18 @@ from msgspec.structs import replace
 
 from ..protocol.backoff import Backoff
 from ..protocol.errors import LocalError, PeerError
-from ..protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId, UpdateId, node_of
+from ..protocol.ids import (
+    Address,
+    AgentId,
+    ContainerId,
+    ExecutorId,
+    FrameworkId,
+    Node,
+    TaskId,
+    UpdateId,
+    host_of,
+    node_of,
+)
 from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_STATUS_BYTES
 from ..protocol.messages.executors import (
@@ -66,6 +77,8 @@ class Executor(Callbacks):
     agent_id: AgentId
     framework_id: FrameworkId
     executor_id: ExecutorId
+    #: The IP address or name by which others reach this host. It can change before each `on_registered`.
+    agent_host: str
     #: What the framework put into `ExecutorInfo.data`.
     data: bytes
     #: Task id to task, for tasks that have not ended.
@@ -75,13 +88,13 @@ class Executor(Callbacks):
         check_callbacks(cls, Executor)
         author = super().__new__(cls, *args, **kwargs)
         author.agent_id, author.framework_id, author.executor_id = AgentId(""), FrameworkId(""), ExecutorId("")
-        author.data, author.tasks = b"", {}
+        author.agent_host, author.data, author.tasks = "", b"", {}
         return author
 
     # -- callbacks --------------------------------------------------------------------------------------------------
 
     def on_registered(self) -> None:
-        """Called after registration with the agent: before any task or message, and after each agent restart."""
+        """Called after registration with the agent: before any task or message, and after each reconnection."""
 
     def on_launch(self, task: Task) -> None:
         """Run this task: report RUNNING if it takes a while, and exactly one terminal state. Must be overridden; must
@@ -207,6 +220,7 @@ class ExecutorActor(CallbackActor):
         ctx.cancel_timer("register")
         ctx.cancel_timer("give-up")
         self.author.agent_id, self.author.data = message.agent_id, message.executor.data
+        self.author.agent_host = message.host or host_of(self.agent)
         self._retries_us.reset()
         if again or self._is_stopping() or self.call(ctx, "on_registered"):
             self._repeat(ctx)

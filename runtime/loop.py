@@ -90,6 +90,13 @@ class Runtime(CommittingLoop):
             raise
         self._schedule()
 
+    def follow_node(self) -> None:
+        """Tell the actors the transport's new node name. Messages to the former one are still delivered here."""
+        for name, target in self._names.items():
+            self._add_routes(name, target)
+        for cell in self.cells.values():
+            cell.ctx.node = self._node()
+
     def _origin_of(self, node: Node) -> str:
         return "" if self._regulated is None else self._regulated.origin_of(node)
 

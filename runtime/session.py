@@ -27,6 +27,7 @@ from ..protocol import environment
 from ..protocol.errors import ConfigError, InternalError, LocalError, Unavailable
 from ..protocol.ids import Address, ContainerId, ExecutorId, FrameworkId
 from ..protocol.messages.scheduler import Posted
+from ..transport.own_host import RoutesToAgent
 from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
@@ -249,7 +250,7 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
         return ExecutorActor(executor, agent, framework_id, executor_id, container_id, host)
 
     async def main(log: Log) -> None:
-        session = Session(executor, driver, _runtime((), keys, None, log), "executor")
+        session = Session(executor, driver, _runtime(None, keys, None, log), "executor")
         with loop_signals((signal.SIGTERM, signal.SIGINT), lambda _: session.request_stop()):
             async with session.opened():
                 await session.ended()
@@ -286,21 +287,24 @@ def _framework_session(framework: F, cluster: Connection, state_dir: str | Path 
     return Session(framework, lambda host: FrameworkActor(framework, addresses, host), runtime, "framework")
 
 
-def _runtime(masters: Sequence[Address], keys: Keys | None, state_dir: str | Path | None, log: Log) -> Runtime:
+def _runtime(masters: Sequence[Address] | None, keys: Keys | None, state_dir: str | Path | None, log: Log) -> Runtime:
     store = SqliteStore(Path(state_dir).expanduser() / STATE_FILE) if state_dir is not None else MemoryStore()
     # The driver's own handlers take microseconds. A slow one is a user callback, which LoopHost logs.
     settings = RuntimeSettings(slow_handler_ms=10_000, commit_thread=True, commit_lingers=False)
     return Runtime(transport=dialling(keys, log, masters), store=store, log=log, settings=settings)
 
 
-def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] = ()) -> TransportFactory:
+def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] | None = ()) -> TransportFactory:
     """Return the factory of a transport that does not listen, and that writes its warnings to `log`. `masters` may
-    relay for it."""
+    relay for it. None stands for an executor, whose only peer is on its own host."""
 
     def make(deliver: Deliver, lost: LinkLost) -> Transport:
         def report(event: str, fields: Mapping[str, object]) -> None:
             log.event("warning", event, fields, actor="transport")
 
-        return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters, report=report)
+        made = ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters or (), report=report)
+        if masters is None:
+            made.routes = RoutesToAgent()
+        return made
 
     return make

@@ -22,6 +22,7 @@ from zmq.utils import z85
 from ..protocol import environment
 from ..protocol.validation.network import is_loopback
 from .descriptors import reserved
+from .own_host import bracketed, every_interface, listening_at
 from .routes import Route, Routes, split
 from .zap import ZAP_ADDRESS
 from .zmq_links import is_dialable
@@ -155,7 +156,8 @@ class _ConnectionLimit:
 class LaneListener:
     """A worker's socket, on `host` and the first free one of `ports` (0: any). Admits only `client_key` (Z85).
 
-    On a team's network, where `host` is not its own, it listens on the port that the agent forwards to it.
+    If `host` is not an address of its own, it listens on every interface; on a team's network, on the port that the
+    agent forwards to it.
     Raises OSError if it cannot listen.
     """
 
@@ -172,19 +174,28 @@ class LaneListener:
         # ZeroMQ admits every key while no ZAP handler is bound, so the handler comes first.
         handler = self._context.socket(zmq.REP)
         handler.bind(ZAP_ADDRESS)
-        router = _link_socket(self._context, zmq.ROUTER, self._max_queued_frames)
+        self._socket = router = _link_socket(self._context, zmq.ROUTER, self._max_queued_frames)
         public, router.curve_secretkey = zmq.curve_keypair()
         router.curve_server = True
         self.key = public.decode()
         self._connections = _ConnectionLimit(self._context, router, self._max_spared)
         try:
-            self.endpoint = f"tcp://{host}:{_bind(router, host, ports)}"
+            self.endpoint = f"tcp://{bracketed(host)}:{_bind(router, host, ports)}"
         except OSError:
             self._connections.close()
             self._context.destroy(linger=0)
             raise
         self._handler = _Reader(handler, self._authenticate)
         self._router = _Reader(router, self._receive)
+
+    def endpoint_at(self, host: str) -> str:
+        """Follow the agent to `host`, which may be a new address, and return the endpoint there."""
+        before, port = split(self.endpoint)
+        if bracketed(host) != before:
+            self.endpoint = f"tcp://{bracketed(host)}:{port}"
+            with contextlib.suppress(OSError):  # it listens there already
+                _bind(self._socket, host, (port,))
+        return self.endpoint
 
     def send(self, frame: bytes) -> None:
         """Send a frame over the connection that the client used last, if there is one."""
@@ -233,9 +244,9 @@ def _bind(router: Socket, host: str, ports: Sequence[int]) -> int:
     if published := int(os.environ.get(environment.EXECUTOR_PORT, 0)):
         if 0 not in ports and published not in ports:
             raise OSError(errno.EADDRNOTAVAIL, f"its team's network gives it only port {published}, so name no ports")
-        host, ports = "0.0.0.0", (published,)
-    router.ipv6 = host.startswith("[")
-    address = host if router.ipv6 else socket.gethostbyname(host)
+        ports = (published,)
+    address = "0.0.0.0" if published else listening_at(host) or every_interface()
+    router.ipv6 = address.startswith("[")
     for port in ports:
         try:
             router.bind(f"tcp://{address}:{port}")

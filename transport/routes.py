@@ -190,17 +190,18 @@ class Routes:
             await asyncio.sleep(HEAD_START_S * (usual is not None))
             return await self.find_other(node, usual)
 
-        return await _first([other(), *([_probe(usual)] if usual else [])])
+        return await _first([other(), *([probe(usual)] if usual else [])])
 
 
 async def _probe_at(node: Node, request: socks.Request | None, tried: Route | None, wait_s: float) -> Route | None:
     await asyncio.sleep(wait_s)
     host, port = split(node)
     ips = await addresses_of(host, HEAD_START_S if known_addresses(host) else PROBE_S)
-    return await _first([_probe(route) for ip in ips if (route := Route(f"{ip}:{port}", request)) != tried])
+    return await _first([probe(route) for ip in ips if (route := Route(f"{ip}:{port}", request)) != tried])
 
 
-async def _probe(route: Route) -> Route | None:
+async def probe(route: Route) -> Route | None:
+    """Return the route if it takes a connection now."""
     try:
         (await open_connection(route.address, route.request and route.request._replace(command=socks.PROBE))).close()
     except OSError:

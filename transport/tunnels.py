@@ -19,6 +19,7 @@ from ..protocol.ownership import TRUSTED
 from ..protocol.ports import Outlet
 from ..protocol.senders import Sender
 from . import socks
+from .own_host import listening_at
 from .routes import PROBE_S, Routes, addresses_of, open_connection, receive, split
 
 MAILBOX = "tunnels"
@@ -85,8 +86,7 @@ class TunnelPort:
         """Connect to the agent, or to a worker. Other programs on this host may rely on a firewall, so a port must show
         that it checks keys itself. Raises OSError."""
         host, own_port = split(self._outlet.node)
-        if port == own_port:
-            host = self._bind or "127.0.0.1"
+        host = (self._bind if port == own_port else listening_at(host)) or "127.0.0.1"
         if not (ips := await addresses_of(host)):
             raise ConnectionError(f"{host} has no address")
         if port != own_port:

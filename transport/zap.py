@@ -17,6 +17,7 @@ from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
 from ..protocol.ids import ContainerId, Principal
+from ..protocol.validation.network import unmapped
 from .key_ring import KeyRing
 from .security import AGENT_SUFFIX, CLUSTER, Keys, executor_keys, read_authorized
 
@@ -185,7 +186,7 @@ class Authenticator:
             self._unknown.add(key)
             fields = {"key": key.decode()}
             if not where.startswith(_UNIX):
-                fields["address"] = where.decode(errors="replace")
+                fields["address"] = unmapped(where.decode(errors="replace"))
             self._report("unknown_key", fields)
 
 

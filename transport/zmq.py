@@ -175,6 +175,12 @@ class ZmqTransport:
         self._state.listener = self._new_listener()
         self.node = Node(f"tcp://{advertise_host or host}:{self._state.listener.port or port}")
 
+    def announce(self, host: str) -> None:
+        """Take another host into our node name. Peers know us by that name, so all links end."""
+        self.node = Node(f"tcp://{host}:{split(self.node)[1]}")
+        for link in list(self._links.values()):
+            self._end_link(link, "address-changed")
+
     def _new_listener(self, inherited: int = -1) -> Listener:
         return Listener(
             self._context,

@@ -23,6 +23,7 @@ import zmq
 
 from ..protocol.errors import ConfigError
 from ..protocol.ids import Node, Principal
+from ..protocol.validation.network import unmapped
 from .codec import MAX_FRAME_BYTES
 from .descriptors import reserved
 from .intake import room_for
@@ -305,7 +306,7 @@ def peer_address(descriptor: int) -> str:
             peer = connection.getpeername()
     except OSError:
         return ""
-    return str(peer[0]) if isinstance(peer, tuple) else os.fsdecode(peer).partition(" ")[2]
+    return unmapped(str(peer[0]) if isinstance(peer, tuple) else os.fsdecode(peer).partition(" ")[2])
 
 
 def received_bytes(descriptor: int, relayed_bytes: Sequence[int]) -> int:

@@ -9,7 +9,18 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, Node, Principal, TaskId, address, node_of
+from ...protocol.ids import (
+    Address,
+    ContainerId,
+    ExecutorId,
+    FrameworkId,
+    Node,
+    Principal,
+    TaskId,
+    address,
+    host_of,
+    node_of,
+)
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
 from ...protocol.messages.containers import ContainerExited, ForgetContainer, KillContainer
@@ -234,7 +245,8 @@ class Executors:
         executor.registered = True
         ctx.cancel_timer(REGISTRATION_TIMER + executor.container_id)
         framework = self._workload.frameworks[executor.framework_id]
-        executor.send(ctx, ExecutorRegistered(self._registration.agent_id, executor.info, framework.info))
+        host = host_of(address(ctx.node, ctx.name))
+        executor.send(ctx, ExecutorRegistered(self._registration.agent_id, executor.info, framework.info, host))
         for status in updates[:MAX_RESENT_UPDATES]:
             self._handle_update(ctx, executor, status)
         has = frozenset(tasks)

@@ -20,6 +20,7 @@ from ..conditions import lasting
 from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place, status_row
 from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
 from ..sharing.consumption import limit_in_the_way
+from .addresses import of_addresses
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 from .suspects import Suspect
@@ -38,6 +39,7 @@ _CONDITIONS = {
     "launcher": ("a launcher that does not answer", "Read launcher/launcher.log in the agent's work directory."),
     "recovery": ("not recovered its tasks", "Check the launcher and Docker on the host."),
     "work_directory": ("lost its work directory", "Move the directory back."),
+    "address": ("lost its address", "Give the host its address back, or start the agent with the new one."),
     "clock": ("a changed clock", "Restart the agent; its tasks keep running."),
     "exit-log": ("a damaged exit log", "Check the host's disk."),
 }
@@ -384,7 +386,7 @@ def _last_end(framework: FrameworkEntry, task_id: str) -> str:
 
 def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
-    found = [*of_masters(view), *of_agents(view), *of_suspects(view), *_of_limits(view)]
+    found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
     live = view.viewer.frameworks()
     names = Counter(one.info.name for one in (*live, *view.viewer.completed()))
     fit = Fit(view)

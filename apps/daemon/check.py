@@ -14,6 +14,7 @@ from ...protocol.errors import ConfigError, MesosActorError
 from ...protocol.messages.records import Location
 from ...runtime.config_values import host_and_port
 from ...runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
+from ...transport.own_host import every_interface
 from ...transport.security import load_keys, user_key_dir
 from .listener import check_certificate
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
@@ -80,7 +81,7 @@ def _agent_http_port(config: StartConfig, _part: ProcessRole) -> Said:
 
 
 def _probe(config: StartConfig, setting: str, port: int) -> Said:
-    host = config.bind or ("127.0.0.1" if config.on_loopback else "0.0.0.0")
+    host = config.bind or ("127.0.0.1" if config.on_loopback else every_interface().strip("[]"))
     try:
         with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -91,7 +92,7 @@ def _probe(config: StartConfig, setting: str, port: int) -> Said:
             raise ConfigError(f"cannot listen on {host} port {port}: {error.strerror}; {fix}") from None
         yield "warning", f"{port} is in use; that is expected if this process runs already"
     else:
-        yield "ok", f"{port or 'any free port'} on {host}"
+        yield "ok", f"{port or 'any free port'} on {'every interface' if host in ('::', '0.0.0.0') else host}"
 
 
 def _work_dir(config: StartConfig, part: ProcessRole) -> Said:

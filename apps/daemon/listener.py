@@ -2,49 +2,31 @@
 
 from __future__ import annotations
 
-import socket
+import contextlib
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from ...protocol.errors import ConfigError
 from ...protocol.ids import node_of
+from ...protocol.validation.network import is_loopback
 from ...runtime.checksummed import Unusable, seal_line, unseal_line
 from ...runtime.config_values import host_and_port, master_addresses
 from ...runtime.logs import Level, Log
 from ...runtime.reserve import Reserve
+from ...transport.own_host import bracketed, every_interface, is_ip
 from ...transport.security import Keys, user_key_dir
 from ...transport.settings import MASTER_TRANSPORT
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
+from .addresses import first_address
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
 
 if TYPE_CHECKING:
     from ...features.gateway.shell.port_sharing.shared_port import SharedPort
 
 
-def bracketed(host: str) -> str:
-    """Return `host` as it is written before a port: an IPv6 address in brackets."""
-    return f"[{host}]" if ":" in host and not host.startswith("[") else host
-
-
-def own_address(masters: tuple[str, ...]) -> str:
-    """Return the local address on the route to the first routable master. Sends no packets."""
-    for one in masters:
-        host, port = host_and_port("masters", one)
-        try:
-            family, kind, protocol, _, place = socket.getaddrinfo(host, port or 1, type=socket.SOCK_DGRAM)[0]
-            with socket.socket(family, kind, protocol) as probe:
-                probe.connect(place)
-                return bracketed(str(probe.getsockname()[0]))
-        except OSError:
-            continue
-    raise ConfigError(
-        f"advertise: no route to any of {', '.join(masters) or 'no masters'} tells under which address others reach "
-        "this host; give it with --advertise"
-    )
-
-
+DEFAULT_AGENT_PORT = 5052
 LOOPBACK = "127.0.0.1"
 KEY_TROUBLE = ("handshakes_failed", "refused.by-peer")
 """Transport events that mean the peer has a different key, or none."""
@@ -66,15 +48,19 @@ class Listener:
 
     def open(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         """Open the transport. Raises ConfigError if the address cannot be used."""
-        listen, advertise = self.addresses(self._remembered_port() or self.part.port)
-        try:
-            return self._open_at(deliver, lost, listen, advertise)
-        except ConfigError:
-            if self.part.port != 0 or not self._remembered_port():
-                raise
-        # Another process has taken the port; executors that still run cannot reconnect.
-        listen, advertise = self.addresses(0)
-        return self._open_at(deliver, lost, listen, advertise)
+        *preferred, last = self._ports()
+        for port in preferred:
+            with contextlib.suppress(ConfigError):  # taken; executors that still run at that port cannot reconnect
+                return self._open_at(deliver, lost, *self.addresses(port))
+        return self._open_at(deliver, lost, *self.addresses(last))
+
+    def _ports(self) -> list[int]:
+        """Return the ports to try, in this order; 0: any free one."""
+        config, wanted = self.config, [self._remembered_port()]
+        of_masters = {host_and_port("masters", one)[1] for one in config.masters}
+        if config.port is None and self.part.role == "agent" and not config.on_loopback:
+            wanted += {DEFAULT_AGENT_PORT} - of_masters  # the one that a firewall can know
+        return [*filter(None, wanted), self.part.port]
 
     def _remembered_port(self) -> int:
         """Return the port chosen when this work directory was last used, because executors reconnect to it. Returns 0
@@ -157,21 +143,24 @@ class Listener:
         """Return the listen address and the advertised host. A master advertises its host in the master list."""
         if self.config.on_loopback:
             bind = self.config.bind or LOOPBACK
-            return f"tcp://{bracketed(bind)}:{port}", self.config.advertise or self._listed_host()
-        bind = self.config.bind or "0.0.0.0"
-        wild = bind in ("0.0.0.0", "::")
-        advertise = self.config.advertise or self._listed_host()
+            return f"tcp://{bracketed(bind)}:{port}", bracketed(self.config.advertise) or self._listed_host()
+        bind = self.config.bind or every_interface()
+        wild = bracketed(bind) in ("0.0.0.0", "[::]")
+        advertise = bracketed(self.config.advertise) or self._listed_host()
         if not advertise and wild:
-            advertise = own_address(self.config.masters)
+            advertise = first_address(self.config.masters)
         return f"tcp://{bracketed(bind)}:{port}", advertise
 
     def _listed_host(self) -> str:
-        """Return the host of our entry in the master list if there are several masters, otherwise empty."""
-        if self.part.role != "master" or len(self.config.masters) < 2:
+        """Return the host of our entry in the master list. Empty for a single master, unless it listens everywhere and
+        is listed by a name of this host: that stays right when the host's address changes."""
+        config = self.config
+        if self.part.role != "master" or not config.masters:
             return ""
-        return bracketed(
-            host_and_port("masters", own_master(self.config, self.part, own_hosts(self.config.masters)))[0]
-        )
+        own = own_hosts(config.masters)
+        host = host_and_port("masters", own_master(config, self.part, own))[0]
+        is_named = host in own and not (config.bind or is_ip(host) or is_loopback(host))
+        return bracketed(host) if is_named or len(config.masters) > 1 else ""
 
 
 def check_certificate(config: StartConfig) -> None:

@@ -46,6 +46,7 @@ from ...transport.routes import split
 from ...transport.security import Keys, choose_keys
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
+from .addresses import AddressWatch
 from .listener import Listener, check_certificate
 from .reload import SettingsPort
 from .start_config import KINDS, ProcessRole, StartConfig, own_hosts, role_of
@@ -209,8 +210,18 @@ class Daemon:
 
         self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, self._transport)
         self.agent.add_to(runtime, work_dir, self.keys, listen := self.listener.addresses(self.part.port)[0])
-        bind = {"0.0.0.0": "", "[::]": "[::1]"}.get(host := split(listen)[0], host)
+        bind = "" if (host := split(listen)[0]) in ("0.0.0.0", "[::]") else host
         runtime.add_port(tunnels.MAILBOX, tunnels.TunnelPort(lambda: self._transport().routes, bind))
+
+        def move(host: str) -> None:
+            self._transport().announce(host)
+            runtime.follow_node()
+
+        obstacle = "its settings name that address" if bind or self.config.advertise else ""
+        if self.keys is not None and not self.keys.is_master and self.keys.agents_secret is not None:
+            obstacle = "its key is only for that address"
+        if self.part.role == "agent":
+            runtime.add_port("address", AddressWatch(self._transport, move, obstacle))
 
     # -- running ----------------------------------------------------------------------------------------------------
 

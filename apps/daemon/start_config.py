@@ -258,8 +258,8 @@ def own_master(config: StartConfig, part: ProcessRole, own: Collection[str]) -> 
 
 
 def own_hosts(masters: Collection[str]) -> frozenset[str]:
-    """Return the hosts in `masters` (`host:port` each) that refer to this host by name, address or resolved address. A
-    name that does not resolve is not this host."""
+    """Return the hosts in `masters` (`host:port` each) that refer to this host by name, address or resolved address,
+    such as Debian's 127.0.1.1. A name that does not resolve is not this host."""
     import psutil
 
     addresses = {a.address.partition("%")[0] for nic in psutil.net_if_addrs().values() for a in nic}
@@ -267,12 +267,14 @@ def own_hosts(masters: Collection[str]) -> frozenset[str]:
     return frozenset(
         name
         for name, _ in (host_and_port("masters", one) for one in masters)
-        if name in names or not addresses.isdisjoint(_resolved(name))
+        if name in names or any(ip in addresses or (ip != name and is_loopback(ip)) for ip in resolved(name))
     )
 
 
-def _resolved(name: str) -> set[str]:
+def resolved(name: str) -> list[str]:
+    """Return the addresses of a host, IPv4 first; none if it does not resolve. Waits for the name server."""
     try:
-        return {str(entry[4][0]) for entry in socket.getaddrinfo(name, None, proto=socket.IPPROTO_TCP)}
+        found = socket.getaddrinfo(name, None, proto=socket.IPPROTO_TCP)
     except (OSError, UnicodeError):
-        return set()
+        return []
+    return [str(entry[4][0]) for entry in sorted(found, key=lambda entry: entry[0])]

@@ -197,6 +197,9 @@ class Caller:
                 self._end_session(channel, now_s, new.info.reason)
                 channel.location = new
                 self._unflushed[channel] = None
+            elif new.epoch == old.epoch and old.address and new.address not in (None, old.address):
+                self._host.hang_up(old.address)  # its host has a new address; the session goes on there
+                channel.location, channel.poll_s = new, now_s
 
     def on_tick(self, now_s: float) -> None:
         """Repeat what may be lost, and end the calls whose time is over."""

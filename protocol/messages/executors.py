@@ -24,6 +24,8 @@ class ExecutorRegistered(Message, frozen=True):
     agent_id: Id[AgentId]
     executor: ExecutorInfo
     framework: FrameworkInfo
+    host: Id[str] = ""
+    """The IP address or name that the agent announces now."""
 
 
 class LaunchTasks(Message, frozen=True):

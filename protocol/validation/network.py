@@ -91,6 +91,11 @@ def is_loopback(host: str) -> bool:
         return False
 
 
+def unmapped(ip: str) -> str:
+    """Return an IP address in its usual form. A socket of both families reports 10.0.0.1 as ::ffff:10.0.0.1."""
+    return ip.removeprefix("::ffff:") if "." in ip else ip
+
+
 def parse_subnet(text: str) -> ipaddress.IPv4Network:
     """Parse the subnet for an agent's containers. Raises ValueError naming the problem and the fix."""
     fix = f"write a private network like {DEFAULT_SUBNET}"

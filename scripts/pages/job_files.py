@@ -126,6 +126,7 @@ EXAMPLES = {
     "delay": '"10s"',
     "interval": '"5s"',
     "timeout": '"2s"',
+    "ipv6": "true",
     "consecutive_failures": "5",
     "grace": '"5m"',
     "health_check.command": '["pg_isready"]',

@@ -855,7 +855,10 @@ def test_an_executor_is_launched_once_and_fed_when_it_registers(bench: Bench) ->
 
     messages = bench.tell(EXECUTOR, register_executor(container), f"executor:{container}")
 
-    assert messages == [ExecutorRegistered(AgentId("c-S1"), RUNNER, WHO), LaunchTasks((custom("a"), custom("b")))]
+    assert messages == [
+        ExecutorRegistered(AgentId("c-S1"), RUNNER, WHO, "10.0.0.9"),
+        LaunchTasks((custom("a"), custom("b"))),
+    ]
     grown = UpdateContainer(container, CPUS + CPUS + CPUS)
     assert bench.tell(M1, run(custom("c"))) == [grown, LaunchTasks((custom("c"),))]
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, node_of
+from ....protocol.ids import Address, ExecutorId, FrameworkId, Node, Role, TaskId, UpdateId, host_of, node_of
 from ....protocol.messages.agents import (
     KillTask,
     Ping,
@@ -28,6 +28,7 @@ from ....protocol.resources.bundle import Resources, total
 from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL, Reason, TaskState, may_follow
 from ....protocol.validation import rules as validation
+from ....protocol.validation.network import is_loopback
 from ...access.authorizer import Authorizer
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, recovers
@@ -39,7 +40,7 @@ from ..reconciliation import status_of
 from ..registry_client import Operation, RegistryClient, Request
 from ..sessions import Sessions
 from ..tables.cluster_state import ClusterState
-from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from ..tables.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
 from ..tables.term_tables import TermPart, TermTables
 from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
 from .history import History, shift_us, shifted
@@ -52,6 +53,8 @@ _NOT_KNOWN = (
     "Agent {} is not known here with this work directory: it left, was forgotten, or the directory is a copy; start it"
     " with an empty work directory to join as a new agent"
 )
+CLASH_US = 30_000_000
+"""An agent that returns after losing its address to another twice in this time runs beside it, not in its place."""
 MAX_UNFINISHED_BYTES = 1 << 30
 """The parts that a leader keeps for all agents together. Above it, the largest registration must start again."""
 
@@ -231,6 +234,15 @@ def _find_gone(cluster: ClusterState, agent: AgentEntry, result: Rejoined, now_u
     result.missing += agent.unconfirmed_missing
 
 
+def _note_link(ctx: Context, entry: AgentEntry, sender: Address, has_broken: bool, has_lost_launch: bool) -> None:
+    """Keep what a registration shows about the agent's network, for problems/addresses.py."""
+    host, origin = host_of(sender), ctx.origin_of(node_of(sender))
+    entry.origin = "" if not origin or origin == host or is_loopback(origin) else origin
+    entry.is_on_loopback = is_loopback(host)
+    if has_broken:
+        entry.breaks = (*entry.breaks, (ctx.now_us, has_lost_launch))[-MAX_BREAKS:]
+
+
 class Agents(TermPart):
     """Agents: admission and registration."""
 
@@ -322,7 +334,7 @@ class Agents(TermPart):
             )
             self._shut_down_agent(ctx, request.sender, text)
             return
-        if self._is_duplicate(ctx, entry, request.sender):
+        if self._is_duplicate(ctx, entry, request.sender) or self._has_clashed(ctx, entry, request.sender):
             return
         busy = self.registry.pending.about(("agent", entry.agent_id))
         if busy is not None or entry.info != message.info:
@@ -378,6 +390,21 @@ class Agents(TermPart):
             return True
         return ctx.now_us - since_us < self.settings.ping_interval_ms * 1_000
 
+    def _has_clashed(self, ctx: Context, entry: AgentEntry, sender: Address) -> bool:
+        """Whether two running agents announce one address and keep displacing each other. The newer is shut down."""
+        other = self.cluster.agent_at.get(sender)
+        recent = [at_us for at_us in entry.displaced_us if ctx.now_us - at_us < CLASH_US]
+        if other is None or other.number >= entry.number or len(recent) < 2:
+            return False
+        entry.clashed_us = other.clashed_us = ctx.now_us
+        entry.displaced_us = ()
+        text = (
+            f"The agents on {other.info.hostname} and {entry.info.hostname} both announce {node_of(sender)}: start"
+            " each with --advertise and an address or name of its own"
+        )
+        self._shut_down_agent(ctx, sender, text)
+        return True
+
     def _shut_down_agent(self, ctx: Context, sender: Address, text: str, end_tasks: bool = False) -> None:
         ctx.warn("agent_shut_out", sender=sender, text=text)
         ctx.send(sender, ShutdownAgent(text, end_tasks))
@@ -425,6 +452,7 @@ class Agents(TermPart):
 
     def _merge_report(self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry) -> Portions[None]:
         """Merge the agent's reported state into the master's, and send the resulting notifications."""
+        has_broken = entry.address == sender and not entry.connected and message.reports >= 0  # it has not restarted
         self._disconnect_other(ctx, sender, entry)
         self.cluster.flush()
         self.history.on_registration(ctx, entry, message)
@@ -453,8 +481,10 @@ class Agents(TermPart):
         self._add_used(ctx, entry, take_rest(joined, self.cluster, entry, message.executors, ctx.now_us))
         if entry.address != sender:
             self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "agent-lost")
-        self._disconnect_other(ctx, sender, entry)  # again: another agent may have registered between portions
+        if other := self._disconnect_other(ctx, sender, entry):  # again: one may have registered between portions
+            other.displaced_us = (*other.displaced_us[-1:], ctx.now_us)
         self._note_return(ctx, entry)
+        _note_link(ctx, entry, sender, has_broken, bool(joined.launched))
         self.operations.on_registration(ctx, entry, sender, message)
         self._update_allocator(entry)
         self.cluster.connect_agent(entry, sender)
@@ -519,11 +549,13 @@ class Agents(TermPart):
         if entry.agent_id in self.cluster.vacating:
             self.timers.arm(ctx, "drains", 0)
 
-    def _disconnect_other(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
-        """Disconnect any other agent that is registered at this address."""
+    def _disconnect_other(self, ctx: Context, sender: Address, entry: AgentEntry) -> AgentEntry | None:
+        """Disconnect and return any other agent that is registered at this address."""
         other = self.cluster.agent_at.get(sender)
-        if other is not None and other is not entry:
-            self.failures.disconnect_agent(ctx, other)
+        if other is None or other is entry:
+            return None
+        self.failures.disconnect_agent(ctx, other)
+        return other
 
     def _add_used(self, ctx: Context, entry: AgentEntry, held: Held) -> None:
         """Account for resources that turned out to be in use, and so must no longer be on offer."""

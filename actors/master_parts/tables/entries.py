@@ -185,6 +185,9 @@ class ExecutorEntry(msgspec.Struct, eq=False):
     preempted_until_us: int = 0
 
 
+MAX_BREAKS = 10
+
+
 class AgentEntry(msgspec.Struct, eq=False):
     """An admitted agent. `registered`: it has reported its tasks in this term. `connected`: it is reachable."""
 
@@ -201,6 +204,16 @@ class AgentEntry(msgspec.Struct, eq=False):
     connected: bool = False
     #: when it last lost its connection to this leader; 0: never
     disconnected_us: int = 0
+    #: the IP address from which it has registered, if that is neither the announced one nor loopback
+    origin: str = ""
+    #: whether it announces a loopback address
+    is_on_loopback: bool = False
+    #: the last MAX_BREAKS times that its link broke while it kept running: (when, whether a launch was lost)
+    breaks: tuple[tuple[int, bool], ...] = ()
+    #: when another agent last took its address: up to two times
+    displaced_us: tuple[int, ...] = ()
+    #: when it was last found to have the address of another running agent; 0: never
+    clashed_us: int = 0
     #: it was unreachable: frameworks must be notified of each task that is back
     returns: bool = False
     tasks: dict[TaskEntry, None] = {}

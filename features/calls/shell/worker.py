@@ -29,7 +29,6 @@ import msgspec
 
 from ....actors.executor import Executor
 from ....isolation.launcher.process_tree import boot_id
-from ....protocol import environment
 from ....protocol.errors import LocalError
 from ....protocol.ids import TaskId
 from ....protocol.messages.values import Task
@@ -262,6 +261,11 @@ class LaneServer:
             inode = (results.st_dev, results.st_ino)
             self.address = LaneAddress(listener.endpoint, listener.key, boot_id(), os.fsencode(self._results), inode)
 
+    def follow(self, host: str) -> None:
+        """Listen on `host` too, if the agent's address has changed."""
+        if self._listener is not None:
+            self.address = msgspec.structs.replace(self.address, endpoint=self._listener.endpoint_at(host))
+
     def open(self, task_id: str, on_ready: Callable[[], None]) -> tuple[int, ...]:
         """Prepare a lease, and return the descriptors for its process. Raises OSError."""
         runner = self.leases[task_id] = LeaseRunner(self._results / Path(task_id).name, self._send, on_ready)
@@ -420,10 +424,9 @@ Start = Callable[[Path, int, WorkerSettings, Path | None], CallProcess]
 
 
 class CallableExecutor(Executor):
-    """Works in `sandbox`, the directory where its agent has started it. Serves the lane on `host`."""
+    """Works in `sandbox`, the directory where its agent has started it."""
 
-    def __init__(self, sandbox: Path, start: Start = CallProcess, host: str = "127.0.0.1") -> None:
-        self.host = host
+    def __init__(self, sandbox: Path, start: Start = CallProcess) -> None:
         self.lane: LaneServer | None = None
         self.sandbox = sandbox
         self.start = start
@@ -450,7 +453,8 @@ class CallableExecutor(Executor):
             )
         prepare(self.sandbox, self.settings.slots)
         if self.settings.lane_key and not self.refusal:
-            self.lane = self.lane or LaneServer(self.sandbox, self.host, self.settings)
+            self.lane = self.lane or LaneServer(self.sandbox, self.agent_host, self.settings)
+            self.lane.follow(self.agent_host)
             self.on_message(wire.ADDRESS)
 
     def on_launch(self, task: Task) -> None:
@@ -614,8 +618,7 @@ class CallableExecutor(Executor):
 
 def main() -> None:
     """Run as the executor that an agent has started."""
-    host = os.environ.get(environment.AGENT_ADDRESS, "").removeprefix("tcp://").rpartition(":")[0]
-    worker = CallableExecutor(Path.cwd(), host=host)
+    worker = CallableExecutor(Path.cwd())
     try:
         run_executor(worker)
     finally:

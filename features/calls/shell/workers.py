@@ -77,13 +77,13 @@ class Links:
             self._framework.message(worker.agent_id, worker.info.executor_id, RELAYED + frame)
 
     def on_address(self, worker: Worker, address: LaneAddress) -> None:
-        """Dial a worker that has told its address for the first time."""
-        if worker.address is not None:
+        """Dial a worker that has told its address for the first time, or a new one."""
+        if worker.address is not None and worker.address.endpoint == address.endpoint:
             return
         worker.address = address
         if address.error:
             self._report(worker, address.error)
-        elif len(self._links) >= MAX_LINKS:
+        elif len(self._links) >= MAX_LINKS and worker not in self._links:
             self._report(worker, f"{MAX_LINKS} workers have a link already; give the executor more `slots`")
         else:
             self._links[worker] = _Link()

@@ -20,6 +20,7 @@ from urllib.parse import unquote
 import httptools
 
 from ....protocol.ids import Principal
+from ....protocol.validation.network import unmapped
 from .fair_queue import FairQueue
 from .origins import Origin, origin_of
 from .paced_input import InputTurns, PacedInput
@@ -154,8 +155,7 @@ class HttpConnection(PacedInput):
         self.transport = cast(asyncio.Transport, transport)
         own, peer = transport.get_extra_info("sockname"), transport.get_extra_info("peername")
         if isinstance(own, tuple) and isinstance(peer, tuple):
-            # A dual-stack socket reports IPv4 addresses in their IPv6 form.
-            host, client = (one[0].removeprefix("::ffff:") if "." in one[0] else one[0] for one in (own, peer))
+            host, client = unmapped(own[0]), unmapped(peer[0])
             self.here = f"[{host}]:{own[1]}" if ":" in host else f"{host}:{own[1]}"
             self.peer = (client, peer[1])
         found = transport.get_extra_info("socket")

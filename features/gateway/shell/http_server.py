@@ -82,7 +82,8 @@ class HttpServer:
             return
         try:
             family = socket.AF_INET6 if ":" in host else socket.AF_INET
-            self._listening = socket.create_server((host, port), family=family, backlog=BACKLOG)
+            both = host == "::"
+            self._listening = socket.create_server((host, port), family=family, backlog=BACKLOG, dualstack_ipv6=both)
         except OSError as error:
             raise ConfigError(
                 f"http: {host}:{port} cannot be listened on: {error.strerror}; choose another port"

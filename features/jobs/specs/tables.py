@@ -92,6 +92,8 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """Like `command`, as a line for `/bin/sh -c`."""
     port: int | str | None = None
     """A number, or the variable that holds it; default: PORT0. A published variable means its container port."""
+    ipv6: bool = False
+    """Connect to ::1 instead of 127.0.0.1, for a program that listens only on IPv6."""
     delay: Duration = "1s"
     """The time from the task's start to the first probe."""
     interval: Duration = "2s"
@@ -113,6 +115,7 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             argv,
             port=0 if argv and self.port is None else self._port(command, where),
             path=self.http or self.https or "/",
+            ipv6=self.ipv6,
             delay_ms=self._time_ms("delay", where),
             interval_ms=self._time_ms("interval", where),
             timeout_ms=self._time_ms("timeout", where),

@@ -64,9 +64,9 @@ def load(data: bytes, sandbox: Path) -> type[Actor]:
 
 
 class WorkerPlatform(ThreadPlatform):
-    """Listens on `host`, for callers that have learnt its key from the supervisor. Raises OSError."""
+    """Listens at its agent's address, for callers that have learnt its key from the supervisor. Raises OSError."""
 
-    def __init__(self, executor: ActorExecutor, host: str, assignment: Assignment) -> None:
+    def __init__(self, executor: ActorExecutor, assignment: Assignment) -> None:
         def post(event: Callable[[Worker], None]) -> None:
             with contextlib.suppress(LocalError):  # the worker is ending, or flooded; callers repeat their frames
                 executor.post(event)
@@ -77,13 +77,17 @@ class WorkerPlatform(ThreadPlatform):
         super().__init__(post)
         first, last = assignment.lane_ports or (0, 0)
         public, secret = (key.decode() for key in zmq.curve_keypair())
-        self._listener = SharedLaneListener(host, range(first, last + 1), public, MAX_FRAME_BYTES, on_request)
+        self._executor, self._secret, ports = executor, secret, range(first, last + 1)
+        self._listener = SharedLaneListener(executor.agent_host, ports, public, MAX_FRAME_BYTES, on_request)
         word, *masters = os.environ.get(environment.RELAYS, "").split(" ")
         routes = Routes(tuple(map(Address, masters)), word)
         self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log, routes)
         self._sandbox = Path.cwd()
-        self.address = LaneAddress(self._listener.endpoint, self._listener.key, secret)
         self.send, self.hang_up, self.reply = self._links.send, self._links.hang_up, self._listener.reply
+
+    @property
+    def address(self) -> LaneAddress:
+        return LaneAddress(self._listener.endpoint_at(self._executor.agent_host), self._listener.key, self._secret)
 
     def load(self, code: bytes) -> type[Actor]:
         return load(code, self._sandbox)
@@ -99,11 +103,10 @@ class WorkerPlatform(ThreadPlatform):
 
 def main() -> None:
     """Run as the executor that an agent has started."""
-    host = os.environ.get(environment.AGENT_ADDRESS, "").removeprefix("tcp://").rpartition(":")[0]
     print_by_line()
     with contextlib.ExitStack() as opened:
 
         def make_platform(executor: ActorExecutor, assignment: Assignment) -> WorkerPlatform:
-            return opened.enter_context(contextlib.closing(WorkerPlatform(executor, host, assignment)))
+            return opened.enter_context(contextlib.closing(WorkerPlatform(executor, assignment)))
 
         run_executor(ActorExecutor(make_platform))

@@ -114,7 +114,7 @@ class Host:
         known = "".join(f"{one.ip} {one.name}\n" for one in others)
         self.write(".hosts", f"127.0.0.1 localhost\n::1 localhost\n127.0.1.1 {self.name}\n{known}")
 
-    # -- power and network ----------------------------------------------------------------------------------------------
+    # -- power and network --------------------------------------------------------------------------------------------
 
     def switch_on(self) -> None:
         """Boot, with the disk as it was."""
@@ -130,9 +130,7 @@ class Host:
             router.forward()
             router.nft(_NAT)
         plug, edge, switch = f"to-{self.name}", self._running[-1], self._network.switch
-        self._network.switch.ip(
-            f"link add {plug} type veth peer eth0 netns {edge.pid}", f"link set {plug} master all up"
-        )
+        switch.ip(f"link add {plug} type veth peer eth0 netns {edge.pid}", f"link set {plug} master sw0 up")
         # The same hardware address after each boot, or the neighbours would send to the old one for a while.
         edge.ip(f"link set eth0 address 02:00:00:00:00:{self.number:02x} up", *self._addresses("add"))
 
@@ -178,7 +176,7 @@ class Host:
         self.run("sh", "-c", "kill -CONT -1")
         self.heal()
 
-    # -- commands -------------------------------------------------------------------------------------------------------
+    # -- commands -----------------------------------------------------------------------------------------------------
 
     def _inside(self, *command: str) -> tuple[str, ...]:
         pid, home = self._running[0].pid, self.home
@@ -218,7 +216,7 @@ class Network:
         self.hosts: dict[str, Host] = {}
         self.variables: dict[str, str] = {}
         self.switch = _Namespaces()
-        self.switch.ip("link add all type bridge", "link set all up")
+        self.switch.ip("link add sw0 type bridge", "link set sw0 up")
 
     def add(self, name: str, number: int, families: str = "46", behind_nat: bool = False) -> Host:
         """Switch a new host on. `families` is 4, 6 or 46. Nobody can connect to a host behind NAT."""

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.ledger import audit
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until, why_impossible
 
 AGENT = ("start", "--as", "agent", "--work-dir", "work", "--isolation", "process", "--resources", "cpus:4;mem:4GiB")
@@ -110,3 +111,20 @@ def test_hosts_with_ipv6_only_work_and_follow_a_new_address(network: Network, cl
     logs(laptop, "two\n")
     assert addresses(laptop) == ["tcp://[fd77::2]:5052/agent"]
     assert "No problems" in laptop.cli("status")
+
+
+@pytest.mark.parametrize(
+    ("entry", "effects", "verdicts"),
+    [
+        ("run 1 ok", "run 1", {"acknowledged"}),
+        ("write 1 ok", "", {"acknowledged", "lost"}),
+        ("batch 1 ok", "batch 1.0\nbatch 1.2", {"acknowledged", "lost"}),
+        ("call 1 ok", "call 1\ncall 1", {"acknowledged", "doubled"}),
+        ("command 1 failed LOST", "command 1", {"lost"}),
+        ("command 1 failed LOST", "", {"refused"}),
+        ("run 1 wrong '1 3'", "run 1", {"wrong"}),
+        ("call 1 asked", "", {"hanging"}),
+    ],
+)
+def test_the_audit_of_the_ledger_finds_each_kind_of_loss(entry: str, effects: str, verdicts: set[str]) -> None:
+    assert set(audit(entry, effects)[0][entry.split()[0]]) == {"asked", *verdicts}

@@ -1,0 +1,126 @@
+"""The laptop's program in scripts/ledger. It works until the file `stop` exists, and writes the file `ledger`.
+
+Each line there is `KIND NUMBER STATE [TEXT]`. Work is `asked` before it is handed over, and then ends as `ok`, `wrong`
+or `failed`. Independently, whatever runs on an agent adds `KIND NUMBER` to the file `effects` on that host's own disk.
+"""
+
+from __future__ import annotations
+
+import itertools
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from mesos_actor import Actor, Cluster, ClusterExecutor, Commands
+
+HOME = Path.cwd()
+"""The same path on every host, but not the same disk."""
+LINES, INSTANCES, PAGE = 20, 3, 100
+COUNTED = "".join(f"{line}\n" for line in range(1, LINES + 1))
+SMALL = ("--cpus", "0.1", "--mem", "32MiB")
+
+
+class Journal(Actor):
+    """Keeps the numbers that it is given, but not `forgotten`."""
+
+    def __init__(self, forgotten: int) -> None:
+        self.forgotten = forgotten
+
+    def add(self, number: int) -> None:
+        key = f"page{number // PAGE}"
+        if number != self.forgotten:
+            self.persist(key, [*self.persisted(key, list[int]()), number])
+
+    def page(self, number: int) -> list[int]:
+        return list(self.persisted(f"page{number}", list[int]()))
+
+
+def square(effects: Path, number: int) -> int:
+    with effects.open("a") as file:
+        file.write(f"call {number}\n")
+    time.sleep(0.1)
+    return number * number
+
+
+def counting(kind: str, number: int) -> str:
+    return f"echo {kind} {number} >>{HOME}/effects; for line in $(seq {LINES}); do echo $line; sleep 0.3; done"
+
+
+def cli(*arguments: str) -> str:
+    command = (sys.executable, "-m", "mesos_actor", *arguments)
+    ended = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+    if ended.returncode:
+        raise ChildProcessError(f"status {ended.returncode}: {ended.stderr[-400:]}")
+    sys.stderr.write(ended.stderr)
+    return ended.stdout
+
+
+def enter(kind: str, number: int, state: str, text: str = "") -> None:
+    with (HOME / "ledger").open("a") as file:
+        file.write(" ".join((kind, str(number), state, *text.split())) + "\n")
+
+
+def repeat(kind: str, pause_s: float, work: Callable[[int], object], wanted: Callable[[int], object]) -> None:
+    for number in itertools.count():
+        if (HOME / "stop").exists():
+            return
+        enter(kind, number, "asked")
+        try:
+            result = work(number)
+        except Exception as error:  # noqa: BLE001 whatever it is, the ledger judges it
+            enter(kind, number, "failed", f"{time.strftime('%T')} {type(error).__name__}: {error}")
+            time.sleep(1)
+        else:
+            enter(kind, number, *(("ok",) if result == wanted(number) else ("wrong", repr(result))))
+        time.sleep(pause_s)
+
+
+def run(number: int) -> str:
+    return cli("run", *SMALL, "--shell", "--", counting("run", number))
+
+
+def batch(number: int) -> None:
+    line = f"echo batch {number}.$MESOS_ACTOR_INDEX >>{HOME}/effects; sleep 3"
+    cli("submit", *SMALL, "--instances", str(INSTANCES), "--max-running", "1", "--shell", "--", line)
+
+
+def main(plants_loss: bool) -> None:
+    with Commands() as commands, ClusterExecutor(cpus=0.1, max_workers=2) as pool, Cluster() as cluster:
+        journal = cluster.spawn(Journal, 5 if plants_loss else -1)
+        writes = [0]
+
+        def command(number: int) -> str:
+            output = bytearray()
+            job = commands.start(counting("command", number), cpus=0.1, mem_mb=32)
+            for chunk in job.output():
+                output += chunk
+            job.done.result().check()
+            return output.decode()
+
+        def write(number: int) -> None:
+            writes[0] = number
+            journal.options(retry=True).ask(Journal.add, number).result()
+
+        streams = (
+            ("run", 0.5, run, lambda _: COUNTED),
+            ("command", 0.5, command, lambda _: COUNTED),
+            ("call", 0.1, lambda number: pool.submit(square, HOME / "effects", number).result(), lambda n: n * n),
+            ("batch", 8, batch, lambda _: None),
+            ("write", 0.3, write, lambda _: None),
+        )
+        threads = [threading.Thread(target=repeat, args=stream) for stream in streams]
+        for thread in threads:
+            thread.start()
+        for thread in threads[::-1]:
+            thread.join()
+            if thread is threads[-1]:  # at once, so that other work which hangs does not make the writes look lost
+                pages = [journal.ask(Journal.page, page).result() for page in range(writes[0] // PAGE + 1)]
+                (HOME / "effects").write_text("".join(f"write {number}\n" for page in pages for number in page))
+    (HOME / "ended").touch()
+
+
+if __name__ == "__main__":
+    main("--plant-loss" in sys.argv)

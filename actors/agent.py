@@ -39,7 +39,7 @@ from ..protocol.messages.values import AgentInfo
 from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender
 from ..protocol.task_state import Reason
-from .access.agent_access import ACCESS_KEY, AgentAccess
+from .access.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
 from .access.exec_audit import ExecAudit
 from .actor import Actor, Context, anybody, handles
 from .agent_parts.checks import Checks
@@ -84,6 +84,7 @@ PARTS = (
     ExecAudit,
     Checks,
     AgentAccess,
+    AgentKeys,
     Oversubscription,
     AgentResources,
     VolumeSizes,
@@ -119,6 +120,7 @@ class Agent(Actor):
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
+        self.keys = AgentKeys(settings.has_keys)
         self.oversubscription = Oversubscription(settings, self.workload, self.requests, kills, self._report_conditions)
         self._shutdown_text = ""
         self._polls_left = 0
@@ -165,6 +167,7 @@ class Agent(Actor):
             records, identity = {}, None
         self.registration.load(ctx, identity if isinstance(identity, AgentIdentityRecord) else None)
         self.access.restore(records.get(ACCESS_KEY))
+        self.keys.restore(ctx, records.get(CLIENTS_KEY))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
         self.oversubscription.begin(ctx)
         if records:
@@ -240,6 +243,7 @@ class Agent(Actor):
             reports=self.reports.sent_reports(),
             time_us=ctx.now_us,
             resource_state=self.resources.state(),
+            keys_digest=self.keys.digest,
         )
 
     def _abandoned_text(self) -> str:
@@ -303,6 +307,7 @@ class Agent(Actor):
             digest,
             self.workload.revocable,
             self.resources.sizes.report(),
+            keys_digest=self.keys.digest,
         )
 
     def _report_conditions(self, ctx: Context) -> None:

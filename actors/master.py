@@ -22,6 +22,7 @@ from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import id_key
 from ..protocol.senders import Sender
 from .access.auditor import AuditRelay
+from .access.key_table import KeyFiles
 from .access.secret_store import ClusterKeys
 from .actor import SECOND_US, Actor, Context, handles
 from .allocator.interface import Allocator
@@ -72,6 +73,8 @@ class Master(Actor):
         self._make_allocator = make_allocator
         self.cluster_keys: ClusterKeys = tuple
         """The keys that encrypt secrets; set by whoever creates the master."""
+        self.key_files: Callable[[], KeyFiles] = KeyFiles
+        """Reads what the key directory holds for others; set likewise."""
         self._asks = False
 
     # -- for queries from beside it: tests, simulations. What does not lead knows nothing.
@@ -139,6 +142,7 @@ class Master(Actor):
             self.settings, facts, self._make_allocator(), self.replies, self._deposed, self._extensions
         )
         self.leadership.cluster.secrets.keys = self.cluster_keys
+        self.leadership.cluster.keys.use_files(self.key_files())
         self.leadership.load(ctx, message)
         self._audit_relay.flush(ctx, self.leadership.auditor, Address(""))
         ctx.log("leading", term=facts.number, cluster=facts.cluster_id, agents=len(self.leadership.cluster.agents))
@@ -184,8 +188,11 @@ class Master(Actor):
         apply_settings(ctx, self.settings, message, self, self.leadership)
 
     @handles(KeysChanged, sender=Sender.PORT)
-    def on_keys_changed(self, ctx: Context, _sender: Address, _message: KeysChanged) -> None:
-        if self.leadership is not None:
+    def on_keys_changed(self, ctx: Context, _sender: Address, message: KeysChanged) -> None:
+        if self.leadership is None:
+            return
+        self.leadership.invitations.use_files(ctx, self.key_files())
+        if not message.only_authorized:
             self.leadership.frameworks.expect_reconnections(ctx)
             self.leadership.secrets.check_all(ctx)
 

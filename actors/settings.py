@@ -112,6 +112,8 @@ class AgentSettings(ContainerSettings, frozen=True, kw_only=True):
     isolation: str = ""
     """How its tasks are isolated (AgentInfo.isolation)."""
     isolation_warning: str = ""
+    has_keys: bool = False
+    """Whether its process has the port `keys`, which admits users."""
     unenforced: tuple[str, ...] = ()
     """What its host lacks to enforce the limits between teams (AgentInfo.unenforced)."""
     location: Location = Location()

@@ -14,6 +14,8 @@ TRUSTED = frozenset({Principal("cluster"), LOCAL, Principal("anonymous")})
 when the cluster runs without keys."""
 AGENT_PRINCIPAL = "agent:"
 """With a host, the principal of an agent that has a key of its own. It may do only what an agent does."""
+INVITED_PRINCIPAL = "invited:"
+"""With an invitation's id, the principal of its holder. The transport delivers nothing from it but Join."""
 EXECUTOR_PRINCIPAL = "executor:"
 """With a container id, the principal of a custom executor at its agent."""
 DRAIN = Principal("/drain")
@@ -29,6 +31,11 @@ TOKEN_BYTES = 5
 def may_act_for(owner: Principal, principal: Principal) -> bool:
     """Whether `principal` may act for `owner`: it is the owner, or holds the cluster's key."""
     return principal == owner or principal in TRUSTED
+
+
+def is_joined_agent(principal: str) -> bool:
+    """Whether this is `agent:HOSTNAME/KEY`, whose key is not bound to an address. No key file can have such a name."""
+    return principal.startswith(AGENT_PRINCIPAL) and "/" in principal
 
 
 def id_key(rng: random.Random) -> bytes:

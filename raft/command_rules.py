@@ -9,18 +9,21 @@ from ..protocol.ids import Principal, dns_name
 from ..protocol.messages.jobs import MAX_CHUNKS, Job
 from ..protocol.messages.registry import (
     FIRST_VERSION,
+    AddInvitation,
     AdmitFramework,
     AppendToJob,
     Command,
     CreateJob,
     FrameworkRecord,
     MarkUnreachable,
+    RedeemInvitation,
     RemoveFramework,
+    RemoveKeys,
     SetAccess,
     SetSecret,
     UpdateFramework,
 )
-from ..protocol.ownership import may_act_for
+from ..protocol.ownership import INVITED_PRINCIPAL, may_act_for
 from .accounts import size_of
 from .registry_records import RegistryState
 from .segment import MAX_COMMAND_BYTES
@@ -95,9 +98,12 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
         case SetSecret():
             text = state.access.roles_error(principal, [command.path.rpartition("/")[0]]) or ""
             allowed = not text
+        case RedeemInvitation():
+            allowed, text = principal == INVITED_PRINCIPAL + command.invitation_id, "This is another's invitation"
         case _:
             # The leader has checked the order's own right, but perhaps before a change of the table was committed.
-            rights = ("all",) if isinstance(command, SetAccess) else ("all", *ORDER_RIGHTS.values())
+            needs_all = isinstance(command, SetAccess | AddInvitation | RemoveKeys)
+            rights = ("all",) if needs_all else ("all", *ORDER_RIGHTS.values())
             allowed = any(state.access.has(principal, right) for right in rights)
             text = f"{type(command).__name__} needs the cluster's key; '{principal}' holds another"
     return None if allowed else text

@@ -178,6 +178,8 @@ class RegistryPort:
         """The earliest time to retry a snapshot after a full disk."""
         self._refused_senders: set[str] = set()
         self._closed = False
+        self.on_principals: Callable[[Mapping[bytes, Principal]], None] = lambda _: None
+        """Is called with the registry's public keys when they have changed, on a follower too."""
         self.room = Room(lambda: self._outlet.now_us())
 
     # -- the port -----------------------------------------------------------------------------------------------------
@@ -363,6 +365,9 @@ class RegistryPort:
             replica.outbox = []
             self._emit(outbox)
         applied = replica.apply_some(APPLIED_A_TURN)
+        if (state := replica.machine.state).has_new_principals:
+            state.has_new_principals = False
+            self.on_principals(state.principals)
         for index, term, result in applied:
             if index in self._pending:
                 self._answer(index, term, result, replica.machine.state.size_bytes)

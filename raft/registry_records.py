@@ -10,6 +10,7 @@ from typing import Any
 
 from ..protocol.access import Access
 from ..protocol.ids import AgentId, FrameworkId, OperationId, Principal, Role, id_number
+from ..protocol.keys import principal_of
 from ..protocol.messages.base import Record
 from ..protocol.messages.registry import (
     RECORD_KINDS,
@@ -20,6 +21,8 @@ from ..protocol.messages.registry import (
     ClusterRecord,
     EventsRecord,
     FrameworkRecord,
+    InvitationRecord,
+    KeyRecord,
     MemberRecord,
     QuotaRecord,
     WeightRecord,
@@ -30,11 +33,11 @@ from ..protocol.messages.values import FrameworkInfo
 from ..protocol.ownership import LOCAL
 from .accounts import Account, Accounts, size_of
 
-VERSION = 4
+VERSION = 5
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
 may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
-unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal. 4:
-see docs/internals/registry.md."""
+unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal. 4
+and 5: see docs/internals/registry.md."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
@@ -64,6 +67,12 @@ class RegistryState:
         self.weights: dict[Role, WeightRecord] = self.tables[WeightRecord]
         self.quotas: dict[Role, QuotaRecord] = self.tables[QuotaRecord]
         self.members: dict[str, MemberRecord] = self.tables[MemberRecord]
+        self.keys: dict[str, KeyRecord] = self.tables[KeyRecord]
+        self.invitations: dict[str, InvitationRecord] = self.tables[InvitationRecord]
+        self.principals: dict[bytes, Principal] = {}
+        """The public keys of both, with their principals."""
+        self.has_new_principals = True
+        """Set when `principals` change, and cleared by whoever follows them."""
         self.access = Access()
         self.live_frameworks = 0
         self.accounts = Accounts()
@@ -131,6 +140,8 @@ class RegistryState:
             self.by_registration[record.registration] = record.agent_id
         elif isinstance(record, AccessRecord):
             self.access.load(record.table)
+        elif isinstance(record, KeyRecord | InvitationRecord):
+            self.principals[record.public.encode()], self.has_new_principals = principal_of(record), True
         elif isinstance(record, FrameworkRecord):
             before = self.frameworks.get(record.framework_id)
             self.live_frameworks += (not record.removed) - (before is not None and not before.removed)
@@ -152,6 +163,9 @@ class RegistryState:
             self.by_operation.pop(self.operation(record.info, record.operation_id), None)
         elif isinstance(record, AgentRecord) and self.by_registration.get(record.registration) == record.agent_id:
             del self.by_registration[record.registration]
+        elif isinstance(record, KeyRecord | InvitationRecord):
+            del self.principals[record.public.encode()]
+            self.has_new_principals = True
         return key_of(record)
 
     # -- size limits --------------------------------------------------------------------------------------------------

@@ -16,12 +16,14 @@ from msgspec.structs import replace
 from ..protocol import audit
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
+from ..protocol.keys import PUBLIC_KEY, UNKNOWN_INVITATION, key_id, redemption_error
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
 from ..protocol.messages.hosts import Maintenance
 from ..protocol.messages.jobs import Job
 from ..protocol.messages.registry import (
     AccessRecord,
+    AddInvitation,
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
@@ -37,12 +39,16 @@ from ..protocol.messages.registry import (
     EventsRecord,
     FoundCluster,
     FrameworkRecord,
+    InvitationRecord,
+    KeyRecord,
     MaintenanceRecord,
     MarkGone,
     MarkUnreachable,
     MemberRecord,
     QuotaRecord,
+    RedeemInvitation,
     RemoveFramework,
+    RemoveKeys,
     ReplaceMember,
     SecretRecord,
     SetAccess,
@@ -79,6 +85,10 @@ MAX_WEIGHTS = 10_000
 """Roles with a weight; when full, a new one is refused."""
 MAX_SECRETS = 500
 """Secrets that the principals of one team have set last."""
+MAX_INVITATIONS = 1_000
+"""When full, a spent one is forgotten."""
+MAX_USER_KEYS = 10_000
+"""Every agent holds them all."""
 MAX_WEIGHT_MILLI = 1_000_000_000
 
 _GROWING = (AdmitAgent, UpdateAgent, AdmitFramework, SetWeight)
@@ -369,6 +379,64 @@ def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes:
     return Applied((changed,), state.make_room(record.info.principal, max_bytes))
 
 
+# -- invitations and keys -------------------------------------------------------------------------------------------
+
+
+def _add_invitation(state: RegistryState, _cluster: ClusterRecord, command: AddInvitation) -> Applied | NotApplied:
+    name = key_id(command.public)
+    if name in state.invitations:
+        return Applied((state.invitations[name],))
+    record = InvitationRecord(name, command.public, command.user, command.uses, command.expires_us, command.invited_by)
+    if refusal := _new_key_refusal(state, record):
+        return refusal
+    forgotten = []
+    if len(state.invitations) >= MAX_INVITATIONS:
+        spent = (one for one in state.invitations.values() if redemption_error(one, command.now_us))
+        if not (forgotten := sorted(spent, key=lambda one: (one.expires_us, one.key_id))[:1]):
+            return NotApplied("invalid", f"{MAX_INVITATIONS} invitations are open; revoke some, or use --uses")
+    state.put(record)
+    return Applied((record,), (*map(state.drop, forgotten), *state.make_room()))
+
+
+def _new_key_refusal(state: RegistryState, record: KeyRecord | InvitationRecord) -> NotApplied | None:
+    if not PUBLIC_KEY.fullmatch(record.public) or record.key_id in state.keys or record.key_id in state.invitations:
+        return NotApplied("invalid", "This is no public key, or one that is in use; make a new one")
+    return NotApplied("full", problem) if (problem := state.room_error(record)) else None
+
+
+def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitation) -> Applied | NotApplied:
+    invitation, name = state.invitations.get(command.invitation_id), key_id(command.public)
+    if invitation is None:
+        return NotApplied("invalid", UNKNOWN_INVITATION)
+    if name in state.keys and state.keys[name].invitation_id == invitation.key_id:
+        return Applied((state.keys[name], invitation))
+    if problem := redemption_error(invitation, command.now_us):
+        return NotApplied("invalid", problem)
+    user, invited_by = invitation.user, invitation.invited_by
+    key = KeyRecord(name, command.public, user, command.hostname, invitation.key_id, invited_by, command.now_us)
+    if refusal := _new_key_refusal(state, key):
+        return refusal
+    most = MAX_USER_KEYS if user else state.max_agents
+    if len(state.keys) >= most and sum(bool(one.user) == bool(user) for one in state.keys.values()) >= most:
+        return NotApplied("full", f"The registry holds {most} such keys, the most it may; have unused ones revoked")
+    records = key, replace(invitation, used=invitation.used + 1)
+    for record in records:
+        state.put(record)
+    return Applied(records, state.make_room())
+
+
+def _remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKeys) -> Applied | NotApplied:
+    name = command.name
+    records: list[KeyRecord | InvitationRecord] = [*state.keys.values(), *state.invitations.values()]
+    found = [one for one in records if one.key_id == name] or [one for one in records if name and one.user == name]
+    if not found:
+        found = [one for one in state.keys.values() if not one.user and one.hostname == name]
+        if len(found) != 1:
+            problem = f"{len(found)} agents' keys have" if found else "No key or invitation has"
+            return NotApplied("invalid", f"{problem} the name {name!r}; give an ID from: mesos-actor keys list")
+    return Applied((), tuple(sorted(map(state.drop, found))))
+
+
 # -- policy and garbage collection ----------------------------------------------------------------------------------
 
 
@@ -445,7 +513,8 @@ def _collect(state: RegistryState, _cluster: ClusterRecord, command: CollectReco
     # An agent with volumes stays: once forgotten it cannot return, and a service would start on an empty volume.
     agents = [r for r in state.agents.values() if r.state == "unreachable" and r.since_us < before and r.volumes == ()]
     frameworks = [r for r in state.frameworks.values() if r.removed and r.since_us < before]
-    return Applied((), (*map(state.drop, agents), *map(state.drop, frameworks)))
+    invitations = [one for _, one in sorted(state.invitations.items()) if one.expires_us < before]
+    return Applied((), (*map(state.drop, agents), *map(state.drop, frameworks), *map(state.drop, invitations)))
 
 
 _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotApplied]] = {
@@ -468,4 +537,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     SetAccess: _set_access,
     SetSecret: _set_secret,
     AppendAudit: _append_audit,
+    AddInvitation: _add_invitation,
+    RedeemInvitation: _redeem,
+    RemoveKeys: _remove_keys,
 }

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import time
@@ -15,6 +16,7 @@ from typing import Any
 from ..actors.leader_search import LeaderSearch
 from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
 from ..protocol.ids import Address, Node, OperationId, Principal, node_of
+from ..protocol.messages.access import Join, PublishedKeys
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
 from ..protocol.messages.containers import FileData, FileList
@@ -28,8 +30,9 @@ from ..protocol.resources.text import shown
 from ..protocol.senders import Sender
 from ..protocol.validation.network import is_loopback
 from ..transport.codec import encode_message
+from ..transport.invitations import is_renewal_due, store_published
 from ..transport.routes import is_unknown
-from ..transport.security import Keys
+from ..transport.security import ASK_FOR_INVITATION, Keys
 from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
 from .config_values import MAX_MASTERS, host_and_port, name_of
@@ -47,6 +50,7 @@ NOT_NOW = ("deposed", "full", "unavailable")
 """Refusal reasons after which the same request may be retried later."""
 UPLOAD_BYTES_PER_S = 512 << 10
 """A large job gets additional time at this rate. Sending it again too early would overload the masters."""
+NO_KEY = f"this user has no key: {ASK_FOR_INVITATION}"
 MAX_ROWS = 1_000_000
 """The maximum number of rows that one query returns."""
 
@@ -82,6 +86,7 @@ class Client:
         self._reported = ""
         #: Whether a master that does not lead has answered during the latest search, which is still unsuccessful.
         self._heard_follower = False
+        self._has_met_leader = False
         #: The masters that take no connection, with the cause.
         self._absent: dict[Address, str] = {}
 
@@ -98,8 +103,26 @@ class Client:
         await self._runtime.start()
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        await self._runtime.stop()
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        try:
+            if kind is None and self._has_met_leader:
+                await self.renew_keys()
+        finally:
+            await self._runtime.stop()
+
+    @property
+    def keys(self) -> Keys | None:
+        """The keys in use, once the client is entered; None without security."""
+        return self._transport.keys
+
+    async def renew_keys(self) -> None:
+        """Store the leader's `cluster.pub` if ours is due, so that a user who has joined follows a rotation. If that
+        fails, the next client tries again."""
+        if (keys := self.keys) is not None and keys.directory is not None and is_renewal_due(keys):
+            with contextlib.suppress(MesosActorError, OSError):
+                (row,) = await self.query("cluster-keys")
+                store_published(keys.directory, PublishedKeys(row["text"]))
+                (keys.directory / "cluster.pub").touch()
 
     async def query(self, what: str, match: dict[str, str] | None = None, after: str = "") -> list[Row]:
         """Fetch all pages of a query (see messages.clients.Query). Raises Unavailable, InvalidInput."""
@@ -127,7 +150,7 @@ class Client:
             raise MesosActorError(f"the master answered a question with {type(answer).__name__}")
         return [json.loads(row) for row in answer.rows], answer.next
 
-    async def order(self, message: Order | SubmitJob | ReadJob) -> OperationResult:
+    async def order(self, message: Order | SubmitJob | ReadJob | Join) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
         it may be retried later."""
         answer = await self._ask_leader(message, message.operation_id)
@@ -198,7 +221,7 @@ class Client:
                 search.lost()
                 search.advance()
             elif not isinstance(answer, Refused) or answer.reason not in ASK_ELSEWHERE:
-                self._leader, self._heard_follower = search.current, False
+                self._leader, self._heard_follower, self._has_met_leader = search.current, False, True
                 return search.current, answer
             else:
                 self._heard_follower = True
@@ -209,18 +232,19 @@ class Client:
         return search.current, None
 
     def _on_report(self, event: str, fields: Mapping[str, object]) -> None:
-        self._reported = event
+        if event != "link_ended":  # which follows every refusal
+            self._reported = event
 
     def hint(self) -> str:
         """A likely explanation for a timeout."""
         if self._heard_follower:
             return "a master answers but does not lead: does a majority run? See: mesos-actor masters"
+        if self.keys is not None and self.keys.is_stand_in:
+            return f"{self._absent[self.masters[0]]}; or {ASK_FOR_INVITATION}" if self._is_nobody_there() else NO_KEY
         if self._reported == "handshakes_failed":
             return "something is there, but the handshake failed: is this its key, and are both --insecure or neither?"
         if self._reported == "refused.by-peer":
-            return (
-                "it does not know our key: is this the cluster's --key-dir, or is a client's key not authorized there?"
-            )
+            return "it does not know our key; if that was revoked or never admitted, ask an operator for an invitation"
         if self._is_nobody_there():
             return self._absent[self.masters[0]]
         return "is its host up, and does a firewall let us through?"

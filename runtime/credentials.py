@@ -1,9 +1,14 @@
-"""Finds the master addresses and keys that a client needs to connect to a cluster."""
+"""Finds the master addresses and keys that a client needs to connect to a cluster.
+
+A **context** is a named key directory with a list of masters, under ~/.config/mesos-actor/contexts. The context `local`
+is this user's own key directory.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -11,7 +16,14 @@ from ..protocol.environment import SECRETS
 from ..protocol.errors import ConfigError
 from ..protocol.ids import Address
 from ..protocol.validation.network import is_loopback
-from ..transport.security import Keys, choose_keys, replace_file, user_key_dir
+from ..transport.security import (
+    Keys,
+    key_file,
+    load_keys,
+    replace_file,
+    stand_in_keys,
+    user_key_dir,
+)
 from .config_values import host_and_port, master_addresses, name_of
 from .logs import Log
 
@@ -19,6 +31,8 @@ DEFAULT_MASTERS = "127.0.0.1:5050"
 """This user's one-host cluster."""
 MASTERS_FILE = "masters"
 """In a key directory: one line `host:port,...`."""
+CONTEXT_VARIABLE = "MESOS_ACTOR_CONTEXT"
+LOCAL_CONTEXT = "local"
 
 Masters = str | Sequence[str] | None
 
@@ -29,18 +43,21 @@ def credentials(
     """Return the masters' mailboxes and the client's keys. If security is off, keys are None and a warning is logged.
 
     `masters`: `host:port` items, as comma-separated text or a list. If None or empty, MESOS_ACTOR_MASTERS is used, else
-    the key directory's list, else the one-host cluster, for which this user's key is created if missing. Raises
-    ConfigError, SecurityError.
+    the key directory's list, else the one-host cluster. Raises ConfigError, SecurityError.
     """
     given = masters or os.environ.get("MESOS_ACTOR_MASTERS")
-    addresses = master_addresses(given or stored_masters(given_key_dir(key_dir) or user_key_dir()) or DEFAULT_MASTERS)
+    named = master_addresses(given) if given else ()
+    directory = given_key_dir(key_dir, named) or user_key_dir()
+    addresses = named or (() if insecure else stored_masters(directory)) or master_addresses(DEFAULT_MASTERS)
     if insecure:
         if log is not None:
             text = "no encryption, no authentication: anybody may act as anybody"
             log.event("warning", "insecure", {"text": text})
         return addresses, None
     hosts = (host_and_port("masters", name_of(address))[0] for address in addresses)
-    return addresses, choose_keys(given_key_dir(key_dir), on_loopback=all(map(is_loopback, hosts)))
+    if directory == user_key_dir() and all(map(is_loopback, hosts)) and key_file(directory) is None:
+        return addresses, stand_in_keys(directory)
+    return addresses, load_keys(directory)
 
 
 def stored_masters(key_dir: Path) -> tuple[Address, ...]:
@@ -64,14 +81,68 @@ def store_masters(key_dir: Path, masters: Sequence[str]) -> None:
     replace_file(key_dir / MASTERS_FILE, ",".join(map(name_of, addresses)).encode(), 0o644)
 
 
-def given_key_dir(key_dir: str | Path | None) -> Path | None:
-    """The key directory given by `key_dir` or MESOS_ACTOR_KEY_DIR, or else a task's secrets if they include a
-    `client.key`. None: use the user's own."""
-    named = key_dir or os.environ.get("MESOS_ACTOR_KEY_DIR") or secrets_with_key()
-    return Path(named).expanduser() if named else None
+def given_key_dir(key_dir: str | Path | None, masters: Sequence[Address] = ()) -> Path | None:
+    """Return the key directory that is named by the first of: `key_dir`, MESOS_ACTOR_KEY_DIR or MESOS_ACTOR_CONTEXT, a
+    task's secrets with a `client.key`, the current context. None: use the user's own, which is also preferred to a
+    current context that has none of `masters`. Raises ConfigError."""
+    variable, context = os.environ.get("MESOS_ACTOR_KEY_DIR"), os.environ.get(CONTEXT_VARIABLE)
+    if context and not key_dir:
+        if variable:
+            raise ConfigError(f"MESOS_ACTOR_KEY_DIR and {CONTEXT_VARIABLE} both name the keys; unset one of them")
+        return existing_context(context)
+    if named := key_dir or variable or secrets_with_key():
+        return Path(named).expanduser()
+    if (context := current_context()) == LOCAL_CONTEXT:
+        return None
+    directory = context_dir(context)
+    is_elsewhere = masters and set(masters).isdisjoint(stored_masters(directory)) and key_file(user_key_dir())
+    return None if is_elsewhere else directory
 
 
 def secrets_with_key() -> str:
     """The directory of this task's secrets if it holds a `client.key`; otherwise empty."""
     directory = os.environ.get(SECRETS, "")
     return directory if directory and Path(directory, "client.key").exists() else ""
+
+
+# -- contexts -------------------------------------------------------------------------------------------------------
+
+
+def contexts_dir() -> Path:
+    """Return the directory of this user's contexts."""
+    return user_key_dir().with_name("contexts")
+
+
+def context_dir(name: str) -> Path:
+    """Return the key directory of a context, which need not exist. Raises ConfigError for an invalid name."""
+    if not re.fullmatch(r"\w[\w.@:-]{0,254}", name, re.ASCII):
+        raise ConfigError(f"context: {name!r} cannot be a name; use letters, digits and . _ @ : -")
+    return user_key_dir() if name == LOCAL_CONTEXT else contexts_dir() / name
+
+
+def context_names() -> list[str]:
+    """Return the names of this user's contexts, `local` first."""
+    return [LOCAL_CONTEXT, *sorted(path.parent.name for path in contexts_dir().glob("*/client.key"))]
+
+
+def existing_context(name: str) -> Path:
+    """Return the key directory of a context. Raises ConfigError if there is none of this name."""
+    if name not in (names := context_names()):
+        raise ConfigError(f"context: there is no {name!r}; choose from {', '.join(names)}, or ask for an invitation")
+    return context_dir(name)
+
+
+def current_context() -> str:
+    """Return the name of the context that was last joined or chosen. Raises ConfigError."""
+    path = contexts_dir() / ".current"
+    try:
+        return path.read_text().strip() if os.path.lexists(path) else LOCAL_CONTEXT
+    except (OSError, ValueError) as error:
+        raise ConfigError(f"{path} cannot be read ({error}); run: mesos-actor context use NAME") from None
+
+
+def use_context(name: str) -> None:
+    """Make a context the current one. Raises ConfigError, SecurityError."""
+    existing_context(name)
+    contexts_dir().mkdir(parents=True, exist_ok=True)
+    replace_file(contexts_dir() / ".current", name.encode(), 0o600)

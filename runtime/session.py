@@ -61,9 +61,9 @@ def run(
 ) -> F:
     """Run `framework` in this thread until it stops, and return it.
 
-    `masters`: `host:port[,host:port…]` or a list; by default MESOS_ACTOR_MASTERS, else this user's one-host cluster.
+    `masters`: `host:port[,host:port…]` or a list; by default MESOS_ACTOR_MASTERS, else those of the current context.
     `state_dir` stores the framework's id and records, so that the next run can resume; without it nothing is persisted.
-    `key_dir` holds the cluster's keys (default: MESOS_ACTOR_KEY_DIR, else the user's own). `insecure` switches
+    `key_dir` holds the cluster's keys (default: MESOS_ACTOR_KEY_DIR, else the context's). `insecure` switches
     encryption and authentication off. `log`: warnings and errors on stderr by default.
 
     Raises any exception from a callback, PeerError if the master permanently refuses the framework, ConfigError,

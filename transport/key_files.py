@@ -13,7 +13,16 @@ from msgspec.structs import replace
 from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
-from .security import AGENT_SUFFIX, Keys, MasterKey, load_keys, make_private_directory, replace_file
+from .security import (
+    AGENT_SUFFIX,
+    Keys,
+    MasterKey,
+    agents_secret_of,
+    load_keys,
+    make_private_directory,
+    published_text,
+    replace_file,
+)
 
 CLIENT_SUFFIXES = (".pub", ".http")
 """The files under `authorized/` that agents need. None of them holds a secret."""
@@ -32,7 +41,7 @@ def master_keys(key_dir: Path) -> Keys:
 
 
 def rotate(key_dir: Path) -> None:
-    """Make a new cluster key and, if agents have their own keys, a new `agents.key`. The current ones stay valid."""
+    """Make a new cluster key and a new `agents.key`. The current ones stay valid."""
     keys = master_keys(key_dir)
     if keys.previous_public is not None:
         raise SecurityError("a rotation is under way; finish it with `mesos-actor keys retire` before the next")
@@ -41,12 +50,10 @@ def rotate(key_dir: Path) -> None:
     replace_file(key_dir / "previous.key", keys.secret, 0o600)
     first = keys.first_public or keys.server_public
     keys = replace(keys, previous_public=keys.server_public, previous_secret=keys.secret, first_public=first)
-    agents_public, agents_secret = zmq.curve_keypair()
-    if keys.agents_public is not None:
-        keys = replace(keys, agents_public=agents_public, previous_agents_public=keys.agents_public)
-    _publish(key_dir, replace(keys, server_public=public, cluster_secret=secret))
-    if keys.agents_public is not None:
-        replace_file(key_dir / "agents.key", agents_secret, 0o600)
+    keys = replace(keys, server_public=public, cluster_secret=secret, previous_agents_public=keys.agents_public)
+    agents_secret = agents_secret_of(keys)
+    _publish(key_dir, replace(keys, agents_public=zmq.curve_public(agents_secret)))
+    replace_file(key_dir / "agents.key", agents_secret, 0o600)
     replace_file(key_dir / "cluster.key", secret, 0o600)
 
 
@@ -60,15 +67,10 @@ def create_agent_key(key_dir: Path, host: str, target: Path) -> None:
     """Make the key directory `target` for the agents that advertise `host`, and admit its key in `key_dir`, in place of
     that host's earlier key."""
     keys = master_keys(key_dir)
-    if keys.agents_public is not None and keys.agents_secret is None:
+    if keys.agents_secret is None:
         raise SecurityError(f"a rotation in {key_dir} has stopped halfway; run `mesos-actor keys rotate` again")
     _prepare(host, target)
-    if keys.agents_secret is None:
-        public, secret = zmq.curve_keypair()
-        replace_file(key_dir / "agents.key", secret, 0o600)
-        keys = replace(keys, agents_public=public, agents_secret=secret)
-        _publish(key_dir, keys)
-    assert keys.agents_secret is not None
+    _publish(key_dir, keys)
     public, secret = zmq.curve_keypair()
     replace_file(target / "agent.key", secret, 0o600)
     replace_file(target / "agents.key", keys.agents_secret, 0o600)
@@ -91,6 +93,12 @@ def create_master_key(key_dir: Path, host: str, target: Path) -> None:
     _publish(target, keys)
     _copy_authorized(key_dir, target, (*CLIENT_SUFFIXES, AGENT_SUFFIX, ".sasl"))
     _publish(key_dir, keys)
+
+
+def has_own_key(key_dir: Path, host: str) -> bool:
+    """Whether `revoke` would withdraw something."""
+    has_agent = bool(_HOST(host)) and (key_dir / "authorized" / f"{host}{AGENT_SUFFIX}").exists()
+    return has_agent or any(one.host == host for one in load_keys(key_dir).masters)
 
 
 def revoke(key_dir: Path, host: str) -> list[str]:
@@ -137,14 +145,9 @@ def _publish(key_dir: Path, keys: Keys) -> None:
     """Write `cluster.pub`. It carries the keys of the secrets to the masters, so a rotation copies only this file."""
     from nacl.public import PublicKey, SealedBox
 
-    others = (
-        (b"previous", keys.previous_public),
-        (b"agents", keys.agents_public),
-        (b"previous-agents", keys.previous_agents_public),
-        (b"first", keys.first_public),
+    plain = b"".join(keys.sealing_keys)
+    masters = tuple(
+        replace(one, sealed=SealedBox(PublicKey(z85.decode(one.public))).encrypt(plain).hex().encode())
+        for one in keys.masters
     )
-    lines = [keys.server_public, *(b"%b %b" % (name, key) for name, key in others if key is not None)]
-    for one in keys.masters:
-        sealed = SealedBox(PublicKey(z85.decode(one.public))).encrypt(b"".join(keys.sealing_keys))
-        lines.append(b"master %b %b %b" % (one.public, one.host.encode(), sealed.hex().encode()))
-    replace_file(key_dir / "cluster.pub", b"\n".join(lines), 0o644)
+    replace_file(key_dir / "cluster.pub", published_text(replace(keys, masters=masters)), 0o644)

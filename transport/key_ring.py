@@ -13,7 +13,7 @@ from ..protocol.ids import Address, Node, Principal, host_of
 from ..protocol.ownership import AGENT_PRINCIPAL
 from .security import CLUSTER, Keys, load_keys, with_published
 
-_FILES = ("cluster.pub", "cluster.key", "previous.key", "master.key", "agent.key", "agents.key")
+_FILES = ("cluster.pub", "cluster.key", "previous.key", "master.key", "agent.key", "agents.key", "client.key")
 
 
 class Handshake(NamedTuple):
@@ -51,7 +51,7 @@ class KeyRing:
         if (stamp := _stamp(files)) != self._stamp:
             self._stamp = stamp
             try:
-                if directory is not None:
+                if directory is not None and (any(stamp) or not before.is_stand_in):
                     self.keys = load_keys(directory)
                 elif published is not None and any(stamp):
                     self.keys = with_published(before, published)

@@ -5,7 +5,7 @@ A key directory (mode 0700) holds 40-character Z85 keys:
     cluster.key          the cluster's secret, on masters and agents: whoever holds it is principal `cluster`
     cluster.pub          its public half: every listening process proves that it holds the matching secret
     client.key           instead of cluster.key, for a user or framework that must not hold the cluster's secret
-    client.pub           its public half, for the operator to put under `authorized/` of masters and agents
+    client.pub           its public half, for the operator to put under `authorized/` of the masters
     authorized/<n>.pub   clients that may connect, as principal <n>
     previous.key         during a rotation (key_files.py), the cluster's former secret, which is still valid
     master.key           instead of cluster.key, for one master; cluster.pub lists its public half
@@ -35,7 +35,7 @@ from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
 from ..protocol.ids import ContainerId, Principal
-from ..protocol.ownership import AGENT_PRINCIPAL
+from ..protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
 
 CLUSTER = Principal("cluster")
 """Holders of the cluster's secret."""
@@ -44,10 +44,16 @@ ANONYMOUS = Principal("anonymous")
 """Every peer's principal when security is switched off."""
 
 RESERVED_PRINCIPALS = frozenset({"cluster", "anonymous", "local"})
-"""Names that no authorised client may take; nor may one begin with `executor:` or `agent:`."""
+"""Names that no authorised client may take; nor may one begin with `executor:`, `agent:` or `invited:`."""
 
 MAX_AUTHORIZED_KEYS = 10_000
 """More files than this under `authorized/` are refused as a mistake."""
+
+KEY_FILES = ("cluster.key", "master.key", "agent.key", "client.key")
+"""A key directory holds one of these."""
+ASK_FOR_INVITATION = (
+    "ask an operator for an invitation (`mesos-actor invite user NAME`), or name your keys with --key-dir"
+)
 
 AGENT_SUFFIX = ".agent"
 _KEY_LENGTH = 40
@@ -109,6 +115,11 @@ class Keys(msgspec.Struct, frozen=True):
         return bool(self.master_secret or self.cluster_secret)
 
     @property
+    def is_stand_in(self) -> bool:
+        """Whether these come from `stand_in_keys`."""
+        return self.public == self.server_public and self.cluster_secret is None
+
+    @property
     def cluster_secrets(self) -> tuple[bytes, ...]:
         """The cluster's valid secrets that this process has, the current one first."""
         return tuple(filter(None, (self.cluster_secret, self.previous_secret)))
@@ -144,12 +155,10 @@ def create_cluster_key(key_dir: Path) -> None:
     """Make the key of a new cluster in `key_dir`. Raises SecurityError when one is there already, or when the directory
     is open to others."""
     make_private_directory(key_dir)
-    _public, secret = zmq.curve_keypair()
-    if not _create_file(key_dir / "cluster.key", secret, 0o600):
-        raise SecurityError(
-            f"{key_dir / 'cluster.key'} exists already: name another --key-dir, or remove it if no cluster uses it"
-        )
-    _publish(key_dir, "cluster.pub", secret)
+    if (found := key_file(key_dir)) or not _create_file(key_dir / "cluster.key", zmq.curve_keypair()[1], 0o600):
+        fix = "name another --key-dir, or remove it if no cluster uses it"
+        raise SecurityError(f"{found or key_dir / 'cluster.key'} exists already: {fix}")
+    _publish_cluster(key_dir)
     _make_directory(key_dir / "authorized")  # public keys only: others may read it
 
 
@@ -162,7 +171,7 @@ def create_client_key(key_dir: Path) -> str:
     public, secret = zmq.curve_keypair()
     if not _create_file(key_dir / "client.key", secret, 0o600):
         raise SecurityError(f"{key_dir / 'client.key'} exists already: use it, or remove it first")
-    _publish(key_dir, "client.pub", secret)
+    _create_file(key_dir / "client.pub", public, 0o644)
     return public.decode()
 
 
@@ -178,51 +187,53 @@ def user_key(key_dir: Path | None = None) -> Keys:
     Safe for concurrent processes: the first to link its file into place wins, and the others read that file.
     """
     where = key_dir or user_key_dir()
-    if not any((where / name).exists() for name in ("client.key", "agent.key", "master.key", "cluster.key")):
+    if key_file(where) is None:
         make_private_directory(where)
         _create_file(where / "cluster.key", zmq.curve_keypair()[1], 0o600)
     if (where / "cluster.key").exists():
         _check_private(where)
         with contextlib.suppress(OSError, SecurityError):  # the directory may be read-only
             _make_directory(where / "authorized")
-        _publish(where, "cluster.pub", _read_secret(where / "cluster.key"))
+        _publish_cluster(where)
     return load_keys(where)
 
 
-def choose_keys(key_dir: Path | None, *, on_loopback: bool) -> Keys:
-    """Load the keys in `key_dir`, or else this user's own. The user's keys are created if they are missing and the
-    whole cluster is on this host (`on_loopback`). Raises SecurityError."""
-    if key_dir is not None:
-        return load_keys(key_dir)
-    return user_key() if on_loopback else load_keys(user_key_dir())
+def stand_in_keys(key_dir: Path) -> Keys:
+    """Return keys that no cluster admits, for a client that may be ahead of the `start` that fills `key_dir`. The
+    transport replaces them with that directory's."""
+    public, secret = zmq.curve_keypair()
+    return Keys(public, public, secret, directory=key_dir)
 
 
 # -- reading keys ---------------------------------------------------------------------------------------------------
 
 
-def load_keys(key_dir: Path) -> Keys:
-    """The keys in `key_dir`. Raises SecurityError, naming the fix, when one is missing, damaged or open to others."""
-    if not key_dir.is_dir():
-        raise SecurityError(f"key directory {key_dir} does not exist: run `mesos-actor init --key-dir {key_dir}`")
-    _check_private(key_dir)
+def key_file(key_dir: Path) -> Path | None:
+    """Return the file with the directory's own key; None if there is none. Raises SecurityError."""
+    try:
+        return next((key_dir / name for name in KEY_FILES if (key_dir / name).exists()), None)
+    except OSError as error:
+        raise SecurityError(f"{key_dir} cannot be read: {error.strerror}") from error
+
+
+def load_keys(key_dir: Path, remedy: str = ASK_FOR_INVITATION) -> Keys:
+    """The keys in `key_dir`. Raises SecurityError, naming the fix, when one is missing, damaged or open to others.
+    `remedy` is the fix if there is no key at all."""
+    if key_dir.is_dir():
+        _check_private(key_dir)
+    if key_file(key_dir) is None:
+        raise SecurityError(f"there is no key in {key_dir}: {remedy}")
     if (key_dir / "cluster.key").exists():
         return _master_keys(key_dir)
     if (key_dir / "master.key").exists():
         secret = _read_secret(key_dir / "master.key")
         keys = Keys(b"", zmq.curve_public(secret), secret, None, key_dir / "authorized", key_dir, master_secret=secret)
         keys = with_published(keys, key_dir / "cluster.pub")
-        _ = keys.sealing_keys  # raises unless cluster.pub admits this key
-        return keys
+        return _with_agents_key(keys)  # raises unless cluster.pub admits this key
     is_agent = (key_dir / "agent.key").exists()
-    for name, fix in (
-        (
-            "agents.key" if is_agent else "client.key",
-            f"run `mesos-actor init --key-dir {key_dir}` for a new cluster, or copy its cluster.key there",
-        ),
-        ("cluster.pub", "copy it from a master's key directory"),
-    ):
+    for name in ("agents.key", "cluster.pub") if is_agent else ("cluster.pub",):
         if not (key_dir / name).exists():
-            raise SecurityError(f"{key_dir / name} is missing: {fix}")
+            raise SecurityError(f"{key_dir / name} is missing: copy it from a master's key directory")
     secret = _read_secret(key_dir / ("agent.key" if is_agent else "client.key"))
     keys = with_published(Keys(b"", zmq.curve_public(secret), secret, directory=key_dir), key_dir / "cluster.pub")
     if not is_agent:
@@ -235,7 +246,7 @@ def _master_keys(key_dir: Path) -> Keys:
     public = zmq.curve_public(secret)
     keys = Keys(public, public, secret, secret, key_dir / "authorized", key_dir)
     if not published.exists():
-        return keys
+        return _with_agents_key(keys)
     keys = with_published(keys, published)
     if public == keys.previous_public:  # a rotation, or the copy of its files, has stopped halfway
         if keys.previous_agents_public is not None:  # both stay valid, and the next rotation keeps the one in use
@@ -243,13 +254,39 @@ def _master_keys(key_dir: Path) -> Keys:
         return replace(keys, server_public=public, previous_public=None)
     if keys.server_public != public:
         raise SecurityError(f"{published} is not the public half of cluster.key: copy both from one master")
+    keys = _with_agents_key(keys)
     for name, wanted in (("previous", keys.previous_public), ("agents", keys.agents_public)):
-        if wanted is not None:
+        if wanted is not None and getattr(keys, f"{name}_secret") is None:
             other = _read_secret(key_dir / f"{name}.key")
             if zmq.curve_public(other) != wanted:
                 raise SecurityError(f"{published} does not name {name}.key: copy both from one master")
             keys = replace(keys, **{f"{name}_secret": other})
     return keys
+
+
+def agents_secret_of(keys: Keys) -> bytes:
+    """Derive the key with which agents listen. Every master can, and so can hand it to an agent that joins."""
+    return _derived_secret(b"agents", keys.sealing_keys[0])
+
+
+def _with_agents_key(keys: Keys) -> Keys:
+    """Return a master's keys with the derived `agents.key`, unless `cluster.pub` names another."""
+    secret = agents_secret_of(keys)
+    public = zmq.curve_public(secret)
+    return replace(keys, agents_public=public, agents_secret=secret) if keys.agents_public in (None, public) else keys
+
+
+def published_text(keys: Keys) -> bytes:
+    """Return the content of `cluster.pub` for these keys; see `with_published`."""
+    others = (
+        (b"previous", keys.previous_public),
+        (b"agents", keys.agents_public),
+        (b"previous-agents", keys.previous_agents_public),
+        (b"first", keys.first_public),
+    )
+    lines = [keys.server_public, *(b"%b %b" % (name, key) for name, key in others if key is not None)]
+    lines += (b"master %b %b %b" % (one.public, one.host.encode(), one.sealed) for one in keys.masters)
+    return b"\n".join(lines)
 
 
 def with_published(keys: Keys, path: Path) -> Keys:
@@ -282,12 +319,16 @@ def executor_keys(keys: Keys, container_id: ContainerId, seed: bytes = b"") -> K
     """
     if keys.listener_secret is None:
         raise SecurityError("only a holder of cluster.key can make a key for an executor")
-    digest = hashlib.blake2b(b"executor" + container_id.encode(), key=z85.decode(seed or keys.secret), digest_size=32)
-    scalar = bytearray(digest.digest())
+    secret = _derived_secret(b"executor" + container_id.encode(), z85.decode(seed or keys.secret))
+    return Keys(zmq.curve_public(keys.listener_secret), zmq.curve_public(secret), secret)
+
+
+def _derived_secret(purpose: bytes, seed: bytes) -> bytes:
+    scalar = bytearray(hashlib.blake2b(purpose, key=seed, digest_size=32).digest())
     scalar[0] &= 248  # Curve25519's form of a secret (RFC 7748, section 5)
     scalar[31] = (scalar[31] & 127) | 64
-    secret = z85.encode(bytes(scalar))
-    return Keys(zmq.curve_public(keys.listener_secret), zmq.curve_public(secret), secret)
+    secret: bytes = z85.encode(bytes(scalar))
+    return secret
 
 
 def read_authorized(
@@ -304,7 +345,7 @@ def read_authorized(
     for path in sorted((*directory.glob("*.pub"), *directory.glob(f"*{AGENT_SUFFIX}"))):
         name = path.stem
         try:
-            if name in RESERVED_PRINCIPALS or name.startswith(("executor:", AGENT_PRINCIPAL)):
+            if name in RESERVED_PRINCIPALS or name.startswith(("executor:", AGENT_PRINCIPAL, INVITED_PRINCIPAL)):
                 raise SecurityError(f"{path}: the name '{name}' is reserved; rename the file")
             found[_read_key(path)] = Principal(AGENT_PRINCIPAL + name if path.suffix == AGENT_SUFFIX else name)
         except SecurityError as error:
@@ -388,11 +429,10 @@ def replace_file(path: Path, content: bytes, mode: int) -> None:
         draft.replace(path)
 
 
-def _publish(key_dir: Path, name: str, secret: bytes) -> None:
-    """Write the public half of `secret` to `name`, unless it is there."""
-    path = key_dir / name
-    if not path.exists():
-        _create_file(path, zmq.curve_public(secret), 0o644)
+def _publish_cluster(key_dir: Path) -> None:
+    """Write `cluster.pub` for `cluster.key`, unless it is there."""
+    if not (path := key_dir / "cluster.pub").exists():
+        _create_file(path, published_text(_master_keys(key_dir)), 0o644)
 
 
 @contextlib.contextmanager

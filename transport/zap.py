@@ -63,6 +63,10 @@ class Authenticator:
         self._unseeded: set[bytes] = set()
         #: Public key -> client, as the directory was at `_authorized_stamp`.
         self._authorized: dict[bytes, Principal] = {}
+        self.on_authorized: Callable[[], None] = lambda: None
+        """Is called when the files under `authorized` have changed."""
+        #: Public key -> principal, from the registry.
+        self._registered: Mapping[bytes, Principal] = {}
         self._authorized_stamp = 0
         self._next_scan_s = 0.0
         #: Public key -> principal, for the scheduler processes of a master.
@@ -114,7 +118,17 @@ class Authenticator:
         container_id = self._executors.get(public_key)
         if container_id is not None:
             return Principal(f"executor:{container_id}")
-        return self.temporary.get(public_key) or self._authorized.get(public_key)
+        return self.temporary.get(public_key) or self._authorized.get(public_key) or self._registered.get(public_key)
+
+    @property
+    def authorized(self) -> Mapping[bytes, Principal]:
+        """The keys in the files under `authorized`."""
+        return self._authorized
+
+    def use_registered(self, principals: Mapping[bytes, Principal]) -> None:
+        """Admit these keys of the registry in place of the earlier ones, and end the connections of the others."""
+        self._registered = principals
+        self._on_changed()
 
     def close(self) -> None:
         self._check.cancel()
@@ -147,6 +161,7 @@ class Authenticator:
             self._report_bad(error)
         self._admitted = set(self._authorized.values())
         self._on_changed()
+        self.on_authorized()
 
     def _report_bad(self, error: Exception) -> None:
         self._report("authorized_key_unusable", {"error": str(error)})

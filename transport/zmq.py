@@ -27,7 +27,7 @@ import zmq
 from ..protocol.errors import ConfigError, LocalError, SecurityError
 from ..protocol.ids import Address, ContainerId, Node, Principal, address
 from ..protocol.messages.base import Message
-from ..protocol.ownership import AGENT_PRINCIPAL
+from ..protocol.ownership import AGENT_PRINCIPAL, is_joined_agent
 from . import descriptors
 from .buffer_guard import BufferGuard
 from .codec import Batch, Bulk, Frame
@@ -112,6 +112,8 @@ class ZmqTransport:
         self.node = Node(f"peer:{os.urandom(8).hex()}")
         self.key_watchers: list[Callable[[Keys], None]] = []
         """Are called with the new keys when the key directory has changed, before any link ends because of that."""
+        self.master_names: Callable[[], Collection[str]] = tuple
+        """On a master, returns the `host:port` of all masters. No agent may take one as its name."""
         self._settings = settings = settings or TransportSettings()
         self._loop = asyncio.get_running_loop()
         self._state = state = TransportState(settings, self._loop, report or _log_event, self._end_link)
@@ -283,7 +285,7 @@ class ZmqTransport:
             return
         if link.may_be_agent and actor not in AGENT_MAILBOXES:
             # The agents' key is on every agent's host, so whoever proves it must not get what is meant for a master.
-            if link.dialled is not None and link.dialled.principal.startswith(AGENT_PRINCIPAL):
+            if (peer := link.dialled or link.route) is not None and peer.principal.startswith(AGENT_PRINCIPAL):
                 self._state.count("dropped.not-a-master", node=node)
                 return
             link.may_be_agent = False
@@ -579,8 +581,8 @@ class ZmqTransport:
         node = connection.node
         if node == self.node:
             return "my-name"
-        if self._keys is not None and is_dialable(node) and connection.principal not in (CLUSTER, agent_at(node)):
-            return "not-cluster"  # only masters and agents listen, and an agent's own key is for one host
+        if self._keys is not None and is_dialable(node) and not self._may_listen_at(node, connection.principal):
+            return "not-cluster"
         link = self._links.get(node)
         if link is not None and link.dialled is not None and link.dialled.up:
             link.dialled.monitor.drain()  # the peer may be connecting because our outbound connection closed
@@ -601,9 +603,22 @@ class ZmqTransport:
             self._close_dialled(link, 0)  # our outbound connection is not up yet; send on the inbound one
             link.path = connection
         link.route = connection
+        link.may_be_agent |= is_joined_agent(connection.principal)
         connection.link = link
         self._sender.transmit(link)
         return ""
+
+    def _may_listen_at(self, node: Node, principal: Principal) -> bool:
+        """Only masters and agents listen. An agent's key from a file is for one host. That of an agent that has joined
+        is for any address, which may change, unless we know that the address is another's."""
+        if not is_joined_agent(principal) or self._authenticator is None:
+            return principal in (CLUSTER, agent_at(node))
+        link = self._links.get(node)
+        is_taken = link is not None and link.dialled is not None and (link.dialled.up or not link.may_be_agent)
+        is_reserved = node.removeprefix("tcp://") in self.master_names() or self._authenticator.is_admitted(
+            agent_at(node)
+        )
+        return not (is_taken or is_reserved)
 
     # -- extensions to Transport ---------------------------------------------------------------------------------------
 
@@ -626,6 +641,11 @@ class ZmqTransport:
     def keys(self) -> Keys | None:
         """The keys that this process uses now; None without security."""
         return self._keys
+
+    @property
+    def authenticator(self) -> Authenticator | None:
+        """What admits peers; None without security, or if we do not listen."""
+        return self._authenticator
 
     def origin_of(self, node: Node) -> str:
         link = self._links.get(node)

@@ -15,6 +15,9 @@ import zmq
 
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
+from ..protocol.messages.access import Join
+from ..protocol.messages.base import Message
+from ..protocol.ownership import INVITED_PRINCIPAL
 from .codec import (
     MAX_CLIENT_VALUES,
     SHORT_FRAME_BYTES,
@@ -260,7 +263,7 @@ class Receiver:
                 self._sender.after_sending()
             return 1
         link.used_us = monotonic_us()
-        node, principal, deliver = link.node, source.principal, self._deliver
+        node, principal, deliver = link.node, source.principal, self._deliver_of(source.principal)
         # A short frame is a Bulk only while the intake is not empty.
         is_bulk = size_bytes > SHORT_FRAME_BYTES and isinstance(frame, Bulk)
         if self._turns or is_bulk or self._waiting() + count > source.room:
@@ -281,6 +284,16 @@ class Receiver:
         for item in bad:
             self._refuse_message(node, item)
         return 1 + count + len(bad)
+
+    def _deliver_of(self, principal: Principal) -> Deliver:
+        return self._deliver_join if principal.startswith(INVITED_PRINCIPAL) else self._deliver
+
+    def _deliver_join(self, actor: str, sender: Address, principal: Principal, cause: str, message: Message) -> None:
+        """Keep an invitation's holder from all handlers but one, whatever they would allow a client."""
+        if actor == "master" and isinstance(message, Join):
+            self._deliver(actor, sender, principal, cause, message)
+        else:
+            self._state.count("dropped.only-invited", principal=principal, about=type(message).__name__)
 
     # -- the intake ----------------------------------------------------------------------------------------------------
 
@@ -355,7 +368,7 @@ class Receiver:
             self._on_link_lost(node)
 
     def _deliver_all(self, node: Node, principal: Principal, envelopes: Sequence[Envelope | msgspec.Raw]) -> None:
-        deliver = self._deliver
+        deliver = self._deliver_of(principal)
         for item in envelopes:
             if self._closed:
                 return

@@ -1,14 +1,14 @@
-"""The agent's copy of the access table. It is persisted, so the agent enforces it even while there is no leader."""
+"""The agent's copies of the access table and the users' keys. They are persisted, so they hold without a leader too."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
 from ...protocol.access import Access
-from ...protocol.ids import Address
+from ...protocol.ids import Address, Term, local
 from ...protocol.messages.access import AccessTable
-from ...protocol.messages.agents import UpdateAccess
-from ...protocol.messages.registry import AccessRecord
+from ...protocol.messages.agents import UpdateAccess, UpdateKeys
+from ...protocol.messages.registry import AccessRecord, ClientKeysRecord
 from ...protocol.messages.values import Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.ranges import Ranges, canonical
@@ -17,6 +17,8 @@ from ..actor import Context, handles
 from ..settings import AgentSettings
 
 ACCESS_KEY = "access"
+CLIENTS_KEY = "client-keys"
+KEYS_PORT = local("keys")
 MIN_DEFAULT_DISK_MIB = 100
 
 
@@ -62,3 +64,26 @@ class AgentAccess:
     @handles(UpdateAccess, sender=Sender.LEADER)
     def on_update_access(self, ctx: Context, _sender: Address, message: UpdateAccess) -> None:
         self.use(ctx, message.table)
+
+
+class AgentKeys:
+    """A part of the agent that passes the leader's keys to the port `keys`, if the process has one."""
+
+    def __init__(self, has_port: bool) -> None:
+        self.digest = "unknown" if has_port else ""
+        """It is not persisted: after a restart the leader repeats what the port may have failed to write."""
+        self._record = ClientKeysRecord(())
+
+    def restore(self, ctx: Context, record: object) -> None:
+        """Admit the users of the agent's record under CLIENTS_KEY, if it has one."""
+        if self.digest and isinstance(record, ClientKeysRecord):
+            self._record = record
+            ctx.send(KEYS_PORT, UpdateKeys(Term(0), "", record.clients))
+
+    @handles(UpdateKeys, sender=Sender.LEADER)
+    def on_update_keys(self, ctx: Context, _sender: Address, message: UpdateKeys) -> None:
+        self.digest = message.digest
+        if message.clients != self._record.clients:
+            self._record = ClientKeysRecord(message.clients)
+            ctx.persist(CLIENTS_KEY, self._record)
+        ctx.send_at_once(KEYS_PORT, message)  # a revocation must not wait for a faulty disk

@@ -342,9 +342,10 @@ class Launches(TermPart):
         tasks: tuple[Task, ...],
         secrets: tuple[SecretValue, ...],
     ) -> None:
-        """Send the tasks to their agent, after the access table if that is new to the agent."""
+        """Send the tasks to their agent, after the access table and the keys if those are new to the agent."""
         agent, term = grant.agent, self.term.number
         agent.send_access(ctx, term, self.cluster.access)
+        agent.send_keys(ctx, term, self.cluster.keys)
         version = "" if agent.ledger is None else agent.ledger.version
         info, number = framework.info, self.cluster.last_number
         order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)

@@ -15,6 +15,7 @@ from ...protocol.messages.scheduler import Refused
 from ...protocol.senders import Sender
 from ..access.auditor import Auditor
 from ..access.authorizer import Authorizer
+from ..access.invitations import Invitations
 from ..access.secrets import Secrets
 from ..actor import Actor, Context
 from ..allocator.interface import Allocator
@@ -69,6 +70,7 @@ class LeaderTerm:
         self.auditor = Auditor(tables, self.registry)
         self.authorizer = Authorizer(tables, self.registry, self.auditor)
         self.secrets = Secrets(tables, self.registry)
+        self.invitations = Invitations(tables, self.registry)
         self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)

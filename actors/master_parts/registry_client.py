@@ -22,6 +22,8 @@ from ...protocol.messages.registry import (
     Command,
     Committed,
     FrameworkRecord,
+    InvitationRecord,
+    KeyRecord,
     ProposalRefused,
     Propose,
     read_key,
@@ -254,6 +256,8 @@ class RegistryClient(TermPart):
             elif record_class is FrameworkRecord and FrameworkId(name) in self.cluster.removed:
                 del self.cluster.removed[FrameworkId(name)]
                 self.cluster.framework_index.drop(FrameworkId(name))
+            elif record_class in (KeyRecord, InvitationRecord):
+                self.cluster.keys.drop(name)
         operation = self.pending.close(message.operation_id)
         if operation is not None:
             self.commit_times_ms.append((ctx.now_us - operation.proposed_us) / 1_000)

@@ -65,7 +65,7 @@ class Commands(TyperGroup):
 
 T = TypeVar("T")
 
-CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE"}
+CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"}
 """The variables that options.py reads."""
 
 
@@ -119,7 +119,10 @@ COMMANDS = {
     "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
     "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
     "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
-    "keys": Entry("operators.keys.keys", "Rotate the cluster's key, and make keys for agents."),
+    "invite": Entry("operators.invitations.invite", "Print the command with which an agent or a user joins."),
+    "join": Entry("operators.invitations.join", "Join a cluster as a user or an agent, with an invitation."),
+    "context": Entry("contexts.context", "List the clusters that you have joined, and choose one."),
+    "keys": Entry("operators.keys.keys", "List and revoke keys, and rotate the cluster's."),
     "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),
     "cordon": Entry("operators.hosts.cordon", "Start no new tasks on a host."),
     "drain": Entry("operators.hosts.drain", "Cordon a host and move its tasks away."),
@@ -144,7 +147,7 @@ COMMANDS = {
 GROUPS = {
     "task": "tasks kill signal attach trace",
     "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
-    "cluster": "init masters keys reload registry events audit endpoints dns",
+    "cluster": "init invite join context masters keys reload registry events audit endpoints dns",
     "team": "access secret quota weight roles",
     "dev": "frameworks offers teardown sim replay chaos completion",
 }
@@ -152,7 +155,7 @@ GROUPS = {
 COMMANDS |= {
     "task": Entry("", "List, kill, signal and trace single tasks."),
     "host": Entry("", "Drain hosts, plan maintenance, and manage reservations and volumes."),
-    "cluster": Entry("", "Manage masters, keys, settings, backups, events and DNS."),
+    "cluster": Entry("", "Invite and join; manage masters, keys, backups, events and DNS."),
     "team": Entry("", "Manage access, secrets, quotas and shares."),
     "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
 }

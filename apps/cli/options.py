@@ -1,11 +1,12 @@
 """Parsers of options, the options that many commands share, and groups of commands.
 
 A command that talks to a cluster has the parameter `cluster: Connection = CLUSTER`, which its user sees as --masters,
---key-dir, --insecure and --timeout.
+--key-dir, --context, --insecure and --timeout.
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from functools import wraps
 from inspect import Parameter, Signature, signature
@@ -84,7 +85,7 @@ Masters = Annotated[
         "--masters",
         metavar="HOST:PORT[,…]",
         envvar="MESOS_ACTOR_MASTERS",
-        help="Where masters may be found. Without it: this user's one-host cluster, 127.0.0.1:5050.",
+        help="Where masters may be found. Without it: those of the context, or else 127.0.0.1:5050.",
     ),
 ]
 KeyDir = Annotated[
@@ -93,8 +94,11 @@ KeyDir = Annotated[
         "--key-dir",
         metavar="DIR",
         envvar="MESOS_ACTOR_KEY_DIR",
-        help="The directory with this cluster's keys. Without it: ~/.config/mesos-actor/keys.",
+        help="The directory with this cluster's keys. Without it: the context's, or else ~/.config/mesos-actor/keys.",
     ),
+]
+ContextName = Annotated[
+    str, typer.Option("--context", metavar="NAME", help="One of the clusters that you have joined; see `context list`.")
 ]
 Insecure = Annotated[
     bool,
@@ -116,7 +120,7 @@ SLOWEST_CLUSTER = Connection(timeout_s=30.0)
 
 
 def with_connection_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Return `command` as Typer needs it: with the four options in place of its parameter `cluster`, if it has one, and
+    """Return `command` as Typer needs it: with the five options in place of its parameter `cluster`, if it has one, and
     with evaluated annotations, which Typer would evaluate several times."""
     parameters: list[Parameter] = []
     fields: dict[str, tuple[object, object]] = {}
@@ -124,8 +128,8 @@ def with_connection_options(command: Callable[..., None]) -> Callable[..., None]
         if parameter.name != "cluster":
             parameters.append(parameter)
             continue
-        fields = {"masters": (Masters, ""), "key_dir": (KeyDir, ""), "insecure": (Insecure, False)}
-        fields["timeout_s"] = (Timeout, parameter.default.timeout_s)
+        fields = {"masters": (Masters, ""), "key_dir": (KeyDir, ""), "context_name": (ContextName, "")}
+        fields |= {"insecure": (Insecure, False), "timeout_s": (Timeout, parameter.default.timeout_s)}
         if parameter.annotation == SecureConnection:
             del fields["insecure"]
         parameters += (
@@ -135,12 +139,27 @@ def with_connection_options(command: Callable[..., None]) -> Callable[..., None]
     @wraps(command)
     def call(**given: Any) -> None:
         if fields:
-            given["cluster"] = Connection(**{name: given.pop(name) for name in fields})
+            given["cluster"] = _connection(**{name: given.pop(name) for name in fields})
         command(**given)
 
     vars(call)["__signature__"] = Signature(parameters)
     call.__annotations__ = {one.name: one.annotation for one in parameters}
     return call
+
+
+def _connection(context_name: str, **fields: Any) -> Connection:
+    """Return the connection that the options describe. --context wins over the variables."""
+    cluster = Connection(**fields)
+    if not context_name:
+        return cluster
+    from ...runtime.credentials import DEFAULT_MASTERS, existing_context, stored_masters
+
+    if cluster.key_dir not in ("", os.environ.get("MESOS_ACTOR_KEY_DIR")):
+        raise typer.BadParameter("--context and --key-dir both name the keys; give one of them")
+    cluster = cluster._replace(key_dir=(directory := existing_context(context_name)))
+    if cluster.masters == os.environ.get("MESOS_ACTOR_MASTERS"):
+        return cluster._replace(masters=stored_masters(directory) or DEFAULT_MASTERS)
+    return cluster
 
 
 AsJson = Annotated[bool, typer.Option("--json", help="Print JSON for programs instead of a table.")]

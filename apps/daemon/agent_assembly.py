@@ -34,12 +34,14 @@ from ...protocol.errors import ConfigError, DiskFull, StorageError
 from ...protocol.ids import ContainerId, address
 from ...protocol.messages.values import OutputLimit
 from ...protocol.resources.bundle import Resources
+from ...runtime.credentials import contexts_dir
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.store import NAMED, REPAIR, SqliteStore, lock_directory
 from ...runtime.work_directory import location_of
 from ...transport.security import Keys, user_key_dir
 from ...transport.zmq import ZmqTransport
+from .agent_keys import KeysPort
 from .executor_keys import ExecutorKeys, KeyTrackingContainerizer
 from .start_config import StartConfig
 
@@ -149,6 +151,9 @@ class AgentAssembly:
             "sandbox", FileSandbox(work_dir, containers.is_live, drop_caches=lambda: self.downloads.shrink(0))
         )
         runtime.add_port("exec", sessions)
+        has_keys = keys is not None and not self._has_master  # the master of a one-host cluster admits for both
+        if has_keys:
+            runtime.add_port("keys", KeysPort(self._transport))
         runtime.add_port("volumes", VolumesPort(work_dir))
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)
@@ -167,6 +172,7 @@ class AgentAssembly:
                 unenforced=lacking,
                 location=location_of(work_dir),
                 boot_id=boot_id(),
+                has_keys=has_keys,
             )
             if self._has_master:
                 settings = replace(settings, masters=(address(self._transport().node, "master"),))
@@ -220,7 +226,9 @@ class AgentAssembly:
         for directory in volumes:
             with contextlib.suppress(OSError):  # the disk is checked, and its error reported, when its port is made
                 directory.mkdir(mode=0o711)
-        directories = filter(None, (self.config.work_dir, self.config.key_dir, user_key_dir(), *volumes))
+        directories = filter(
+            None, (self.config.work_dir, self.config.key_dir, user_key_dir(), contexts_dir(), *volumes)
+        )
         return tuple(dict.fromkeys(map(Hidden.of, filter(os.path.isdir, directories))))
 
     def _executor_environment(self, container_id: ContainerId) -> dict[str, str]:

@@ -15,8 +15,8 @@ from ...protocol.messages.records import Location
 from ...runtime.config_values import host_and_port
 from ...runtime.work_directory import REGISTRY_DIRECTORY, check_owner, check_use, location_of
 from ...transport.own_host import every_interface
-from ...transport.security import load_keys, user_key_dir
-from .listener import check_certificate
+from ...transport.security import user_key_dir
+from .listener import check_certificate, creates_key, keys_of
 from .start_config import ProcessRole, StartConfig, own_hosts, own_master
 
 
@@ -52,9 +52,9 @@ def _keys(config: StartConfig, part: ProcessRole) -> Said:
     directory = config.key_dir or user_key_dir()
     if config.insecure:
         yield "warning", "insecure: no encryption and no authentication"
-    elif config.key_dir is None and config.on_loopback and not directory.exists():
+    elif creates_key(config, part.role) and not directory.exists():
         yield "ok", f"a key will be created in {directory}"
-    elif load_keys(directory).authorized is None:
+    elif keys_of(config, part.role).authorized is None:
         raise ConfigError(f"{directory} holds a client's key; copy the key directory of a master")
     else:
         check_certificate(config)

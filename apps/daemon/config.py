@@ -37,10 +37,12 @@ from .start_config import (
 )
 
 CONFIG_VARIABLE = "MESOS_ACTOR_CONFIG"
+AGENT_KEYS = "agent-keys"
+"""In the work directory: the key directory of an agent that has joined."""
 MAX_FILE_BYTES = 1 << 20
 """Larger configuration and resource files are refused."""
 _NOT_SETTINGS = environment.RESERVED | {
-    *(CONFIG_VARIABLE, "MESOS_ACTOR_INDEX", "MESOS_ACTOR_CHAOS_OUTSIDE"),
+    *(CONFIG_VARIABLE, "MESOS_ACTOR_CONTEXT", "MESOS_ACTOR_INDEX", "MESOS_ACTOR_CHAOS_OUTSIDE"),
     *("MESOS_ACTOR_VENVS", "MESOS_ACTOR_PYTHON", "MESOS_ACTOR_IN_VM", "MESOS_ACTOR_VM_KVM"),
 }
 """Variables with our prefix that are not settings: those that an agent sets for tasks, and those our scripts use."""
@@ -215,7 +217,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
 
 _AGENTS_OWN = (
     *("isolation", "isolation_warning", "unenforced", "location"),
-    *("boot_id", "moved", "http_endpoint", "docker_volumes"),
+    *("boot_id", "has_keys", "moved", "http_endpoint", "docker_volumes"),
 )
 """Fields of AgentSettings that the daemon fills in itself."""
 
@@ -348,6 +350,18 @@ def _from_options(given: Mapping[str, object]) -> dict[str, _Given]:
 # -- all together
 
 
+def _of_joined_agent(fields: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the settings that follow from what `join` has stored, unless the others ask for something else."""
+    directory: Path = fields.get("key_dir") or fields["work_dir"] / AGENT_KEYS
+    may_be_agent = fields["role_as"] == "agent" or (fields["role_as"] == "auto" and not fields.get("masters"))
+    if not may_be_agent or fields.get("insecure") or not os.path.lexists(directory / "agent.key"):
+        return {}
+    from ...runtime.credentials import stored_masters
+
+    masters = fields.get("masters") or tuple(map(config_values.name_of, stored_masters(directory)))
+    return {"role_as": "agent", "key_dir": directory, "masters": masters}
+
+
 def _build(found: dict[str, _Given], environ: Mapping[str, str]) -> StartConfig:
     fields = {name: given.value for name, given in found.items() if "." not in name}
     tables: dict[str, dict[str, int]] = {
@@ -364,6 +378,7 @@ def _build(found: dict[str, _Given], environ: Mapping[str, str]) -> StartConfig:
         )
     if "work_dir" not in fields:
         fields["work_dir"] = default_work_dir(environ, is_root=os.geteuid() == 0)
+    fields |= _of_joined_agent(fields)
     config = StartConfig(
         **fields,
         master=MasterSettings(**tables["master"]),

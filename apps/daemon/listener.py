@@ -14,8 +14,9 @@ from ...runtime.checksummed import Unusable, seal_line, unseal_line
 from ...runtime.config_values import host_and_port, master_addresses
 from ...runtime.logs import Level, Log
 from ...runtime.reserve import Reserve
+from ...transport.invitations import has_joined
 from ...transport.own_host import bracketed, every_interface, is_ip
-from ...transport.security import Keys, user_key_dir
+from ...transport.security import Keys, load_keys, user_key, user_key_dir
 from ...transport.settings import MASTER_TRANSPORT
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
@@ -134,6 +135,8 @@ class Listener:
                 "the handshake failed: this process was started with --insecure, the master without; start it with the "
                 "--key-dir that was copied from a master instead"
             )
+        if self.keys.directory is not None and has_joined(self.keys.directory):
+            return "the master does not admit this agent's key; if that lasts, join again with a new invitation"
         return (
             f"the handshake failed: {self.config.key_dir or user_key_dir()} does not hold this master's key; stop this "
             "process and start it with the --key-dir that was copied from a master (is that one --insecure?)"
@@ -161,6 +164,22 @@ class Listener:
         host = host_and_port("masters", own_master(config, self.part, own))[0]
         is_named = host in own and not (config.bind or is_ip(host) or is_loopback(host))
         return bracketed(host) if is_named or len(config.masters) > 1 else ""
+
+
+def creates_key(config: StartConfig, role: str) -> bool:
+    """Whether a missing key is created: only for a new cluster on loopback, in this user's own directory."""
+    return config.key_dir is None and config.on_loopback and (role == "both" or config.initialize)
+
+
+def keys_of(config: StartConfig, role: str) -> Keys:
+    """Load the keys of a process in `role`. Raises SecurityError."""
+    if creates_key(config, role):
+        return user_key()
+    directory = config.key_dir or user_key_dir()
+    if role == "agent":
+        return load_keys(directory, "ask an operator for an invitation (`mesos-actor invite agent`)")
+    init = f"`mesos-actor init --key-dir {directory}`"
+    return load_keys(directory, f"copy another master's key directory there or, for a new cluster, run {init}")
 
 
 def check_certificate(config: StartConfig) -> None:

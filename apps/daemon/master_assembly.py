@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
+from ...actors.access.key_table import KeyFiles
 from ...actors.allocator.drf_allocator import DrfAllocator
 from ...actors.allocator.interface import Allocation
 from ...actors.master import Master
@@ -24,6 +25,7 @@ from ...features.history.shell.database import FileDatabase
 from ...features.history.shell.port import HistoryPort, Retention
 from ...features.jobs.shell.port import SchedulersPort
 from ...protocol.errors import ConfigError
+from ...protocol.messages.access import PublishedKeys
 from ...protocol.messages.history import TaskHistory
 from ...protocol.messages.records import Location
 from ...raft.background_sync import Action, BackgroundSyncPort
@@ -34,7 +36,7 @@ from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.reserve import Reserve
 from ...runtime.work_directory import REGISTRY_DIRECTORY, location_of
-from ...transport.security import Keys
+from ...transport.security import Keys, published_text
 from ...transport.zmq import ZmqTransport
 from ..gateway.supervisor import GatewayConfig, GatewaySupervisor
 from .process_metrics import of_leader
@@ -149,7 +151,22 @@ class MasterAssembly:
         else:
             made = Master(settings, partial(DrfAllocator, share_permille), keeps_history, MASTER_EXTENSIONS)
         made.cluster_keys = lambda: self.sealing_keys
+        made.key_files = self._key_files
         return made
+
+    def share_keys(self, transport: ZmqTransport, on_authorized: Callable[[], None]) -> None:
+        """Let the new transport admit the registry's keys. `on_authorized` is called when `authorized/` changes."""
+        if transport.authenticator is not None:
+            transport.master_names = lambda: self._registry.member_names
+            transport.authenticator.on_authorized = on_authorized
+            self._registry.on_principals = transport.authenticator.use_registered
+
+    def _key_files(self) -> KeyFiles:
+        keys, authenticator = self._transport().keys, self._transport().authenticator
+        if keys is None or authenticator is None:
+            return KeyFiles()
+        published = PublishedKeys(published_text(keys).decode(), (keys.agents_secret or b"").decode())
+        return KeyFiles(published, authenticator.authorized)
 
     def _registry_port(self, reserve: Reserve) -> RegistryPort:
         is_alone = self._part.role == "both"

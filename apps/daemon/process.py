@@ -26,7 +26,7 @@ from ...actors.reservations.agent_resources import RESOURCES_KEY
 from ...isolation.disk.space import DiskSpacePort
 from ...protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
 from ...protocol.ids import Address, local
-from ...runtime.credentials import DEFAULT_MASTERS
+from ...runtime.credentials import DEFAULT_MASTERS, LOCAL_CONTEXT, current_context
 from ...runtime.logs import Level, Log
 from ...runtime.loop import Runtime, RuntimeSettings
 from ...runtime.loop_signals import loop_signals
@@ -43,11 +43,11 @@ from ...runtime.work_directory import (
 from ...transport import descriptors, tunnels
 from ...transport.codec import build_frame_decoder
 from ...transport.routes import split
-from ...transport.security import Keys, choose_keys
+from ...transport.security import Keys
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
 from .addresses import AddressWatch
-from .listener import Listener, check_certificate
+from .listener import Listener, check_certificate, keys_of
 from .reload import SettingsPort
 from .start_config import KINDS, ProcessRole, StartConfig, own_hosts, role_of
 
@@ -114,7 +114,7 @@ class Daemon:
                 {"text": "NO ENCRYPTION, NO AUTHENTICATION: whoever reaches this port can run anything here"},
             )
             return None
-        keys = choose_keys(self.config.key_dir, on_loopback=self.config.on_loopback)
+        keys = keys_of(self.config, self.part.role)
         if self.part.role != "agent" and not keys.is_master and keys.agents_secret is not None:
             raise SecurityError(f"{keys.directory} holds an agent's key; a master needs a master's, or add --as agent")
         check_certificate(self.config)
@@ -125,6 +125,8 @@ class Daemon:
     def _open_transport(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         transport = self.listener.open(deliver, lost)
         transport.key_watchers.append(self._on_new_keys)
+        if self.master is not None:
+            self.master.share_keys(transport, lambda: self.settings.keys_changed(only_authorized=True))
         return transport
 
     def _on_new_keys(self, keys: Keys) -> None:
@@ -324,7 +326,8 @@ class Daemon:
         # An agent accepts connections now, but joins the cluster only when a master admits it, which is logged.
         looking = ", looking for a master" if self.part.role == "agent" else ""
         say(f"ready: {KINDS[self.part.role]} at {where}{looking}")
-        say(f"next, in another terminal: {self._next_command(where)}")
+        if self.keys is None or self.keys.is_master:  # an agent's key gives no commands
+            say(f"next, in another terminal: {self._next_command(where)}")
         say(f"to end it{' with its tasks' * (self.agent is not None)}: {self.config.stop_command()}")
 
     def _next_command(self, where: str) -> str:
@@ -333,6 +336,8 @@ class Daemon:
         words = ["mesos-actor", "run" if is_alone else "status"]
         words += ["--masters", masters] if masters != DEFAULT_MASTERS else []
         words += ["--insecure"] if config.insecure else ["--key-dir", str(config.key_dir)] if config.key_dir else []
+        if not (config.insecure or config.key_dir) and current_context() != LOCAL_CONTEXT:
+            words += ["--context", LOCAL_CONTEXT]
         return shlex.join([*words, *(("--", "echo", "hello") if is_alone else ())])
 
     def _say_farewell(self) -> None:

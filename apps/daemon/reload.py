@@ -133,9 +133,9 @@ class SettingsPort:
         self._audit(by, node, found)
         return found
 
-    def keys_changed(self) -> None:
+    def keys_changed(self, only_authorized: bool = False) -> None:
         """Tell the master that the key directory has changed."""
-        self._outlet.send(local("master"), KeysChanged())
+        self._outlet.send(local("master"), KeysChanged(only_authorized))
 
     def _audit(self, by: str, node: str, found: list[Change], refusal: str = "") -> None:
         if self._role != "agent":

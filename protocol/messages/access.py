@@ -1,4 +1,4 @@
-"""The access table, which gives principals their rights, the audit log, and secrets."""
+"""The access table, which gives principals their rights, the audit log, secrets, and invitations."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from ..ids import OperationId, Principal, Role
 from .base import Message, Value
-from .bounds import Few, Id
+from .bounds import Few, Id, Text
 
 # -- secrets: values that tasks get as files, and that specs name without holding them ---------------------------------
 
@@ -38,6 +38,50 @@ class RemoveSecret(Message, frozen=True):
 
     operation_id: Id[OperationId]
     role: Id[Role]
+    name: Id[str]
+
+
+# -- invitations -------------------------------------------------------------------------------------------------------
+
+
+class PublishedKeys(Value, frozen=True):
+    """What a host that has joined keeps of the cluster's keys."""
+
+    text: Text = ""
+    """The content of `cluster.pub`."""
+    agents_secret: Id[str] = ""
+    """The content of `agents.key`, for agents only."""
+
+    def __repr__(self) -> str:
+        return f"PublishedKeys({self.text!r})"
+
+
+class Invite(Message, frozen=True):
+    """Operator: let the holder of a key register `uses` keys of its own. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    public: Id[str]
+    """The invitation's key. Its secret is only in the token."""
+    user: Id[str]
+    """The principal of those keys; empty: they are agents'."""
+    uses: int
+    valid_ms: int
+
+
+class Join(Message, frozen=True):
+    """The holder of an invitation: register this key. Answer: OperationResult, whose `data` is PublishedKeys. A repeat
+    gets the same answer, and uses nothing up."""
+
+    operation_id: Id[OperationId]
+    public: Id[str]
+    """Empty: only say whether the invitation is valid."""
+    hostname: Id[str]
+
+
+class RevokeKeys(Message, frozen=True):
+    """Operator: remove keys and invitations from the registry; see RemoveKeys. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
     name: Id[str]
 
 

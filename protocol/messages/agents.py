@@ -18,7 +18,7 @@ from ..ids import (
     UpdateId,
 )
 from ..resources.bundle import Resources
-from .access import AccessTable, SecretValue
+from .access import AccessTable, PublishedKeys, SecretValue
 from .base import Message
 from .bounds import All, Data, Few, Id, Many, Text
 from .history import LaunchOrigin
@@ -55,6 +55,8 @@ class RegisterAgent(Message, frozen=True):
     """As in Pong. -1: unknown, for example after the agent's restart."""
     resource_state: ResourceState | None = None
     """None: no operation has changed `info.resources`."""
+    keys_digest: Id[str] = ""
+    """As in Pong."""
 
 
 class RegistrationPart(Message, frozen=True):
@@ -100,6 +102,8 @@ class Pong(Message, frozen=True):
     volumes: All[tuple[Id[str], Id[str], int]] = ()
     """The role, id and used bytes (or UNMEASURED) of its persistent volumes, if it enforces their sizes. A Pong is also
     sent when a volume's writer has ended, and when the volume has then been measured."""
+    keys_digest: Id[str] = ""
+    """That of the last UpdateKeys; empty: this agent takes none."""
 
 
 class KillTaken(Message, frozen=True):
@@ -146,6 +150,15 @@ class UpdateAccess(Message, frozen=True):
 
     term: Term
     table: AccessTable
+
+
+class UpdateKeys(Message, frozen=True):
+    """All users' public keys with their principals, and the cluster's own. The agent passes it to its port `keys`."""
+
+    term: Term
+    digest: Id[str]
+    clients: Many[tuple[Id[str], Id[Principal]]] = ()
+    published: PublishedKeys = PublishedKeys()
 
 
 class Ping(Message, frozen=True):

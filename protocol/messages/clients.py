@@ -12,7 +12,7 @@ import msgspec
 
 from ..ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
 from ..resources.bundle import Resources
-from .access import ChangeAccess, PutSecret, RemoveSecret
+from .access import ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys
 from .base import Message
 from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id, Match, Row, Text
 from .hosts import ChangeMaintenance, CordonAgent, UncordonAgent
@@ -26,7 +26,8 @@ MAX_PAGE = 1_000
 
 class Query(Message, frozen=True):
     """Queries the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`, `why`,
-    `events`, `maintenance`, `problems`, `access`, `audit`, `secrets`, `quotas`, `resources`, `volumes`.
+    `events`, `maintenance`, `problems`, `access`, `audit`, `secrets`, `quotas`, `resources`, `volumes`, `keys`,
+    `cluster-keys`.
     `match` filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`).
     Answer: QueryResult, or Refused.
 
@@ -111,6 +112,8 @@ Order = (
     | ChangeResources
     | PutSecret
     | RemoveSecret
+    | Invite
+    | RevokeKeys
 )
 """The operator requests that change something. The master answers each with OperationResult. Their handlers declare
 `Sender.OPERATOR` or `Sender.OWNER`."""

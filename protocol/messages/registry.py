@@ -124,6 +124,40 @@ class SecretRecord(Record, frozen=True):
     since_us: int
 
 
+class InvitationRecord(Record, frozen=True):
+    """Key `invitation/<id>`. It stays for a while after its last use and its expiry, so that its holder learns why it
+    is refused."""
+
+    key_id: str
+    public: str
+    user: str
+    """Empty: it invites agents."""
+    uses: int
+    expires_us: int
+    invited_by: str
+    used: int = 0
+
+
+class KeyRecord(Record, frozen=True):
+    """Key `key/<id>`: the public key of a user or an agent that has joined."""
+
+    key_id: str
+    public: str
+    user: str
+    """Empty: an agent's."""
+    hostname: str
+    """What the host called itself."""
+    invitation_id: str
+    invited_by: str
+    since_us: int
+
+
+class ClientKeysRecord(Record, frozen=True):
+    """Key `client-keys` in an agent's store: the users' public keys with their principals."""
+
+    clients: tuple[tuple[str, Principal], ...]
+
+
 AnyClusterRecord = (
     ClusterRecord
     | MemberRecord
@@ -136,6 +170,8 @@ AnyClusterRecord = (
     | AccessRecord
     | AuditRecord
     | SecretRecord
+    | InvitationRecord
+    | KeyRecord
 )
 ClusterRecords = tuple[AnyClusterRecord, ...]
 
@@ -161,6 +197,8 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     EventsRecord: RecordKind("events", "topic"),
     AccessRecord: RecordKind("access"),
     SecretRecord: RecordKind("secret", "path"),
+    InvitationRecord: RecordKind("invitation", "key_id"),
+    KeyRecord: RecordKind("key", "key_id"),
     AuditRecord: RecordKind("audit", "principal"),
 }
 """All registry record classes, in the order in which they are sent and exported."""
@@ -306,7 +344,7 @@ class SetQuotas(Message, frozen=True):
 
 
 class CollectRecords(Message, frozen=True):
-    """Deletes the records of unreachable agents and removed frameworks that are older than `before_us`."""
+    """Deletes the records of unreachable agents, removed frameworks and expired invitations from before `before_us`."""
 
     before_us: int
 
@@ -359,6 +397,33 @@ class SetSecret(Message, frozen=True):
     """If set, `sealed` is this value encrypted with another key. Nothing changes if the secret has changed since."""
 
 
+class AddInvitation(Message, frozen=True):
+    """Stores an invitation, unless it exists. The fields are those of InvitationRecord."""
+
+    public: str
+    user: str
+    uses: int
+    expires_us: int
+    invited_by: str
+    now_us: int
+
+
+class RedeemInvitation(Message, frozen=True):
+    """Registers a key and counts one use of the invitation, unless that has registered this key before."""
+
+    invitation_id: str
+    public: str
+    hostname: str
+    now_us: int
+
+
+class RemoveKeys(Message, frozen=True):
+    """Deletes the key or invitation with the id `name`; or else all of the user `name`; or else the key of the one
+    agent with that hostname."""
+
+    name: str
+
+
 Command = (
     FoundCluster
     | ReplaceMember
@@ -380,6 +445,9 @@ Command = (
     | SetAccess
     | SetSecret
     | AppendAudit
+    | AddInvitation
+    | RedeemInvitation
+    | RemoveKeys
 )
 FIRST_VERSION: dict[type[Message], int] = {
     SetCordon: 3,
@@ -391,9 +459,12 @@ FIRST_VERSION: dict[type[Message], int] = {
     SetAccess: 4,
     SetSecret: 4,
     AppendAudit: 4,
+    AddInvitation: 5,
+    RedeemInvitation: 5,
+    RemoveKeys: 5,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
-NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, SetQuotas, AppendAudit, AppendEvents)
+NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, SetQuotas, AppendAudit, AppendEvents, AddInvitation)
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened
 (an agent returned, a framework ended or disconnected), and are written as long as the disk reserve lasts."""
 

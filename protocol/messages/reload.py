@@ -22,3 +22,6 @@ class ApplySettings(Message, frozen=True):
 
 class KeysChanged(Message, frozen=True):
     """The port `settings` to its master: the key directory has changed, which may end the links of all peers."""
+
+    only_authorized: bool = False
+    """Only the files under `authorized/` have changed."""

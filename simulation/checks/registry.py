@@ -8,7 +8,7 @@ import math
 from ...protocol.ids import OperationId
 from ...protocol.messages.base import Message
 from ...protocol.messages.raft import Appended, AppendEntries, ChunkTaken, InstallChunk, TakeOver, Vote
-from ...protocol.messages.registry import Committed, Leading, Propose
+from ...protocol.messages.registry import Committed, InvitationRecord, KeyRecord, Leading, Propose
 from ...raft.state_machine import decode_proposal
 from ..cluster.cluster import SimCluster
 from ..cluster.masters import SimMaster
@@ -149,6 +149,33 @@ class OneHistory(ClusterInvariant):
                 first = images.setdefault(replica.engine.applied_index, (replica.machine.image(), master.name))
                 if first[0] != replica.machine.image():
                     self.fail(f"{master.name} and {first[1]} have applied the same entries and differ")
+
+
+class InvitationsAreNotOverused(ClusterInvariant):
+    """No invitation admits more keys than it allows, or a key after it has expired, whichever masters lead."""
+
+    name = "invitations-are-not-overused"
+    looks_at = (Committed, Leading)
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: invitation -> as it was first seen, and the keys that it has ever admitted
+        self._seen: dict[str, tuple[InvitationRecord, set[str]]] = {}
+
+    def look(self, event: Event) -> None:
+        if not isinstance(event.message, Committed | Leading) or event.sender != "/registry":
+            return
+        for record in event.message.records:
+            if isinstance(record, InvitationRecord):
+                self._seen.setdefault(record.key_id, (record, set()))
+        for record in event.message.records:
+            if isinstance(record, KeyRecord) and record.invitation_id in self._seen:
+                invitation, keys = self._seen[record.invitation_id]
+                keys.add(record.public)
+                if len(keys) > invitation.uses:
+                    self.fail(f"invitation {invitation.key_id} is for {invitation.uses}, and has admitted {len(keys)}")
+                if record.since_us >= invitation.expires_us:
+                    self.fail(f"invitation {invitation.key_id} has admitted {record.key_id} after its expiry")
 
 
 class RegistryIsLinearizable(ClusterInvariant):

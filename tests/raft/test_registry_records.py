@@ -13,6 +13,7 @@ from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, O
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.registry import (
+    AddInvitation,
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
@@ -27,7 +28,9 @@ from mesos_actor.protocol.messages.registry import (
     MarkGone,
     MarkUnreachable,
     MemberRecord,
+    RedeemInvitation,
     RemoveFramework,
+    RemoveKeys,
     ReplaceMember,
     SetAccess,
     SetCordon,
@@ -67,6 +70,9 @@ ANY: tuple[Any, ...] = (
     AppendEvents("tasks", ()),
     SetAccess((), (), False),
     AppendAudit("alice", ()),
+    AddInvitation("k" * 40, "ann", 1, 2, "alice", 1),
+    RedeemInvitation("i", "k" * 40, "h", 1),
+    RemoveKeys("ann"),
 )
 
 

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import StorageError
 from mesos_actor.protocol.ids import ClusterId, OperationId, Principal, Role, Term, agent_id, framework_id
+from mesos_actor.protocol.keys import key_id
 from mesos_actor.protocol.messages.registry import Command, FoundCluster, SetWeight, key_of
 from mesos_actor.raft import state_machine as module
 from mesos_actor.raft.registry_state import Applied, NotApplied
@@ -52,6 +53,9 @@ COMMANDS = (
     "SetAccess",
     "SetSecret",
     "AppendAudit",
+    "AddInvitation",
+    "RedeemInvitation",
+    "RemoveKeys",
 )
 KNOWN = {
     "agent_id": st.integers(0, 3).map(lambda n: agent_id(CLUSTER, n)),
@@ -59,6 +63,8 @@ KNOWN = {
     "registration": st.sampled_from(["r0", "r1", "r2"]),
     "operation_id": st.sampled_from([OperationId(""), OperationId("o0"), OperationId("o1")]),
     "role": st.sampled_from([Role("r"), Role("s/t"), Role("/"), Role("")]),
+    "public": st.sampled_from([digit * 40 for digit in "012"]),
+    "invitation_id": st.sampled_from([key_id(digit * 40) for digit in "01"]),
     "now_us": st.integers(0, 50),
     "before_us": st.integers(0, 50),
     "weight_milli": st.integers(-1, 5),
@@ -281,7 +287,7 @@ def test_disks_are_named_by_two_commands_only() -> None:
 
 def test_the_commands_tested_are_all_there_are() -> None:
     assert {kind.__name__ for kind in Command.__args__} == set(COMMANDS)
-    assert module.FORMAT_VERSION == 4
+    assert module.FORMAT_VERSION == 5
 
 
 def test_a_wish_is_carried_out_once_whichever_leader_a_copy_of_it_reaches() -> None:

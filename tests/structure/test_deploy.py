@@ -36,12 +36,11 @@ def test_systemd_accepts_the_units(tmp_path: Path) -> None:
     assert (result.returncode, [line for line in result.stderr.splitlines() if "mesos-actor-" in line]) == (0, [])
 
 
-@pytest.mark.parametrize("role", ["master", "agent"])
-def test_the_settings_for_production_are_valid(tmp_path: Path, role: str) -> None:
-    (text,) = re.findall(rf"{role}\.toml <<END\n(.*?)END", (DOCS / "operate/production.md").read_text(), re.DOTALL)
+def test_the_settings_for_production_are_valid(tmp_path: Path) -> None:
+    (text,) = re.findall(r"master\.toml <<END\n(.*?)END", (DOCS / "operate/production.md").read_text(), re.DOTALL)
     (tmp_path / "file.toml").write_text(text)
 
-    assert len(load_config({"as": role}, {}, tmp_path / "file.toml").masters) == 3
+    assert len(load_config({"as": "master"}, {}, tmp_path / "file.toml").masters) == 3
 
 
 @pytest.mark.parametrize("page", ["start/install", "operate/production", "operate/maintenance"])

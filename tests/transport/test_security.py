@@ -27,7 +27,7 @@ def test_a_cluster_key_is_private_and_its_public_half_beside_it(tmp_path: Path) 
     assert (mode(where), mode(where / "cluster.key")) == (0o700, 0o600)
     assert keys.secret == keys.cluster_secret
     assert zmq.curve_public(keys.secret) == keys.public == keys.server_public
-    assert (where / "cluster.pub").read_bytes().strip() == keys.public
+    assert (where / "cluster.pub").read_bytes().split() == [keys.public, b"agents", keys.agents_public]
     assert keys.authorized == where / "authorized"
 
 
@@ -83,12 +83,12 @@ def test_no_key_is_put_into_a_directory_that_is_open_to_others(tmp_path: Path) -
 
 
 def test_what_is_missing_or_damaged_is_named(tmp_path: Path) -> None:
-    with pytest.raises(SecurityError, match=r"does not exist: run `mesos-actor init --key-dir"):
+    with pytest.raises(SecurityError, match=r"no key in .*nowhere: ask an operator for an invitation"):
         security.load_keys(tmp_path / "nowhere")
 
     where = tmp_path / "keys"
     where.mkdir(mode=0o700)
-    with pytest.raises(SecurityError, match=r"client.key is missing: run `mesos-actor init"):
+    with pytest.raises(SecurityError, match=r"no key in .*keys: ask an operator for an invitation"):
         security.load_keys(where)
 
     for content in (b"", b"short", b"~" * 40, b"%" * 40, b"x" * 41):

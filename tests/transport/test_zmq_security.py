@@ -202,7 +202,7 @@ def test_executors_are_bounded(world: ZmqWorld, keys: Keys) -> None:
 
 
 def test_a_client_cannot_listen(world: ZmqWorld, keys: Keys) -> None:
-    client = msgspec.structs.replace(keys, cluster_secret=None)
+    client = msgspec.structs.replace(keys, cluster_secret=None, agents_secret=None)
     with pytest.raises(SecurityError, match=r"needs cluster.key"):
         world.listening(client)
     with pytest.raises(SecurityError, match="does not listen"):

@@ -154,6 +154,20 @@ def _secrets(view: View, match: Mapping[str, str], after: int) -> Iterator[Candi
     return ((str(place), partial(store.row, store.records[path]), 1) for place, path in rows if place > after)
 
 
+def _keys(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
+    """The admitted keys and the open invitations. Whoever cannot invite sees only its own."""
+    principal, rows = view.viewer.principal, view.cluster.keys.rows(view.now_us)
+    if not view.cluster.access.has(principal, "all"):
+        rows = (row for row in rows if (row["kind"], row["name"]) == ("user", principal))
+    places = sorted((place, row) for row in rows if (place := f"{row['key_id']} {row['source']}") > after)
+    return ((place, row.copy, 1) for place, row in places)
+
+
+def _cluster_keys(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
+    """The leader's `cluster.pub`."""
+    yield "", partial(dict, text=view.cluster.keys.files.published.text), 1
+
+
 def _recent(view: View, **match: str) -> list[Row]:
     return [_event_row(event) for event in view.journal.find(match, (), view.viewer.events)[-MAX_RECENT:]]
 
@@ -354,6 +368,8 @@ SOURCES: queries.Sources = {
     "events": (_events, _event_place),
     "audit": (_audit, _event_place),
     "secrets": (_secrets, number_place),
+    "keys": (_keys, str),
+    "cluster-keys": (_cluster_keys, str),
     "maintenance": (_maintenance, number_place),
     "quotas": (quota_rows, str),
     "resources": (listings.resources, listings.position),

@@ -213,8 +213,9 @@ class AgentFailures(TermPart):
                 ctx.send(entry.address, ShutdownFramework(self.term.number, framework_id))
         if entry.connected:
             self.history.check_reports(ctx, entry, message.reports)
-            entry.access_digest = message.access_digest
+            entry.access_digest, entry.keys_digest = message.access_digest, message.keys_digest
             entry.send_access(ctx, self.term.number, self.cluster.access)
+            entry.send_keys(ctx, self.term.number, self.cluster.keys)
         if entry.ledger is not None:
             entry.ledger.used_bytes = {(role, volume_id): used for role, volume_id, used in message.volumes}
         if message.revocable != entry.revocable and entry.connected and entry.registered:

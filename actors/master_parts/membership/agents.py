@@ -532,7 +532,8 @@ class Agents(TermPart):
         )
         if len(missing) < len(joined.missing):
             ctx.send(sender, Ping(self.term.number, connected=False))
-        entry.access_digest = self.cluster.access.digest
+        entry.access_digest, entry.keys_digest = self.cluster.access.digest, message.keys_digest
+        entry.send_keys(ctx, self.term.number, self.cluster.keys)
 
     def _repeat_kills(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
         for (framework_id, task_id), grace_ms in list(entry.kills.items()):

@@ -25,6 +25,7 @@ from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ....protocol.validation.hosts import canonical, machine_ids
 from ...access.audit_log import AuditLog
 from ...access.framework_index import FrameworkIndex
+from ...access.key_table import KeyTable
 from ...access.secret_store import SecretStore
 from ...allocator.interface import Allocator
 from ...allocator.state import state_of
@@ -113,6 +114,7 @@ class ClusterState:
         self.usages: dict[Principal, PrincipalUsage] = {}
         self.audit = AuditLog()
         self.secrets = SecretStore(tuple)
+        self.keys = KeyTable()
         self.weights: dict[Role, int] = {}
         self.quotas: dict[Role, Quota] = {}
         self.agent_at: dict[Address, AgentEntry] = {}

@@ -45,6 +45,7 @@ from ....protocol.messages.values import (
 from ....protocol.ownership import EVICTORS, may_act_for
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
+from ...access.key_table import KeyTable
 from ...actor import Context
 from ...reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
 from ...task_history import Change, brief, with_killer
@@ -224,6 +225,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     kills: dict[tuple[FrameworkId, TaskId], int] = {}
     #: identifies the access table that the agent has, or was sent last
     access_digest: str = ""
+    #: the same for the users' keys; empty: the agent takes none
+    keys_digest: str = ""
     #: another process claims this registration: (its address, since when, whether this agent answered a ping since)
     challenge: tuple[Address, int, bool] | None = None
     #: tasks that the agent came back without, until it confirms that they are missing
@@ -313,6 +316,12 @@ class AgentEntry(msgspec.Struct, eq=False):
         if self.access_digest != access.digest:
             self.access_digest = access.digest
             ctx.send(self.address, UpdateAccess(term, access.agent_table))
+
+    def send_keys(self, ctx: Context, term: Term, table: KeyTable) -> None:
+        """Send the users' keys to the agent, unless it has them."""
+        if self.keys_digest and self.keys_digest != table.for_agents.digest:
+            self.keys_digest = table.for_agents.digest
+            ctx.send(self.address, msgspec.structs.replace(table.for_agents, term=term))
 
 
 class FrameworkEntry(msgspec.Struct, eq=False):

@@ -1,44 +1,70 @@
-"""The `keys` commands, which change a master's key directory."""
+"""The `keys` commands, which list and revoke the registry's keys, and change a master's key directory."""
 
 from __future__ import annotations
 
 import asyncio
 import itertools
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 import zmq
 from msgspec.structs import replace
 
 from ....protocol.ids import Node, address, node_of
-from ....runtime.credentials import credentials
+from ....protocol.messages.access import RevokeKeys
+from ....runtime.connection import new_id
+from ....runtime.credentials import credentials, given_key_dir
 from ....transport import key_files
 from ....transport.key_ring import Handshake, KeyRing
 from ....transport.routes import Routes, relay_pass
-from ....transport.security import Keys, user_key_dir
+from ....transport.security import AGENT_SUFFIX, Keys, user_key_dir
 from ....transport.settings import TransportSettings
 from ....transport.zmq_sockets import Dialled
-from ..options import CLUSTER, Group, KeyDir, SecureConnection
-from ..output import fail
+from ...terminal.listing import listing
+from ..events import local_time
+from ..options import CLUSTER, AsJson, Group, KeyDir, SecureConnection
+from ..output import Column, fail, print_rows
 
 PROBES_AT_ONCE = 100
 MAX_LISTED = 20
 
 
+def _state(row: Mapping[str, Any]) -> str:
+    if row["source"] == "invitation":
+        return f"{row['uses_left']} may join until {local_time(row['expires_us'])}"
+    return f"joined {local_time(row['since_us'])}" if row["source"] == "joined" else "file in authorized/"
+
+
+KEYS = (
+    Column("ID", "key_id"),
+    Column("KIND", "kind"),
+    Column("NAME", "name"),
+    Column("STATE", _state),
+    Column("INVITED BY", "invited_by", optional=1),
+)
+
+
+@listing
+def list_keys(as_json: AsJson = False, cluster: SecureConnection = CLUSTER) -> None:
+    """List the keys of users and agents, and the open invitations. A user sees only its own."""
+    rows = sorted(cluster.query("keys"), key=lambda row: (row["kind"], row["name"]))
+    print_rows(rows, KEYS, as_json, "nobody has been invited; see: mesos-actor invite --help")
+
+
 def _directory(key_dir: str | Path | None) -> Path:
-    return Path(key_dir).expanduser() if key_dir else user_key_dir()
+    return given_key_dir(key_dir) or user_key_dir()
 
 
 def rotate(key_dir: KeyDir = "") -> None:
     """Make a new cluster key. The previous one stays valid until `keys retire`."""
     key_files.rotate(directory := _directory(key_dir))
-    has_agents = key_files.master_keys(directory).agents_public is not None
-    agents = "   Then copy agents.key to the agents that have their own keys.\n" if has_agents else ""
     print(
         f"{directory} has a new cluster key, and the previous one is still valid. Next:\n"
-        "1. Copy the directory to all hosts that have cluster.key, and cluster.pub to other hosts and to clients.\n"
-        f"{agents}2. Run: mesos-actor keys retire"
+        "1. Copy the directory to all hosts that have cluster.key. Those who have joined follow by themselves.\n"
+        "   Copy cluster.pub to all others, and then agents.key to the agents among them.\n"
+        "2. Run: mesos-actor keys retire"
     )
 
 
@@ -66,8 +92,8 @@ def retire(
             fail(f"{len(secrets)} secrets are not encrypted with the new key yet; try again in a moment")
     key_files.retire(directory)
     print(
-        f"the previous key is retired; copy {directory / 'cluster.pub'} to the masters, then to agents and clients, "
-        "and delete previous.key there"
+        f"the previous key is retired; copy {directory / 'cluster.pub'} to the masters, "
+        "then to those who did not join by invitation, and delete previous.key there"
     )
 
 
@@ -127,8 +153,7 @@ def agent(
     key_files.create_agent_key(own := _directory(key_dir), host, directory.expanduser())
     print(
         f"{directory} is the --key-dir for the agent on {host}; move it there. Copy {own}/authorized/{host}.agent "
-        "to the masters. After the first such key, also copy agents.key to the hosts that have cluster.key, and then "
-        "cluster.pub to all hosts and clients"
+        "to the masters"
     )
 
 
@@ -146,15 +171,29 @@ def master(
 
 
 def revoke(
-    host: Annotated[str, typer.Argument(metavar="HOST", help="As given to `keys master` or `keys agent`.")],
-    key_dir: KeyDir = "",
+    name: Annotated[str, typer.Argument(metavar="NAME", help="A user, a host, or an ID from `keys list`.")],
+    cluster: SecureConnection = CLUSTER,
 ) -> None:
-    """Withdraw the own keys of one host's master and agent."""
-    for name in key_files.revoke(own := _directory(key_dir), host):
-        if name == "cluster.pub":
-            print(f"copy {own / name} to all hosts and clients. If the key was stolen, also change the secrets")
-        else:
-            print(f"{own / name} is deleted; delete it wherever it was copied")
+    """Withdraw a user's keys and invitations, a host's keys, or one key or invitation. Open connections end."""
+    if key_files.has_own_key(own := _directory(cluster.key_dir), name):
+        for changed in key_files.revoke(own, name):
+            if changed == "cluster.pub":
+                print(f"copy {own / changed} to all hosts and clients. If the key was stolen, also change the secrets")
+            else:
+                print(f"{own / changed} is deleted; delete it wherever it was copied")
+        print("if that host has also joined by invitation, run this again")
+        return
+    named = [row for row in cluster.query("keys") if name in (row["name"], row["key_id"])]
+    files = [row for row in named if row["source"] == "file"]
+    if not files or files != named:
+        cluster.order(RevokeKeys(new_id(), name))
+        print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
+    if files:
+        file = f"authorized/{files[0]['name']}{'.pub' if files[0]['kind'] == 'user' else AGENT_SUFFIX}"
+        fail(f"a file admits {name}; delete {file} on every master, and wherever else it was copied")
 
 
-keys = Group("Rotate the cluster's key, and make keys for masters and agents.", rotate, retire, master, agent, revoke)
+keys = Group(
+    "List and revoke keys, rotate the cluster's key, and make keys for masters and agents.",
+    *(list_keys, revoke, rotate, retire, master, agent),
+)

@@ -70,6 +70,12 @@ TABLES = (
     ("WeightRecord", "weights", WEIGHTS),
 )
 UNCOUNTED_TABLES = (
+    ("KeyRecord", "keys", (Column("KEY", "key_id"), Column("USER", "user"), Column("HOST", "hostname"))),
+    (
+        "InvitationRecord",
+        "invitations",
+        (Column("INVITATION", "key_id"), Column("USER", "user"), Column("USED", "used")),
+    ),
     ("QuotaRecord", "quotas", QUOTAS),
     ("MaintenanceRecord", "maintenance", (Column("WINDOWS", lambda row: len(row["maintenance"].get("windows", ()))),)),
     ("AccessRecord", "access", (Column("ACCESS RULES", lambda row: len(row["table"].get("rules", ()))),)),
@@ -77,7 +83,7 @@ UNCOUNTED_TABLES = (
     ("SecretRecord", "secrets", (Column("SECRET", "path"), Column("SET BY", "principal"))),
     ("EventsRecord", "event_topics", (Column("TOPIC", "topic"), Column("EVENTS", lambda row: len(row["events"])))),
 )
-"""Tables whose number of records says nothing, so they are not counted."""
+"""Tables that are shown only if they have records, and are not counted."""
 
 
 def _framework_state(row: Row) -> str:

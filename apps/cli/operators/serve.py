@@ -91,7 +91,8 @@ START_OPTIONS = {
 """Option of `start` -> (the name of its value in the help, SWITCH or NUMBER; its help). daemon/config.py reads them."""
 
 
-def _parameter(option: str, value: str, text: str) -> Parameter:
+def parameter(option: str, value: str, text: str) -> Parameter:
+    """Return an entry of START_OPTIONS as a parameter for Typer."""
     kind = {SWITCH: bool, NUMBER: int | None}.get(value, str | None)
     how = typer.Option(f"--{option}", metavar=None if value in (SWITCH, NUMBER, "") else value, help=text)
     name = "role_as" if option == "as" else option.replace("-", "_")
@@ -138,7 +139,7 @@ def start(**options: Any) -> None:
     os.execv(sys.executable, [sys.executable, "-m", "mesos_actor.apps.daemon", json.dumps(given)])
 
 
-vars(start)["__signature__"] = Signature([_parameter(option, *how) for option, how in START_OPTIONS.items()])
+vars(start)["__signature__"] = Signature([parameter(option, *how) for option, how in START_OPTIONS.items()])
 
 
 def stop(
@@ -199,9 +200,9 @@ def init(
         str | None, typer.Option(metavar="NAME", help="Make and print NAME's secret for Mesos' native driver.")
     ] = None,
 ) -> None:
-    """Make the key of a new cluster; copy the directory to every master and agent.
+    """Make the key of a new cluster; copy the directory to every master. To use a cluster that exists, see `join`.
 
-    With --client, a key for one user instead: put the printed line into authorized/NAME.pub on masters and agents, and
+    With --client, a key for one user instead: put the printed line into authorized/NAME.pub on the masters, and
     the cluster's cluster.pub beside client.key. Its tasks may run as any user until `access set` gives it rights.
 
     With --http, a secret for HTTP clients instead, which replaces NAME's previous one: copy authorized/NAME.http to the
@@ -227,4 +228,4 @@ def init(
         print(create_client_key(directory))
         return
     create_cluster_key(directory)
-    print(f"a new cluster key is in {directory}; copy the directory to every master and agent, readable by you alone")
+    print(f"a new cluster key is in {directory}; copy the directory to every master, readable by you alone")

@@ -46,7 +46,11 @@ def quick_options(words: Sequence[str], environ: Mapping[str, str]) -> Connectio
     """Return the connection if the words after `status` and the environment set only --masters and --key-dir. Such a
     command needs no parser, whose import takes a fifth of its time."""
     options = dict(zip(words[::2], words[1::2], strict=False))
-    variables = {name for name in environ if "MESOS_ACTOR_" in name} - {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR"}
+    variables = {name for name in environ if "MESOS_ACTOR_" in name} - {
+        "MESOS_ACTOR_MASTERS",
+        "MESOS_ACTOR_KEY_DIR",
+        "MESOS_ACTOR_CONTEXT",
+    }
     if len(words) % 2 or variables or set(words[::2]) - {"--masters", "--key-dir"}:
         return None
     return Connection(options.get("--masters", ""), options.get("--key-dir", ""))

@@ -28,12 +28,11 @@ from ....protocol.messages.values import Command, ExecutorInfo
 from ....protocol.resources.bundle import Resources
 from ....protocol.validation.secrets import secrets_error
 from ....runtime.config_values import name_of
-from ....runtime.credentials import Masters, credentials, given_key_dir
+from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import run
 from ....transport.lane import LaneDialer
 from ....transport.routes import Routes, relay_pass
-from ....transport.security import user_key_dir
 from ..lane import MAX_FRAME_BYTES
 from .content import CallContent
 from .framework import CallableFramework
@@ -101,7 +100,7 @@ class ClusterExecutor(Executor):
             (sys.version_info[0], sys.version_info[1]),
             slots,
             masters=",".join(map(name_of, addresses)),
-            key_dir="" if insecure else str((given_key_dir(key_dir) or user_key_dir()).absolute()),
+            key_dir=str(keys.directory.absolute()) if keys and keys.directory else "",
             lane_key=dialer.key if dialer else "",
             lane_ports=(ports.start, ports.stop, ports.step),
         )

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING
 
 from ....protocol.errors import ConfigError, SecurityError
 from ....protocol.ids import Principal
+from ....protocol.keys import PRINCIPAL_NAME
 from ....transport.security import ANONYMOUS, CLUSTER, RESERVED_PRINCIPALS
 
 if TYPE_CHECKING:
@@ -34,7 +35,6 @@ SASL_SUFFIX = ".sasl"
 SECRET_BYTES = 32
 MAX_DIGEST_BYTES = 256
 NOBODY = Principal("")
-NAME = re.compile(r"\w[\w.@-]{0,199}", re.ASCII)
 NAME_ADVICE = "use letters, digits and . _ @ -, and neither 'local' nor 'anonymous'"
 PROXY_HEADERS = frozenset({"forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-real-ip"})
 """Headers which show that the connection's source address is a proxy's and not the client's."""
@@ -144,7 +144,7 @@ def _secret_in(authorization: str) -> str:
 
 
 def _is_principal(name: str) -> bool:
-    return NAME.fullmatch(name) is not None and (name == CLUSTER or name not in RESERVED_PRINCIPALS)
+    return PRINCIPAL_NAME.fullmatch(name) is not None and (name == CLUSTER or name not in RESERVED_PRINCIPALS)
 
 
 def _digest(secret: str) -> bytes:

@@ -14,6 +14,8 @@ import typer
 from mesos_actor.apps.cli.app import GROUPS, application, run
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit, exit_of_error, exit_of_task
 from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, Unavailable
+from mesos_actor.transport.invitations import Token
+from mesos_actor.transport.security import stand_in_keys
 
 ARGUMENTS: dict[str, tuple[str, ...]] = {
     "access set": ("ann", "--roles", "eng"),
@@ -39,6 +41,9 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "endpoints": ("name",),
     "exec": ("task", "true"),
     "gone": ("agent",),
+    "invite user": ("name",),
+    "join": (str(Token.new("ann", stand_in_keys(Path()), ["h"])),),
+    "keys revoke": ("name",),
     "kill": ("task",),
     "logs": ("task",),
     "masters transfer": (),
@@ -83,7 +88,7 @@ def test_a_cluster_that_is_away_is_told_apart_from_a_failure(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(b"value")) if command == "secret set" else sys.stdin)
-    for preparation in (["init"], *[["keys", "rotate"]] * (command == "keys retire")):
+    for preparation in (*[["init"]] * (command != "join"), *[["keys", "rotate"]] * (command == "keys retire")):
         with pytest.raises(SystemExit):
             run([*preparation, "--key-dir", str(tmp_path / "keys")])
     capfd.readouterr()

@@ -334,7 +334,7 @@ def test_keys_that_are_not_there(cli, tmp_path: Path) -> None:  # type: ignore[n
     ended = cli("status", "--key-dir", str(tmp_path / "none"))
 
     assert (ended.status, ended.out) == (1, ""), ended
-    assert f"run `mesos-actor init --key-dir {tmp_path / 'none'}`" in ended.err
+    assert f"no key in {tmp_path / 'none'}: ask an operator for an invitation" in ended.err
 
 
 def test_init_makes_a_key_once(cli, tmp_path: Path) -> None:  # type: ignore[no-untyped-def]

@@ -20,7 +20,7 @@ AGENT: dict[str, object] = {"as": "agent", "initialize": None, "isolation": "pro
     [
         ({}, "", ""),
         ({"initialize": None}, "registry", "there is no registry in this work directory"),
-        ({"key_dir": "/nowhere"}, "keys", "does not exist"),
+        ({"key_dir": "/nowhere"}, "keys", "there is no key in /nowhere"),
         ({"bind": "192.0.2.1"}, "port", "cannot listen on 192.0.2.1"),
         (AGENT | {"http": True, "port": 5051}, "agent_http_port", "is also the agent's HTTP port"),
         ({"work_dir": "/dev/null/x"}, "work_dir", "cannot write in /dev/null"),

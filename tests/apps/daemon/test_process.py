@@ -25,7 +25,7 @@ from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.runtime.store import SqliteStore, is_unused
 from mesos_actor.runtime.work_directory import STORE_FILE
-from mesos_actor.transport.security import create_cluster_key
+from mesos_actor.transport.security import create_cluster_key, user_key
 
 
 def test_systemd_is_told_and_child_processes_are_not(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -55,6 +55,7 @@ def host(tmp_path: Path, **options: object) -> Daemon:
 
 
 def agent(tmp_path: Path) -> Daemon:
+    user_key()
     return host(tmp_path, masters="127.0.0.1:5050", role_as="agent", isolation="process")
 
 

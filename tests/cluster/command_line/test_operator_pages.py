@@ -36,6 +36,7 @@ ELSEWHERE = (
     "start --http on --containerizers docker",  # needs Docker Engine
     "keys rotate",  # needs a restart of every process: test_key_rotation.py
     "keys retire",
+    "join TOKEN",  # test_invitations.py
 )
 """The beginnings of commands of which only the options are checked here."""
 LAST = ("teardown ID", "gone AGENT", "access set prometheus --rights view")

@@ -1,0 +1,140 @@
+"""The leader's part in invitations: it stores them, registers the keys of those who join, and tells the agents."""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+
+from ...protocol.ids import Address
+from ...protocol.keys import UNKNOWN_INVITATION, invitation_error, key_id, redemption_error
+from ...protocol.messages.access import Invite, Join, PublishedKeys, RevokeKeys
+from ...protocol.messages.registry import (
+    AddInvitation,
+    Committed,
+    InvitationRecord,
+    KeyRecord,
+    RedeemInvitation,
+    RemoveKeys,
+)
+from ...protocol.messages.scheduler import OperationResult
+from ...protocol.ownership import INVITED_PRINCIPAL
+from ...protocol.senders import Sender
+from ..actor import Context, handles
+from ..composition import after_commit, recovers
+from ..master_parts.registry_client import Operation, RegistryClient, request_of
+from ..master_parts.tables.term_tables import TermPart, TermTables
+from .authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
+from .key_table import KeyFiles
+
+NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
+
+
+class Invitations(TermPart):
+    """Keeps `cluster.keys` equal to the registry's records."""
+
+    def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+        super().__init__(tables)
+        self.table = tables.cluster.keys
+        self.registry = registry
+
+    @recovers(KeyRecord)
+    def recover_key(self, _ctx: Context, record: KeyRecord) -> None:
+        self.table.put(record)
+
+    @recovers(InvitationRecord)
+    def recover_invitation(self, _ctx: Context, record: InvitationRecord) -> None:
+        self.table.put(record)
+
+    def use_files(self, ctx: Context, files: KeyFiles) -> None:
+        """Follow this master's key directory."""
+        self.table.use_files(files)
+        self._tell_agents(ctx)
+
+    def _tell_agents(self, ctx: Context) -> None:
+        connected = [agent for agent in self.cluster.agents.values() if agent.connected]
+        for agent in connected[: MAX_PUSHED_BYTES // len(msgspec.msgpack.encode(self.table.for_agents))]:
+            agent.send_keys(ctx, self.term.number, self.table)
+
+    def _propose(
+        self,
+        ctx: Context,
+        sender: Address,
+        message: Invite | Join | RevokeKeys,
+        command: AddInvitation | RedeemInvitation | RemoveKeys,
+    ) -> None:
+        # Without the id, a delayed duplicate could bring back what was revoked, or revoke what came later.
+        request_id = f"{ctx.principal} {type(message).__name__} {message.operation_id}" if message.operation_id else ""
+        self.registry.propose(ctx, (ctx.principal, message), command, request_of(ctx, sender, message), request_id)
+
+    @handles(Invite, sender=Sender.OPERATOR)
+    def on_invite(self, ctx: Context, sender: Address, message: Invite) -> None:
+        if problem := invitation_error(message.user, message.uses, message.valid_ms) or self._agents_error(
+            message.user
+        ):
+            self.replies.refuse(ctx, sender, message, "invalid", problem)
+            return
+        expires_us = ctx.now_us + message.valid_ms * 1_000
+        command = AddInvitation(message.public, message.user, message.uses, expires_us, ctx.principal, ctx.now_us)
+        self._propose(ctx, sender, message, command)
+
+    def _agents_error(self, user: str) -> str | None:
+        published = self.table.files.published
+        return NO_AGENTS_KEY if not user and published.text and not published.agents_secret else None
+
+    @after_commit(AddInvitation)
+    def invited(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        self._take(committed)
+        self.registry.answer_done(ctx, operation)
+
+    def _take(self, committed: Committed) -> None:
+        for record in committed.records:
+            if isinstance(record, KeyRecord | InvitationRecord):
+                self.table.put(record)
+
+    @handles(Join, sender=Sender.ANYBODY)
+    def on_join(self, ctx: Context, sender: Address, message: Join) -> None:
+        """Only a request that may succeed reaches the registry, so a spent token writes nothing. The registry decides
+        between those that race."""
+        name = ctx.principal.removeprefix(INVITED_PRINCIPAL)
+        invitation = self.table.invitations.get(name) if name != ctx.principal else None
+        known = self.table.keys.get(key_id(message.public))
+        if invitation is None:
+            self.replies.refuse(ctx, sender, message, "invalid", UNKNOWN_INVITATION)
+        elif known is not None and known.invitation_id == name:  # the first answer was lost
+            self._welcome(ctx, sender, message, known)
+        elif problem := redemption_error(invitation, ctx.now_us) or self._agents_error(invitation.user):
+            self.replies.refuse(ctx, sender, message, "invalid", problem)
+        elif not message.public:
+            ctx.send(sender, OperationResult(message.operation_id, True))
+        else:
+            hostname = re.sub(r"[^A-Za-z0-9._-]", "_", message.hostname[:MAX_NAME_CHARS])
+            self._propose(ctx, sender, message, RedeemInvitation(name, message.public, hostname, ctx.now_us))
+
+    @after_commit(RedeemInvitation)
+    def joined(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        self._take(committed)
+        key = next((one for one in committed.records if isinstance(one, KeyRecord)), None)
+        if key is None:  # a repeated request, whose key has been revoked since
+            self.registry.answer_refused(ctx, operation, "invalid", UNKNOWN_INVITATION)
+            return
+        ctx.log("key_joined", key=key.key_id, user=key.user, hostname=key.hostname, invited_by=key.invited_by)
+        if key.user:
+            self._tell_agents(ctx)
+        for request in operation.requests:
+            assert isinstance(request.message, Join)
+            self._welcome(ctx, request.sender, request.message, key)
+
+    def _welcome(self, ctx: Context, to: Address, message: Join, key: KeyRecord) -> None:
+        published = self.table.files.published
+        data = msgspec.msgpack.encode(PublishedKeys(published.text) if key.user else published)
+        ctx.send(to, OperationResult(message.operation_id, True, data=data))
+
+    @handles(RevokeKeys, sender=Sender.OPERATOR)
+    def on_revoke_keys(self, ctx: Context, sender: Address, message: RevokeKeys) -> None:
+        self._propose(ctx, sender, message, RemoveKeys(message.name))
+
+    @after_commit(RemoveKeys)
+    def revoked(self, ctx: Context, operation: Operation, _committed: Committed) -> None:
+        self._tell_agents(ctx)
+        self.registry.answer_done(ctx, operation)

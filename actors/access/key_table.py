@@ -1,0 +1,80 @@
+"""The leader's table of the keys that the cluster admits: the registry's, and those of its own key directory."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from typing import Any, NamedTuple
+
+import msgspec
+
+from ...protocol.ids import Principal, Term
+from ...protocol.keys import key_id
+from ...protocol.messages.access import PublishedKeys
+from ...protocol.messages.agents import UpdateKeys
+from ...protocol.messages.registry import InvitationRecord, KeyRecord
+from ...protocol.ownership import AGENT_PRINCIPAL
+
+
+class KeyFiles(NamedTuple):
+    """What a master's key directory holds for others."""
+
+    published: PublishedKeys = PublishedKeys()
+    authorized: Mapping[bytes, Principal] = {}
+
+
+class KeyTable:
+    """Both kinds of records are kept by their `key_id`."""
+
+    def __init__(self) -> None:
+        self.keys: dict[str, KeyRecord] = {}
+        self.invitations: dict[str, InvitationRecord] = {}
+        self.files = KeyFiles()
+
+    def put(self, record: KeyRecord | InvitationRecord) -> None:
+        if isinstance(record, InvitationRecord):
+            self.invitations[record.key_id] = record
+            return
+        self.keys[record.key_id] = record
+        if record.user:
+            self._changed()
+
+    def drop(self, name: str) -> None:
+        """Forget the key or the invitation with this id."""
+        self.invitations.pop(name, None)
+        if (record := self.keys.pop(name, None)) is not None and record.user:
+            self._changed()
+
+    def use_files(self, files: KeyFiles) -> None:
+        self.files = files
+        self._changed()
+
+    def _changed(self) -> None:
+        vars(self).pop("for_agents", None)
+
+    @cached_property
+    def for_agents(self) -> UpdateKeys:
+        """What agents must know, without a term. Agents do not admit each other."""
+        clients = {one.public: Principal(one.user) for one in self.keys.values() if one.user}
+        files = self.files.authorized.items()
+        clients |= {public.decode(): name for public, name in files if not name.startswith(AGENT_PRINCIPAL)}
+        content = tuple(sorted(clients.items())), self.files.published
+        return UpdateKeys(
+            Term(0), hashlib.blake2b(msgspec.msgpack.encode(content), digest_size=8).hexdigest(), *content
+        )
+
+    def rows(self, now_us: int) -> Iterator[dict[str, Any]]:
+        """The rows of the query `keys`. Invitations that admit nobody any more are left out."""
+        records: list[KeyRecord | InvitationRecord] = [*self.keys.values(), *self.invitations.values()]
+        for one in records:
+            row = {"key_id": one.key_id, "kind": "user" if one.user else "agent", "invited_by": one.invited_by}
+            if isinstance(one, KeyRecord):
+                yield row | {"name": one.user or one.hostname, "source": "joined", "since_us": one.since_us}
+            elif one.used < one.uses and now_us < one.expires_us:
+                left = {"uses_left": one.uses - one.used, "expires_us": one.expires_us}
+                yield row | {"name": one.user, "source": "invitation", **left}
+        for public, principal in self.files.authorized.items():
+            name = principal.removeprefix(AGENT_PRINCIPAL)
+            kind = "user" if name == principal else "agent"
+            yield {"key_id": key_id(public.decode()), "kind": kind, "invited_by": "", "name": name, "source": "file"}

@@ -1,0 +1,55 @@
+"""The `context` commands, which choose among the clusters that this user has joined."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from typing import Annotated
+
+import typer
+
+from ...runtime import credentials
+from ...runtime.config_values import name_of
+from ...runtime.credentials import CONTEXT_VARIABLE, DEFAULT_MASTERS, LOCAL_CONTEXT
+from .options import AsJson, Group
+from .output import Column, fail, print_rows
+
+Name = Annotated[str, typer.Argument(metavar="NAME", help="A name from `context list`.")]
+CONTEXTS = (
+    Column("NAME", "name"),
+    Column("CURRENT", lambda row: "yes" if row["current"] else ""),
+    Column("MASTERS", "masters"),
+)
+
+
+def list_contexts(as_json: AsJson = False) -> None:
+    """List the clusters that this user has joined. `local` is the cluster of a plain `start`."""
+    current, rows = credentials.given_key_dir(None) or credentials.context_dir(LOCAL_CONTEXT), []
+    for name in credentials.context_names():
+        directory = credentials.context_dir(name)
+        masters = ",".join(map(name_of, credentials.stored_masters(directory))) or DEFAULT_MASTERS
+        rows.append({"name": name, "current": directory == current, "masters": masters, "key_dir": str(directory)})
+    print_rows(rows, CONTEXTS, as_json, "")
+
+
+def use(name: Name) -> None:
+    """Send commands and Python programs to this cluster from now on."""
+    credentials.use_context(name)
+    print(f"the current context is {name}")
+    for variable in (CONTEXT_VARIABLE, "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_MASTERS"):
+        if os.environ.get(variable):
+            print(f"but {variable} is set, and comes first; unset it")
+
+
+def remove(name: Name) -> None:
+    """Delete a context with its key. Only a new invitation brings it back."""
+    if name == LOCAL_CONTEXT:
+        fail(f"{name} holds the key of this host's own cluster, and stays")
+    directory = credentials.existing_context(name)
+    if credentials.current_context() == name:
+        credentials.use_context(LOCAL_CONTEXT)
+    shutil.rmtree(directory)
+    print(f"{name} is removed; the current context is {credentials.current_context()}")
+
+
+context = Group("List the clusters that you have joined, and choose one.", list_contexts, use, remove)

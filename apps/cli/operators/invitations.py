@@ -1,0 +1,226 @@
+"""The commands `invite` and `join`."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import subprocess
+import sys
+import tomllib
+from collections.abc import Mapping
+from inspect import Parameter, Signature
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+import typer
+
+from ....protocol.errors import InvalidInput, Unanswered
+from ....protocol.keys import MAX_USES, UNKNOWN_INVITATION
+from ....protocol.messages.access import Invite, Join, PublishedKeys
+from ....protocol.validation.network import is_loopback
+from ....runtime import credentials
+from ....runtime.client import Client, new_id
+from ....runtime.config_values import host_and_port, master_addresses, name_of
+from ....runtime.work_directory import check_use
+from ....transport.invitations import Joining, Token
+from ...daemon.config import AGENT_KEYS, load_config
+from .. import contexts
+from ..options import CLUSTER, Group, SecureConnection, Timeout, number_option, seconds_option
+from ..output import fail
+from . import serve
+
+Uses = Annotated[int, number_option("How many hosts may join with it.", 1, MAX_USES)]
+Expires = Annotated[float, seconds_option("How long it is valid.", 1)]
+
+UNIT = "mesos-actor-agent.service"
+UNIT_FILES = (Path("/etc/systemd/system", UNIT), Path("/lib/systemd/system", UNIT))
+UNIT_CONFIG = Path("/etc/mesos-actor/agent.toml")
+TASKS_CGROUP = "/sys/fs/cgroup/system.slice/mesos-actor-tasks.service"
+AGENT_OPTIONS = "work-dir port bind advertise hostname resources attributes isolation cgroup-root config"
+"""The options of `start` that `join` passes on. The others can be in the file of --config, or in variables."""
+
+
+def agent(uses: Uses = 1, expires: Expires = "1h", cluster: SecureConnection = CLUSTER) -> None:  # type: ignore[assignment]
+    """Print the command that makes a host an agent of this cluster."""
+    _invite("", uses, expires, cluster)
+
+
+def user(
+    name: Annotated[str, typer.Argument(metavar="NAME", help="The user's principal.")],
+    uses: Uses = 1,
+    expires: Expires = "1d",  # type: ignore[assignment]
+    cluster: SecureConnection = CLUSTER,
+) -> None:
+    """Print the command that gives a user a key for this cluster."""
+    if not name:
+        fail("NAME is empty; give the user's name")
+    _invite(name, uses, expires, cluster)
+
+
+def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection) -> None:
+    async def ask(client: Client) -> Token:
+        assert client.keys is not None
+        known = [name_of(one) for one in client.masters]
+        # Behind NAT, a master does not know the address at which it is reached, so the operator's comes first.
+        masters = _for_others(known) or _for_others([name_of(await client.leader())]) or known
+        token = Token.new(name, client.keys, masters)
+        await client.order(Invite(new_id(), token.keys.public.decode(), name, uses, round(valid_s * 1_000)))
+        return token
+
+    token = cluster.call(ask)
+    where = f"Send this to {name}" if name else "Run this on the new host"
+    if not _for_others(token.masters.split(",")):
+        where = "This cluster listens on loopback, so this works only on this host"
+    times = "once" if uses == 1 else f"{uses} times"
+    print(f"{where}. Keep it secret: whoever has it can join {times} until it expires.", file=sys.stderr, flush=True)
+    print(f"mesos-actor join {token}")
+
+
+def _for_others(masters: list[str]) -> list[str]:
+    return [one for one in masters if one and not is_loopback(host_and_port("masters", one)[0])]
+
+
+invite = Group("Print a command with which an agent or a user joins this cluster.", agent, user)
+
+
+def join(token: str, context: str, no_start: bool, timeout_s: float, **options: Any) -> None:
+    """Join a cluster with the token that `invite` printed: make a key, register it, and store the masters' addresses.
+
+    A user gets a context, which becomes the current one. An agent is started: as a service if root runs this and the
+    systemd unit is installed, otherwise in the foreground. If anything fails, the same command can be run again.
+    """
+    parsed = Token.parse(token)
+    masters = options.pop("masters") or os.environ.get("MESOS_ACTOR_MASTERS") or parsed.masters
+    given = {name: value for name, value in options.items() if value is not None}
+    if not parsed.user:
+        if context:
+            fail("--context is for users, and this token invites an agent; leave it out")
+        _join_as_agent(parsed, masters, given, timeout_s, no_start)
+    elif extra := [*(name for name in given if name != "key_dir"), *["no_start"] * no_start]:
+        fail(f"--{extra[0].replace('_', '-')} is for agents, and this token invites a user; leave it out")
+    elif context and given:
+        fail("--context and --key-dir both say where the key goes; give one of them")
+    else:
+        _join_as_user(parsed, masters, given.get("key_dir"), context, timeout_s)
+
+
+def _keyword(name: str, annotation: object, default: object) -> Parameter:
+    return Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+
+
+vars(join)["__signature__"] = Signature(
+    [
+        _keyword("token", Annotated[str, typer.Argument(metavar="TOKEN")], Parameter.empty),
+        _keyword("context", Annotated[str, typer.Option(metavar="NAME", help="Without it: USER@MASTER.")], ""),
+        _keyword("no_start", Annotated[bool, typer.Option("--no-start", help="Leave the agent to `start`.")], False),
+        serve.parameter("masters", "HOST:PORT[,…]", "Where this host reaches the masters, if not as in the token."),
+        serve.parameter("key-dir", "DIR", "Keep the key here, not in a context or in the agent's work directory."),
+        _keyword("timeout_s", Timeout, 10.0),
+        *(serve.parameter(option, *serve.START_OPTIONS[option]) for option in AGENT_OPTIONS.split()),
+    ]
+)
+
+
+def _join_as_user(token: Token, masters: str, key_dir: str | None, context: str, timeout_s: float) -> None:
+    if not context and (key_dir := key_dir or os.environ.get("MESOS_ACTOR_KEY_DIR")):
+        _redeem(token, masters, Path(key_dir).expanduser(), timeout_s)
+        print(f"joined as {token.user}; the key and the masters' addresses are in {key_dir}")
+        return
+    host, port = host_and_port("masters", token.masters.split(",")[0])
+    context = context or f"{token.user}@{host}" + f":{port}" * (port != 5050)
+    if context == credentials.LOCAL_CONTEXT:
+        fail(f"{context} is the context of this host's own cluster; choose another name")
+    _redeem(token, masters, credentials.context_dir(context), timeout_s)
+    print(f"joined as {token.user}; try: mesos-actor run -- echo hello")
+    contexts.use(context)
+
+
+def _join_as_agent(token: Token, masters: str, given: dict[str, Any], timeout_s: float, no_start: bool) -> None:
+    is_service = not no_start and "config" not in given and _has_unit()
+    has_file = is_service and UNIT_CONFIG.exists()
+    config = load_config({**given, "as": "agent"}, file=UNIT_CONFIG if has_file else None)
+    if is_service:  # it does not get our variables
+        given |= {name: str(getattr(config, name)) for name in ("work_dir", "key_dir") if name in config.sources}
+    if has_file and (other := sorted(given.keys() - dict(given.items() & _unit_settings().items()).keys())):
+        fail(f"the service takes its settings from {UNIT_CONFIG}; write {other[0]} there instead")
+    if no_start and (unused := sorted(given.keys() - {"work_dir", "key_dir", "config"})):
+        fail(f"--{unused[0].replace('_', '-')} does nothing with --no-start; give it to `mesos-actor start`")
+    check_use(config.work_dir, "agent")
+    _redeem(token, masters, directory := config.key_dir or config.work_dir / AGENT_KEYS, timeout_s)
+    print(f"joined as an agent; the key and the masters' addresses are in {directory}")
+    if is_service:
+        _start_service(None if has_file else given)
+    elif not no_start:
+        serve.start(**given, role_as="agent", check=False, ready_file=None)
+
+
+def _has_unit() -> bool:
+    return os.geteuid() == 0 and Path("/run/systemd/system").is_dir() and any(map(Path.exists, UNIT_FILES))
+
+
+def _unit_settings() -> dict[str, Any]:
+    """The service's settings that an option could give too."""
+    return {name: one for name, one in tomllib.loads(UNIT_CONFIG.read_text()).items() if isinstance(one, str | int)}
+
+
+def _start_service(settings: dict[str, Any] | None) -> None:
+    """Enable and start the unit, after writing its file unless `settings` is None."""
+    import tomli_w
+
+    if settings is not None:
+        cgroup = {} if settings.get("isolation") == "process" else {"cgroup_root": TASKS_CGROUP}
+        UNIT_CONFIG.parent.mkdir(exist_ok=True)
+        UNIT_CONFIG.write_text(tomli_w.dumps(cgroup | settings))
+    for verb in ("enable", "restart"):
+        if subprocess.run(["systemctl", "--quiet", verb, UNIT], check=False).returncode:
+            fail(f"{UNIT} does not start; see `journalctl -u {UNIT}`, and correct {UNIT_CONFIG}")
+    print(f"{UNIT} runs, now and after every boot; its settings are in {UNIT_CONFIG}")
+
+
+class _Invited(Client):
+    """A client with an invitation's key."""
+
+    trouble = ""
+
+    def _on_report(self, event: str, fields: Mapping[str, object]) -> None:
+        if event == "refused.by-peer":
+            self.trouble = UNKNOWN_INVITATION
+        elif event == "handshakes_failed" and not self.trouble:
+            where = str(fields["node"]).removeprefix("tcp://")
+            self.trouble = (
+                f"{where} is no master of the token's cluster; correct --masters, or ask for a new invitation"
+            )
+
+    async def join(self, public: str) -> bytes:
+        """Send Join, and return the answer's data. Raises InvalidInput if it is refused, Unanswered."""
+        try:
+            return (await self.order(Join(new_id(), public, socket.gethostname()))).data
+        except Unanswered:
+            if self._heard_follower:
+                raise Unanswered("the masters have no leader; run this again once a majority of them is up") from None
+            where = ", ".join(map(name_of, self.masters))
+            silent = f"no master answers at {where}; check the network and run this again, or name one with --masters"
+            raise Unanswered(self.trouble or silent) from None
+
+
+def _redeem(token: Token, masters: str, directory: Path, timeout_s: float) -> None:
+    """Register a key and fill `directory`. Nothing is written before the cluster has said that the token is valid."""
+    joining, addresses = Joining(token, directory), master_addresses(masters)
+
+    async def ask() -> bytes:
+        client = _Invited(addresses, token.keys, timeout_s)
+        async with client:
+            if not (public := joining.earlier_key()):
+                await client.join("")
+                public = joining.new_key()
+            return await client.join(public)
+
+    try:
+        published = msgspec.msgpack.decode(asyncio.run(ask()), type=PublishedKeys)
+    except InvalidInput:
+        joining.abandon()
+        raise
+    credentials.store_masters(directory, addresses)
+    joining.complete(published)

@@ -1,0 +1,42 @@
+"""The agent's port `keys`: admits the users that the leader names, and lets a joined agent follow a rotation."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+
+from ...protocol.errors import SecurityError
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.agents import UpdateKeys
+from ...protocol.messages.base import Message
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender, may_send
+from ...transport.invitations import has_joined, store_published
+from ...transport.zmq import ZmqTransport
+
+ACCEPTS: Mapping[type[Message], Sender] = {UpdateKeys: Sender.PORT}
+
+
+class KeysPort:
+    """`transport` may be called once the runtime has started, and has keys."""
+
+    def __init__(self, transport: Callable[[], ZmqTransport]) -> None:
+        self._transport = transport
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if not (may_send(ACCEPTS, principal, message) and isinstance(message, UpdateKeys)):
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+            return
+        keys, authenticator = self._transport().keys, self._transport().authenticator
+        assert keys is not None and authenticator is not None
+        authenticator.use_registered({public.encode(): name for public, name in message.clients})
+        if keys.directory is not None and has_joined(keys.directory):
+            try:
+                store_published(keys.directory, message.published)
+            except SecurityError as error:
+                self._outlet.log("keys_not_stored", "error", text=f"{error}; mend that, and restart the agent")
+
+    def close(self) -> None:
+        """Nothing is open."""

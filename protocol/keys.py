@@ -1,0 +1,55 @@
+"""The rules of invitations, and the principals of the keys that the registry holds.
+
+An invitation is a key too. Its holder connects as `invited:ID`, and may only ask to register a key of its own.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import re
+
+from .ids import Principal
+from .messages.registry import InvitationRecord, KeyRecord
+from .ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, TRUSTED
+
+MAX_USES = 100_000
+MAX_VALID_MS = 366 * 86_400_000
+PRINCIPAL_NAME = re.compile(r"\w[\w.@-]{0,199}", re.ASCII)
+PUBLIC_KEY = re.compile(r"[0-9a-zA-Z.\-:+=^!/*?&<>()\[\]{}@%$#]{40}")
+"""Z85 (ZeroMQ's RFC 32)."""
+ASK_FOR_ANOTHER = "ask an operator for a new one"
+UNKNOWN_INVITATION = (
+    f"The cluster does not know this invitation: it was revoked, or expired long ago; {ASK_FOR_ANOTHER}"
+)
+
+
+def key_id(public: str) -> str:
+    """Return the 16 hex digits that name a public key."""
+    return hashlib.blake2b(public.encode(), digest_size=8).hexdigest()
+
+
+def principal_of(record: KeyRecord | InvitationRecord) -> Principal:
+    """Return the principal that the holder of the record's key connects as."""
+    if isinstance(record, InvitationRecord):
+        return Principal(INVITED_PRINCIPAL + record.key_id)
+    return Principal(record.user or f"{AGENT_PRINCIPAL}{record.hostname}/{record.key_id}")
+
+
+def invitation_error(user: str, uses: int, valid_ms: int) -> str | None:
+    """Why there can be no such invitation, or None. An empty `user` stands for agents."""
+    if user and (not PRINCIPAL_NAME.fullmatch(user) or user in TRUSTED):
+        reserved = ", ".join(sorted(TRUSTED))
+        return f"{user!r} cannot be a user's name; use letters, digits and . _ @ -, and none of {reserved}"
+    if not 0 < uses <= MAX_USES:
+        return f"uses: {uses} is not from 1 to {MAX_USES}"
+    if not 0 < valid_ms <= MAX_VALID_MS:
+        return f"An invitation lasts at most {MAX_VALID_MS // 86_400_000} days; give a shorter time"
+    return None
+
+
+def redemption_error(invitation: InvitationRecord, now_us: int) -> str | None:
+    """Why the invitation admits no further key, or None."""
+    if invitation.used >= invitation.uses:
+        often = "already" if invitation.uses == 1 else f"all {invitation.uses} times"
+        return f"This invitation has been used {often}; {ASK_FOR_ANOTHER}"
+    return f"This invitation has expired; {ASK_FOR_ANOTHER}" if now_us >= invitation.expires_us else None

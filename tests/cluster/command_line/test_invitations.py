@@ -1,0 +1,66 @@
+"""`invite`, `join`, `keys` and `context`, with a real master and a real agent."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.transport.security import create_client_key, load_keys
+from tests.cluster.real_cluster import RESOURCES, Cluster, Ended, until
+
+UNSET = {"MESOS_ACTOR_KEY_DIR": "", "MESOS_ACTOR_MASTERS": ""}
+
+
+def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest) -> None:
+    cluster = Cluster(tmp_path / "cluster", Path(shutil.copytree(cluster_keys, tmp_path / "keys")))
+    request.addfinalizer(cluster.end)
+    master, work_dir = cluster.start_master(), tmp_path / "agent"
+
+    def laptop(*arguments: str) -> Ended:
+        return cluster.cli(*arguments, env=UNSET)
+
+    def file_of_task(*options: str) -> Ended:
+        return laptop("files", "cat", "t", "stdout", "--timeout", "1s", *options)
+
+    assert "invitation" in laptop("status", "--masters", cluster.masters, "--timeout", "0.5s").err
+    assert not list(cluster.home.iterdir())
+    command = cluster.ok("invite", "agent").split()[1:]
+    agent = cluster.spawn(*command, "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
+    command = cluster.ok("invite", "user", "ann").split()[1:]
+    assert [laptop(*command).status, laptop(*command).status] == [0, 0]
+    assert "used already" in laptop(*command, "--context", "second").err
+    assert "second" not in laptop("context", "list").out
+    assert cluster.spawn("run", "--name", "t", "--", "echo", "hello", env=UNSET).ended().out == "hello\n"
+    files = b"".join(path.read_bytes() for one in (work_dir, cluster.home) for path in one.rglob("*.key"))
+    assert load_keys(cluster.key_dir).secret not in files
+
+    (cluster.key_dir / "authorized/bob.pub").write_text(create_client_key(bob := tmp_path / "bob"))
+    shutil.copy(cluster.key_dir / "cluster.pub", bob)
+    as_bob = ("run", "--masters", cluster.masters, "--key-dir", str(bob), "--", "echo", "hello")
+    assert cluster.spawn(*as_bob).ended().out == "hello\n"
+    assert {(row["name"], row["source"]) for row in cluster.json("keys", "list") if row["kind"] == "user"} == {
+        ("ann", "joined"),
+        ("bob", "file"),
+    }
+
+    cluster.ok("keys", "rotate")
+    rotated, (ann,) = load_keys(cluster.key_dir), cluster.home.rglob("client.key")
+    until(lambda: load_keys(work_dir / "agent-keys").server_public == rotated.public, "the agent follows")
+    os.utime(ann.with_name("cluster.pub"), (0, 0))
+    assert laptop("status").status == 0 and load_keys(ann.parent).server_public == rotated.public
+    until(lambda: cluster.cli("keys", "retire").status == 0, "the agent has read its new files")
+    agent.stop()
+    again = cluster.start("again", "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
+    until(lambda: file_of_task().out == "hello\n", "a plain start finds key and masters")
+
+    unused = cluster.ok("invite", "user", "ann").split()[1:]
+    cluster.ok("keys", "revoke", "ann")
+    assert "revoked" in laptop("status", "--timeout", "0.5s").err
+    assert "revoked" in laptop(*unused, "--timeout", "0.5s").err
+    assert "no master of the token's cluster" in laptop(*command, "--timeout", "0.5s").err  # it names the retired key
+    cluster.ok("keys", "revoke", next(row["key_id"] for row in cluster.json("keys", "list") if row["kind"] == "agent"))
+    until(lambda: not cluster.rows("agents", state="active"), "the agent is cut off")
+    assert master.is_alive() and again.is_alive()

@@ -41,12 +41,13 @@ class EndpointList(msgspec.Struct, frozen=True):
 
     def updated(self, rows: Sequence[Mapping[str, Any]]) -> EndpointList:
         """Return the list after a query that gave `rows`. Endpoints on recovering agents stay, so that a change of
-        leader does not empty the list."""
+        leader does not empty the list. So do those on agents that were lost with nearly all others."""
         start = max((at for at, row in enumerate(rows) if row["kind"] == "service"), default=None)
         if start is None:
             return EndpointList()
         recovering = set(rows[start]["recovering_agents"])
-        kept = [one for one in self.endpoints if one.agent_id in recovering]
+        unknown = recovering.union(rows[start].get("lost_agents", ()))
+        kept = [one for one in self.endpoints if one.agent_id in unknown]
         listed = msgspec.convert(rows[start + 1 :], list[Endpoint])
         by_task = {(one.framework_id, one.task_id): one for one in (*kept, *listed)}
         return EndpointList(tuple(by_task[key] for key in sorted(by_task)), True, len(recovering))

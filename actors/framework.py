@@ -102,6 +102,7 @@ class SchedulingActions(Protocol):
     def answer(self, instruction: Instruction, ok: bool, reason: str, text: str, data: bytes) -> None: ...
     def order(self, message: SubmitJob | Teardown) -> None: ...
     def stop(self, failover: bool, outcome: str) -> None: ...
+    def hurry(self) -> None: ...
 
 
 class Framework(Callbacks):
@@ -131,6 +132,8 @@ class Framework(Callbacks):
     forced drain kills them."""
     manual_acknowledge: ClassVar[bool] = False
     """True: `on_update` does not imply `acknowledge(status)`; until that is called the next update is held back."""
+    _is_attended: ClassVar[bool] = False
+    """True for the built-in frameworks that run in a user's program; see framework_parts/absence.py."""
 
     #: Available during and after the run; empty before the first registration.
     framework_id: FrameworkId
@@ -140,6 +143,8 @@ class Framework(Callbacks):
     tasks: Mapping[TaskId, KnownTask]
     #: The data stored by `persist`, by key: from this run and from earlier runs with the same state directory.
     kept: Mapping[str, bytes]
+    #: If it was hurried and has left without a master's answer: the time until the cluster ends its tasks.
+    _left_for_s: float | None = None
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
         check_callbacks(cls, Framework)
@@ -379,6 +384,15 @@ class Framework(Callbacks):
             webui_url=self.webui_url,
             labels=dict(self.labels) | labels,
         )
+
+    def _on_expired(self) -> None:
+        """The failover timeout of an attended framework is over. Unless this stops the run, its tasks are then reported
+        as GONE, and it subscribes as a new framework."""
+
+    @property
+    def _is_away(self) -> bool:
+        """Whether the leader was lost, perhaps with the whole network. Then an agent's silence says nothing."""
+        return bool(self.framework_id) and not self.connected
 
     def _driving(self) -> SchedulingActions:
         # The driver is always a FrameworkActor. It refers to this class, so a Protocol avoids a circular reference.

@@ -29,6 +29,7 @@ from ..protocol.messages.base import Message
 from ..protocol.messages.bounds import MAX_FEW
 from ..protocol.messages.containers import (
     MAX_LISTINGS,
+    REMOVED,
     CollectGarbage,
     DirectoryEntry,
     FileData,
@@ -155,9 +156,6 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((ReadFile, ListFiles, Co
 """Only the agent may send requests, because it authorizes reads."""
 
 
-REMOVED = (
-    "its sandbox is not there any more: an agent removes those of ended tasks by and by, and at once on a full disk"
-)
 _BOOT_ID = boot_id()
 
 

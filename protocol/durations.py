@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import re
 from decimal import Decimal
 
@@ -9,6 +10,10 @@ from .resources.text import invalid
 
 MAX_DURATION_MS = 100 * 365 * 24 * 3600 * 1000
 """Longer durations are treated as mistakes: they could overflow a clock."""
+
+FAILOVER_TIMEOUT_S = 660.0
+"""How long the work of a user's program outlives its contact with the cluster, by default: ten minutes without network,
+and one to connect again."""
 
 _UNIT_MS = {"ms": 1, "s": 1_000, "m": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
 _UNIT_WORDS = {"sec": "s", "secs": "s", "min": "m", "mins": "m", "hrs": "h", "days": "d", "weeks": "w"}
@@ -49,6 +54,11 @@ def exact_ms(value: object, field: str, *, bare_ms: int | None = 1_000) -> Decim
     if exact > MAX_DURATION_MS:
         raise invalid(field, value, "is longer than 100 years", "write a shorter time")
     return exact
+
+
+def rounded_up(seconds: float) -> str:
+    """Return a duration for a sentence, such as `45 s` or `11 min`."""
+    return f"{math.ceil(seconds)} s" if seconds < 120 else f"{math.ceil(seconds / 60)} min"
 
 
 def _unit_ms(word: str) -> int:

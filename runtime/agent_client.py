@@ -19,6 +19,8 @@ from .client import Client, Row, new_id
 CHUNK_BYTES = 256 * 1024
 FOLLOW_LEAST_S, FOLLOW_MOST_S = 0.05, 1.0
 """Bounds of the polling interval for a file that is not growing."""
+MAX_SILENCES = 3
+"""A client with a failover timeout asks a silent agent so often. After a short outage, two requests can be lost."""
 
 Answer = TypeVar("Answer", FileData, FileList)
 
@@ -48,9 +50,14 @@ class SandboxClient:
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
         agent, timeout_s = self._task["agent_address"], self.client.timeout_s
+        silences = 0
         while (answer := await self.client.ask(agent, request, request.operation_id, timeout_s)) is None:
+            outages = self.client.outages
             await self._refresh()
-            if self._task["agent_address"] == agent:
+            silences = silences + 1 if self.client.outages == outages else 0  # else it may be our network
+            if self._task["agent_address"] == agent and silences >= (
+                MAX_SILENCES if self.client.failover_timeout_s else 1
+            ):
                 raise Unavailable(f"the agent at {agent} did not answer within {timeout_s:g} s")
             agent = self._task["agent_address"]  # the agent restarted at another address
         if not isinstance(answer, kind):

@@ -8,12 +8,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import math
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from typing import Any
 
 from ..actors.leader_search import LeaderSearch
+from ..protocol.durations import rounded_up
 from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
 from ..protocol.ids import Address, Node, OperationId, Principal, node_of
 from ..protocol.messages.access import Join, PublishedKeys
@@ -78,6 +80,10 @@ class Client:
             raise InvalidInput("masters: none given; name at least one as HOST:PORT")
         self.masters = tuple(masters)
         self.timeout_s = timeout_s
+        self.failover_timeout_s = 0.0
+        """If longer than `timeout_s`, a request to the leader is repeated for this long. For those who follow a job."""
+        self.outages = 0
+        """How often such a request was repeated."""
         self._waiting_text = f"waiting for a leading master at {', '.join(map(name_of, masters))}"
         self._answers = _Answers()
         #: The last known leader.
@@ -178,7 +184,7 @@ class Client:
             self._absent.clear()
         elif self._transport.is_absent(node_of(to)) and to not in self._absent and len(self._absent) < MAX_MASTERS:
             self._absent[to] = _why_absent(name_of(to))
-            if self._is_nobody_there() and self.timeout_s > ASK_AGAIN_S:
+            if self._is_nobody_there() and self.timeout_s > ASK_AGAIN_S and not self.failover_timeout_s:
                 tell_once(f"{self.hint()} (trying for {self.timeout_s:g} s)")
         return answer
 
@@ -186,6 +192,23 @@ class Client:
         return self._absent.keys() >= set(self.masters)
 
     async def _ask_leader(self, message: Message, operation_id: OperationId) -> Message:
+        """Like `_ask_within_timeout`, repeated for `failover_timeout_s`. Counts the attempts, not the time, so that it
+        goes on after this host has slept."""
+        for attempt in range(1, math.ceil(self.failover_timeout_s / self.timeout_s)):
+            with contextlib.suppress(Unanswered):
+                return await self._ask_within_timeout(message, operation_id)
+            self.outages += 1
+            if attempt == 1:
+                tell_once(f"no contact with the cluster; trying for {rounded_up(self.failover_timeout_s)}")
+        try:
+            return await self._ask_within_timeout(message, operation_id)
+        except Unanswered:
+            if self.failover_timeout_s <= self.timeout_s:
+                raise
+        away = f"no contact with the cluster for {rounded_up(self.failover_timeout_s)} (--failover-timeout)"
+        raise Unanswered(f"{away}; {self.hint()}")
+
+    async def _ask_within_timeout(self, message: Message, operation_id: OperationId) -> Message:
         upload_s = sum(map(len, message.chunks)) // UPLOAD_BYTES_PER_S if isinstance(message, SubmitJob) else 0
 
         async def ask(master: Address, wait_s: float) -> Message | None:

@@ -34,13 +34,17 @@ class Connection(NamedTuple):
     key_dir: str | Path | None = None
     insecure: bool = False
     timeout_s: float = 5.0
+    failover_timeout_s: float = 0.0
+    """See `Client.failover_timeout_s`."""
 
     def client(self) -> Client:
         """Return a new client, for use in `async with`."""
         from .client import Client
         from .credentials import credentials
 
-        return Client(*credentials(self.masters, self.key_dir, self.insecure), self.timeout_s)
+        client = Client(*credentials(self.masters, self.key_dir, self.insecure), self.timeout_s)
+        client.failover_timeout_s = self.failover_timeout_s
+        return client
 
     def call(self, ask: Callable[[Client], Awaitable[T]]) -> T:
         """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""

@@ -10,6 +10,7 @@ import asyncio
 import contextlib
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator
 
@@ -41,6 +42,12 @@ def loop_signals(numbers: Iterable[signal.Signals], callback: Callable[[signal.S
         for number in taken:
             loop.remove_signal_handler(number)
             _handled.discard(number)
+
+
+def ends_by_interrupt() -> bool:
+    """Whether the interpreter, which is exiting, does so because of Ctrl-C."""
+    at_prompt = hasattr(sys, "ps1")  # an interactive session also remembers an earlier Ctrl-C
+    return getattr(sys, "last_type", None) is KeyboardInterrupt and not at_prompt
 
 
 def _before_fork() -> None:

@@ -300,7 +300,9 @@ def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] | None = ()
 
     def make(deliver: Deliver, lost: LinkLost) -> Transport:
         def report(event: str, fields: Mapping[str, object]) -> None:
-            log.event("warning", event, fields, actor="transport")
+            # The driver reports an outage in the user's words.
+            is_outage = event == "link_ended" and fields["reason"] in ("silent", "connect-timeout")
+            log.event("info" if is_outage else "warning", event, fields, actor="transport")
 
         made = ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters or (), report=report)
         if masters is None:

@@ -4,7 +4,7 @@ Pure; one per framework process, named `framework`. It subscribes and resubscrib
 depends on it. It acknowledges a reliable update after the author's callback and its writes are complete, drops
 duplicates, invalidates offers on disconnection, and retries kills until the task ends. It reconciles after every
 re-registration and every 15 minutes (Mesos docs/reconciliation.md, src/sched/sched.cpp). Its parts: `subscription`,
-`offer_book`, `tracked_tasks`, `requests`.
+`offer_book`, `tracked_tasks`, `requests`, `absence`.
 """
 
 from __future__ import annotations
@@ -23,6 +23,7 @@ from ...protocol.messages.exec_sessions import SignalContainer
 from ...protocol.messages.records import SubscriptionRecord, UserRecord
 from ...protocol.messages.scheduler import (
     ASK_ELSEWHERE,
+    EXPIRED,
     Accept,
     AcceptGang,
     AgentLost,
@@ -41,10 +42,11 @@ from ..actor import SECOND_US, Context, anybody, handles
 from ..callbacks import CallbackActor, CallbackHost
 from ..composition import Composition, timer
 from ..framework import Framework
+from .absence import Absence
 from .link import Link
 from .offer_book import OfferBook
 from .requests import Requests
-from .subscription import SUBSCRIPTION, RoleRequests, Subscription
+from .subscription import SUBSCRIPTION, RoleRequests, Subscription, new_operation_id
 from .tracked_tasks import Gangs, TrackedTasks
 
 MAX_KEPT = 101_000
@@ -59,7 +61,7 @@ TEARDOWN_LIMIT_US = 10 * SECOND_US
 USER_KEY = "user/"
 LOOK_EVERY_US = 2 * SECOND_US
 """Interval at which the driver checks for timeouts, while anything is pending."""
-PARTS = (Requests, TrackedTasks, Gangs, OfferBook, Subscription)
+PARTS = (Requests, TrackedTasks, Gangs, OfferBook, Subscription, Absence)
 """Classes of the parts that handle messages beside the driver itself."""
 
 
@@ -79,8 +81,9 @@ class FrameworkActor(CallbackActor):
         self.known = TrackedTasks(link, self.requests)
         self.offers = OfferBook(link, self.requests, self.known)
         self.subscription = Subscription(link, self.roles, masters)
+        self.absence = Absence(link, self.subscription, self.known, self._end)
         self._parts = Composition(
-            (self, self.requests, self.known, self.known.gangs, self.offers, self.subscription),
+            (self, self.requests, self.known, self.known.gangs, self.offers, self.subscription, self.absence),
             {**self.guards, Sender.LEADER: self._from_leader, Sender.ASKED: anybody},
         )
         framework.tasks = MappingProxyType(self.known.tasks)
@@ -95,7 +98,7 @@ class FrameworkActor(CallbackActor):
         self.signal, self.shutdown = self.requests.signal, self.requests.shutdown
         self.read_file, self.write_file = self.requests.read_file, self.requests.write_file
         self.message, self.query, self.answer = self.requests.message, self.requests.query, self.requests.answer
-        self.order = self.requests.order
+        self.order, self.hurry = self.requests.order, self.absence.hurry
 
     def _handle(self, ctx: Context, sender: Address, message: Message) -> None:
         self._parts.on_message(ctx, sender, message)
@@ -118,7 +121,7 @@ class FrameworkActor(CallbackActor):
             self._fail(error)
             raise
         if not self.subscription.operation_id:
-            self.subscription.operation_id = OperationId(f"subscribe-{ctx.rng.getrandbits(128):032x}")
+            self.subscription.operation_id = new_operation_id(ctx)
         self.subscription.incarnation += 1
         if ending is not None and self.link.teardown is None:
             self._tear_down(ctx, ending.outcome)
@@ -135,7 +138,7 @@ class FrameworkActor(CallbackActor):
             ctx.warn("foreign_subscription", sender=sender, framework=message.framework_id)
             return
         if message.cluster_id == self.subscription.cluster_id and message.term < self.subscription.term:
-            ctx.warn("stale_master", sender=sender, term=message.term, newest=self.subscription.term)
+            ctx.log("stale_master", sender=sender, term=message.term, newest=self.subscription.term)
             return
         if message.attempt and (
             message.attempt != self.subscription.attempt
@@ -149,6 +152,7 @@ class FrameworkActor(CallbackActor):
         self.link.leader = self.subscription.search.current = sender
         self.subscription.search.found()
         ctx.cancel_timer("subscribe")
+        self.absence.finish(ctx)
         self.subscription.start_heartbeats(ctx)
         if not returning:
             self.subscription.persist_id(ctx, message.framework_id)
@@ -200,6 +204,7 @@ class FrameworkActor(CallbackActor):
         ctx.cancel_timer("reconcile")
         ctx.cancel_timer("reconcile-all")
         ctx.cancel_timer("heartbeat")
+        self.absence.begin(ctx)
         if at_once:
             self.subscription.subscribe(ctx)
         else:
@@ -224,9 +229,12 @@ class FrameworkActor(CallbackActor):
             result = OperationResult(message.operation_id, False, message.reason, message.text)
             self.requests.finish_signal(ctx, sender, result)
         elif sender != (self.link.leader or self.subscription.search.current):
-            ctx.warn("stale_sender", sender=sender, kind="Refused", reason=message.reason)
+            ctx.log("stale_sender", sender=sender, kind="Refused", reason=message.reason)
         elif message.reason in ASK_ELSEWHERE:
             self._follow(ctx, message.leader)
+        elif message.text == EXPIRED and self.author._is_attended:
+            if message.operation_id == self.subscription.operation_id:  # else it answers a repetition
+                self.absence.expire(ctx)
         elif message.fatal and (message.about != Teardown.__name__ or self.link.teardown is not None):
             self._on_fatal_refusal(ctx, message)  # unless it refers to the teardown of another framework
         elif message.reason == "not-subscribed":
@@ -342,7 +350,7 @@ class FrameworkActor(CallbackActor):
         """Return the sender if it is the known leader. Messages from a former leader are ignored."""
         if sender == self.link.leader:
             return sender
-        ctx.warn("stale_sender", sender=sender, kind=type(message).__name__)
+        ctx.log("stale_sender", sender=sender, kind=type(message).__name__)
         return None
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:

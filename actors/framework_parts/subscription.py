@@ -28,6 +28,11 @@ HEARTBEAT_US = 15 * SECOND_US
 DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
 
 
+def new_operation_id(ctx: Context) -> OperationId:
+    """Return the operation id of a new framework's Subscribe."""
+    return OperationId(f"subscribe-{ctx.rng.getrandbits(128):032x}")
+
+
 class RoleRequests:
     """The role states and demands that the author requested, and which of them are unconfirmed."""
 
@@ -161,6 +166,11 @@ class Subscription:
         """Persist the framework id, before anything that depends on it is sent."""
         self.link.framework_id = self.link.author.framework_id = framework_id
         ctx.persist(SUBSCRIPTION, self.record())
+
+    def start_over(self, ctx: Context) -> None:
+        """Let the next Subscribe ask for a new framework."""
+        self.operation_id = new_operation_id(ctx)
+        self.link.framework_id = self.link.author.framework_id = FrameworkId("")
 
     def start_heartbeats(self, ctx: Context) -> None:
         """Start monitoring the leader that was just found."""

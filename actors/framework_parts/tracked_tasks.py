@@ -82,9 +82,15 @@ class Gangs:
 
     @timer("gang")
     def start_timed_out(self, ctx: Context, name: str) -> None:
-        if (gang := self._starting.get(name)) is not None:
+        if name in self._starting and not self._link.leader:  # it may have started unheard
+            ctx.set_timer(f"gang:{name}", MAX_PAUSE_US)
+        elif (gang := self._starting.get(name)) is not None:
             ctx.warn("gang_start_timed_out", tasks=len(gang.live), not_started=min(gang.starting))
             self._break(ctx, gang)
+
+    def forget_all(self) -> None:
+        self.of_task.clear()
+        self._starting.clear()
 
     def _break(self, ctx: Context, gang: _Gang) -> None:
         if self._starting.pop(gang.name, None):
@@ -239,6 +245,14 @@ class TrackedTasks:
                 self.over[status.task_id] = status.container_id
         elif status.task_id in self.tasks or len(self.tasks) < MAX_TASKS:
             self.tasks[status.task_id] = KnownTask(status.agent_id, status.state)
+
+    def forget_all(self) -> dict[TaskId, KnownTask]:
+        """Forget the tasks of a framework that was removed, and return them."""
+        tasks = dict(self.tasks)
+        for table in (self.tasks, self.kills, self.kill_times, self.silent, self.over, self.reconciling):
+            table.clear()
+        self.gangs.forget_all()
+        return tasks
 
     def reconcile_all(self, ctx: Context) -> None:
         """Start reconciling all non-terminal tasks, and schedule the next run."""

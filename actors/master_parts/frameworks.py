@@ -23,7 +23,15 @@ from ...protocol.messages.registry import (
     RemoveFramework,
     UpdateFramework,
 )
-from ...protocol.messages.scheduler import OperationResult, Refused, Subscribe, Subscribed, Teardown, Unsubscribe
+from ...protocol.messages.scheduler import (
+    EXPIRED,
+    OperationResult,
+    Refused,
+    Subscribe,
+    Subscribed,
+    Teardown,
+    Unsubscribe,
+)
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.ownership import TRUSTED, id_token, may_act_for
 from ...protocol.senders import Sender
@@ -34,7 +42,7 @@ from ..composition import after_commit, after_refusal, recovers, timer
 from ..sharing.principal_limits import items_error
 from .offers import Offers
 from .operators import Operators
-from .portions import PortionedWork, Portions
+from .portions import TIMED_OUT, PortionedWork, Portions
 from .reconciliation import Reconciling
 from .registry_client import Operation, RegistryClient, Request, request_of
 from .sessions import Sessions
@@ -365,7 +373,7 @@ class Frameworks(TermPart):
             return
         subject = ("framework", framework.framework_id)
         if self.registry.pending.about(subject) is None:
-            self.registry.propose(ctx, subject, RemoveFramework(framework.framework_id, ctx.now_us, "failover timeout"))
+            self.registry.propose(ctx, subject, RemoveFramework(framework.framework_id, ctx.now_us, TIMED_OUT))
         self.timers.arm(ctx, f"failover:{rest}", RETRY_US)  # until it is removed or reconnects
 
     # -- removal
@@ -471,6 +479,8 @@ class Frameworks(TermPart):
 
     def _refuse_removed(self, ctx: Context, request: Request, text: str = "Framework has been removed") -> None:
         """Refuse a request because the framework was removed."""
+        if isinstance(request.message, Subscribe) and self.portions.has_expired(request.message.framework_id):
+            text = EXPIRED
         self.replies.refuse(ctx, request.sender, request.message, "removed", text, fatal=True)
 
     def _end_connection(self, ctx: Context, framework: FrameworkEntry) -> None:

@@ -26,6 +26,9 @@ TASKS_PER_PORTION = 2_000
 PAUSE_US = 5_000
 """Pause between two portions, in which other messages are handled."""
 
+TIMED_OUT = "failover timeout"
+"""The outcome of a framework that did not return in time."""
+
 
 class PortionedWork(TermPart):
     """The work in progress, by subject."""
@@ -58,6 +61,11 @@ class PortionedWork(TermPart):
     def is_removed(self, framework_id: FrameworkId) -> bool:
         """Whether the registry has removed the framework; some of its tasks may still be in the tables."""
         return framework_id in self.cluster.removed or self.is_under_way(("remove", framework_id))
+
+    def has_expired(self, framework_id: FrameworkId) -> bool:
+        """Whether the framework was removed because it did not return in time."""
+        record = self.cluster.removed.get(framework_id)
+        return record is not None and record.outcome == TIMED_OUT
 
     def give_up(self, subject: Subject) -> None:
         """Cancel the remaining work for `subject`."""

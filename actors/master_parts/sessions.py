@@ -181,7 +181,8 @@ class Sessions(TermPart):
                 self._postpone(ctx, framework, message)
                 return None
             return framework
-        if self.portions.is_removed(message.framework_id):
+        # One that has expired learns so from the answer to its Subscribe, which cannot be mistaken for its successor's.
+        if self.portions.is_removed(message.framework_id) and not self.portions.has_expired(message.framework_id):
             self.replies.refuse(ctx, sender, message, "removed", "Framework has been removed", fatal=True)
         elif framework is not None and framework.connected and may_act_for(framework.info.principal, ctx.principal):
             # It missed the first notice. If it subscribed again, it would displace its successor.

@@ -293,7 +293,7 @@ def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
     info, job, framework_id = framework.info, framework.job, framework.framework_id
     left = lasting(now_us, framework.deadline_us).removeprefix("for ")
     text = f"Nothing new is launched. In {left} it is cancelled, with its {counted(len(framework.tasks), 'task')}."
-    remedy, line = "Start it again with the same framework id, or cancel it.", command("cancel", framework_id)
+    remedy, line = "Wait for its program to return, or cancel it.", command("cancel", framework_id)
     if job is not None and not job.is_complete:
         text, remedy = "Its submission is incomplete.", "If the submission was interrupted, cancel the job."
     elif job is not None:

@@ -10,6 +10,7 @@ from typing import Annotated
 import typer
 
 from ...features.jobs.summary import has_ended, instance_of, kind_of
+from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.task_state import TERMINAL
 from ...runtime.agent_client import SandboxClient, check_path
@@ -17,7 +18,7 @@ from ...runtime.client import Client, Row
 from ...runtime.connection import Connection
 from .file_transfer import Filter, output_filter, read_pieces
 from .names import Target, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
-from .options import CLUSTER, JobOrTask, OfJob, Raw, whole
+from .options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole
 from .output import note, printable
 
 MAX_FOLLOWED = 100
@@ -41,6 +42,7 @@ def logs(
     file: Annotated[str, typer.Option(help="Another file in the sandbox instead, as a relative path.")] = "",
     raw: Raw = False,
     job: OfJob = "",
+    failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Print what a job or a task wrote, while it runs or afterwards: its standard output here, its errors on standard
@@ -53,12 +55,15 @@ def logs(
       mesos-actor logs --failed --tail 20 render
     """
     check_path(file, "--file")
+    if failover_timeout_s != FAILOVER_TIMEOUT_S and not follow:
+        raise typer.BadParameter("--failover-timeout is for --follow; without that, use --timeout")
     chosen = [path for path, is_given in (("stdout", stdout), ("stderr", stderr), (file, bool(file))) if is_given]
     descriptors = dict.fromkeys(chosen, 1) or {"stdout": 1, "stderr": 2}
 
     async def show(client: Client) -> bool:
         target = await resolve(client, name, job)
         target = Target(await latest_run(client, target.job), target.part)
+        client.failover_timeout_s = failover_timeout_s if follow else 0
         async with output_filter(client, target.job["framework_id"], (1, 2), raw) as shown:
             printer = _Printer(client, target, descriptors, shown, failed)
             await (printer.follow(tail) if follow else printer.print_once(tail))

@@ -110,6 +110,16 @@ Timeout = Annotated[
         "--timeout", metavar="DURATION", help="Give up when no master answers for so long.", parser=seconds(0.1)
     ),
 ]
+FailoverTimeout = Annotated[
+    float,
+    typer.Option(
+        "--failover-timeout",
+        metavar="DURATION",
+        help="Once begun, go on through so long without contact with the cluster; by default 11m.",
+        parser=seconds(0),
+        show_default=False,
+    ),
+]
 SecureConnection = Annotated[Connection, "without --insecure"]
 """The parameter `cluster` of a command that makes no sense without keys."""
 

@@ -11,6 +11,7 @@ from typing import Annotated
 import typer
 
 from ...features.jobs.summary import CANCELLED, has_ended, kind_of, state_of
+from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.clients import KillByOperator
@@ -21,7 +22,7 @@ from ...runtime.progress import activity
 from ...runtime.standard_streams import say
 from .exit_status import Exit
 from .names import Target, find_job, find_task, job_id, label, latest_run, resolve, runs_of
-from .options import CLUSTER, OfJob, seconds, seconds_option
+from .options import CLUSTER, FailoverTimeout, OfJob, seconds, seconds_option
 from .output import fail, note, printable
 from .submission.jobs import OUTPUT_LABEL, POLL_INTERVAL_S, instruct
 from .views.tables import REPORT_AWAY_S, away_s, away_text, progress_of
@@ -43,6 +44,7 @@ def wait(
         Path | None,
         typer.Option(metavar="DIR", help="Fetch output files into this directory, as on a host that did not submit."),
     ] = None,
+    failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Wait until these jobs have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
@@ -64,6 +66,8 @@ def wait(
     with activity("waiting") as shown:
         while waiting:
             for framework_id in list(waiting):
+                left_s = failover_timeout_s if deadline is None else max(0.0, deadline - time.monotonic())
+                cluster = cluster._replace(failover_timeout_s=min(failover_timeout_s, left_s))
                 job = cluster.call(partial(find_job, word=framework_id))
                 if framework_id == waiting[0]:
                     more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""

@@ -120,7 +120,8 @@ def quit_pressed() -> bool:
 @contextlib.contextmanager
 def _waiting() -> Iterator[Callable[[float], bool]]:
     """Yield a function that waits so many seconds, or until the window is resized. It returns False after `q`."""
-    resized, on_resize = os.pipe2(os.O_NONBLOCK)
+    resized, on_resize = os.pipe()
+    os.set_blocking(on_resize, False)
     keyboard = [0] if os.isatty(0) else []
 
     def wait(seconds: float) -> bool:

@@ -164,7 +164,7 @@ class Feeder:
             elif file.error and self.window.end_bytes:
                 self._fail(attempt, file.error)
         elif file.error:
-            self._refusals += 1
+            self._refusals += self._framework.connected
             if self._refusals == TELL_AFTER:
                 self._tell(refusal)
             self._framework.reconcile({location.task_id: location.agent_id})

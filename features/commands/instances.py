@@ -34,8 +34,6 @@ MAX_SUBMITTED = 10_000
 """Limit on the instances that are jobs at one time; the others are only numbers."""
 INTERRUPT = "interrupt"
 """Post this to end every task (Ctrl-C), and again to stop waiting for that."""
-LEAVE, LEAVE_S = "leave", 3.0
-"""After an interruption, the run is left if no master is connected at one of these intervals."""
 
 
 @dataclass(slots=True, eq=False)
@@ -82,8 +80,8 @@ class InstanceScheduler(CommandScheduler):
         #: Why nothing more is launched, as the framework's outcome; empty while the run goes on.
         self.abort = ""
         self.interrupted = False
-        #: The attempts that may still run because no master could be asked to kill them.
-        self.left: list[JobLocation] = []
+        #: Whether the run has ended because its failover timeout was over.
+        self.has_expired = False
         self.feeder: Feeder | None = None
         self._unsubmitted = deque(sorted(self.unfinished))
         self._active: dict[int, Instance] = {}
@@ -214,18 +212,22 @@ class InstanceScheduler(CommandScheduler):
         if isinstance(value, InputRead) and self.feeder is not None:
             self.feeder.on_read(value)
         elif value == INTERRUPT and self.interrupted:
-            self._leave()
+            self.stop(outcome=self.outcome)
         elif value == INTERRUPT:
             self.interrupted = True
+            self._driving().hurry()
             self._give_up("cancelled: interrupted")
-            self.set_timer(LEAVE, LEAVE_S)
             self._after_event()
 
-    def _leave(self) -> None:
-        """End the run now. Without a master, do not wait for the confirmation."""
-        if not self.connected:
-            self.left = [run.attempt.location for run in self._launched.values() if run.attempt]
-        self.stop(failover=not self.connected, outcome=self.outcome)
+    @property
+    def left(self) -> list[JobLocation]:
+        """The attempts that may still run because no master could be asked to kill them."""
+        launched = () if self._left_for_s is None else self._launched.values()
+        return [run.attempt.location for run in launched if run.attempt]
+
+    def _on_expired(self) -> None:
+        self.has_expired = True
+        self.stop()
 
     def on_error(self, reason: str, text: str) -> None:
         """If the framework was removed, the run ends with that error."""
@@ -239,12 +241,8 @@ class InstanceScheduler(CommandScheduler):
     def on_timer(self, name: str) -> None:
         if name == FEED and self.feeder is not None:
             self.feeder.send()
-        elif name != LEAVE:
-            super().on_timer(name)
-        elif self.connected:
-            self.set_timer(LEAVE, LEAVE_S)
         else:
-            self._leave()
+            super().on_timer(name)
 
     def on_instruction(self, instruction: Instruction) -> None:
         """Cancel an instance for good, as a batch does."""

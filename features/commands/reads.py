@@ -23,7 +23,8 @@ GIVE_UP_S = 5.0
 MAX_IN_FLIGHT = 128
 """Limit on unanswered requests to agents; further reads wait for their turn."""
 PATIENCE_S = 15.0
-"""How long a failing read is retried, unless it follows a running command. An agent restarts within this time."""
+"""How long a failing read is retried, unless it follows a running command or the masters are away too. An agent
+restarts within this time."""
 TIMER = "read/"
 """Prefix of the timers, followed by the number of the request."""
 BAD_PATH = "path: "
@@ -55,6 +56,8 @@ class _Read:
     is_final: bool = False
     """Whether the attempt had ended when the request was sent. Only then does an empty answer mean the end."""
     failing_since_s: float | None = None
+    failed_s: float = 0.0
+    """The time of the latest failure."""
     was_truncated: bool = False
 
 
@@ -159,9 +162,13 @@ class Reads:
         cursor, now_s = read.cursor, self._framework.now_s
         attempt = cursor.attempt
         assert attempt is not None
-        if read.failing_since_s is None or (cursor.follow and attempt.end is None):
+        was_absent = self._framework._is_away or now_s - read.failed_s > 2 * GIVE_UP_S  # as when this host has slept
+        if read.failing_since_s is None or was_absent or (cursor.follow and attempt.end is None):
             read.failing_since_s = now_s
+        read.failed_s = now_s
         is_lost = attempt.end is not None and attempt.end.state is JobState.LOST
+        if attempt.location.framework_id != self._framework.framework_id:
+            is_lost, error = True, "it ran before the contact with the cluster was lost; see: mesos-actor logs"
         is_missing = error.startswith(BAD_PATH) and (read.is_final or not cursor.follow)
         if is_lost or is_missing or now_s - read.failing_since_s >= PATIENCE_S:
             cursor.unreadable = attempt

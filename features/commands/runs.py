@@ -134,6 +134,8 @@ def result_of(status: Status, hostname: str) -> JobResult:
     result = JobResult(JobState.FAILED, message, status.exit_status, status.signal, reason, 0, status.statistics)
     if status.state is TaskState.FINISHED:
         return replace(result, state=JobState.FINISHED, exit_status=0)
+    if is_lost(status) and reason is Reason.FRAMEWORK_REMOVED:
+        return replace(result, state=JobState.LOST)
     if is_lost(status):
         return replace(result, state=JobState.LOST, message=f"{status.state} on {hostname}: {message}")
     return replace(result, state=JobState.KILLED) if status.state is TaskState.KILLED else result

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from ...actors.framework import DEFAULT_REFUSE_S, Framework
+from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import LocalError
 from ...protocol.ids import FrameworkId, Role, TaskId, host_of
 from ...protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
@@ -68,9 +69,11 @@ class Read(NamedTuple):
 
 
 class Close(NamedTuple):
-    """Stop when all jobs have ended. No job may be submitted afterwards."""
+    """Stop when all jobs have ended. No job may be submitted afterwards. If the user `has_interrupted` the program, a
+    master that is away is not waited for."""
 
     kill: bool
+    has_interrupted: bool = False
 
 
 class Detach(NamedTuple):
@@ -83,6 +86,9 @@ Request = JobRun | Kill | Signal | Read | Close | Detach
 
 class CommandScheduler(Framework):
     """Runs the jobs that are posted to it. `tell` gets a sentence for the user when jobs cannot start."""
+
+    failover_timeout_s = FAILOVER_TIMEOUT_S
+    _is_attended = True
 
     def __init__(self, tell: Callable[[str], None]) -> None:
         self.labels = {"mesos-actor/kind": "commands"}
@@ -119,6 +125,8 @@ class CommandScheduler(Framework):
                 self._reads.read(*value)
             case Close():
                 self._close(value.kill)
+                if value.has_interrupted:
+                    self._driving().hurry()
             case Detach():
                 self._detach()
         self._after_event()
@@ -390,7 +398,10 @@ class CommandScheduler(Framework):
             self._waits.on_timer()
         elif name == _CLOSE:
             self.abandon("Commands was closed, and the cluster did not confirm the end of the job")
+            self._driving().hurry()
             self.stop()
+        elif name.startswith(_DETAILS) and self._is_away:
+            self.set_timer(name, DETAILS_WAIT_S)
         elif name.startswith(_DETAILS):
             self._ended(self._undetailed[TaskId(name.removeprefix(_DETAILS))])
         elif name.startswith(_UNKNOWN):

@@ -106,9 +106,11 @@ class _Channel:
 
 
 class Caller:
-    """Makes the calls of one program or incarnation. `identity` is unique in the namespace and has no slash."""
+    """Makes the calls of one program or incarnation. `identity` is unique in the namespace and has no slash. Actors
+    keep its results through a silence of `keep_s`."""
 
-    def __init__(self, identity: str, host: CallerHost) -> None:
+    def __init__(self, identity: str, host: CallerHost, keep_s: int = 0) -> None:
+        self._keep_s = keep_s
         self.pending = 0
         """The calls that have not ended."""
         self._identity = identity
@@ -222,6 +224,12 @@ class Caller:
                 self._host.log(f"calls wait for the actor {channel.name}: {_why_waiting(channel)}")
         self._look_up(lost, now_s)
 
+    def redial(self, now_s: float) -> None:
+        """Dial the silent links again now, because the network has returned or changed."""
+        for channel in self._by_name.values():
+            if channel.address is not None and now_s - channel.heard_s > MAX_POLL_S:
+                self._host.hang_up(channel.address)
+
     def close(self, now_s: float, why: str, is_connected: bool = True) -> None:
         """End all calls and sessions. Unless the host `is_connected`, the actors are not told."""
         for channel in list(self._by_name.values()):
@@ -329,7 +337,16 @@ class Caller:
         settled = channel.numbered + 1 if oldest is None else oldest.number
         confirmed = channel.told_confirmed = channel.confirmed
         request = Request(
-            location.info.task_id, channel.token, channel.session, first, wire, confirmed, settled, poll, leave
+            location.info.task_id,
+            channel.token,
+            channel.session,
+            first,
+            wire,
+            confirmed,
+            settled,
+            poll,
+            leave,
+            self._keep_s,
         )
         self._host.send(address, encode(request))
 
@@ -366,7 +383,9 @@ class Caller:
 
 def _why_over(location: Location) -> str:
     info = location.info
-    return "there is no actor with this name" if info.state == "unknown" else f"it has {info.state}: {info.reason}"
+    if info.state == "unknown":
+        return "there is no actor with this name; it has ended, or its program was away for its failover_timeout_s"
+    return f"it has {info.state}: {info.reason}"
 
 
 def _why_waiting(channel: _Channel) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -19,11 +20,10 @@ from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refus
 from ...protocol.senders import Sender
 from ..jobs.hosting.submission import Submission
 from .caller import IDLE_S, TICK_S, Call, Caller
-from .directory import OWNER_TIMEOUT_S
+from .directory import HEARTBEAT_S
 from .frames import REPLIES, LaneAddress, Locate, Location, Order
 from .supervisor import ActorSupervisor, NamespaceSpec
 
-HEARTBEAT_S = OWNER_TIMEOUT_S / 12
 ANSWER_US = SECOND_US
 """After this time without an answer, the next master is asked."""
 RETRY_US = 50_000
@@ -55,12 +55,12 @@ class Dialer(Protocol):
 class Client:
     """Makes the calls and orders of the program `identity`, and shows the supervisor that the program is alive."""
 
-    def __init__(self, identity: str, host: ClientHost, dialer: Dialer) -> None:
-        self.caller = Caller(identity, self)
+    def __init__(self, identity: str, host: ClientHost, dialer: Dialer, failover_timeout_s: float = 0) -> None:
+        self.caller = Caller(identity, self, math.ceil(failover_timeout_s))
         self.send, self.hang_up, self.log = dialer.send, dialer.hang_up, dialer.log
         self._identity = identity
         self._host = host
-        self._is_ticking = self._is_beating = self._has_pointed_to_output = False
+        self._is_ticking = self._is_beating = self._is_away = self._has_pointed_to_output = False
 
     def submit(self, calls: deque[Call]) -> None:
         """Send the calls in `calls`, to which another thread may append."""
@@ -103,7 +103,10 @@ class Client:
         self._host.order(Locate(names), LOOKUP_S, partial(self._on_found, number))
 
     def _on_found(self, number: int, answer: list[Location] | MesosActorError) -> None:
+        was_away, self._is_away = self._is_away, isinstance(answer, Unavailable)
         if isinstance(answer, list):
+            if was_away:
+                self.caller.redial(self._host.now_s)
             self.caller.on_found(number, answer, self._host.now_s)
             self._flush()
         elif not isinstance(answer, Unavailable):  # otherwise the caller asks again
@@ -121,8 +124,8 @@ class ClientCallbacks(Callbacks):
 
     _slow_callback_s = 5.0
 
-    def __init__(self, identity: str, dialer: Dialer) -> None:
-        self.client = Client(identity, self, dialer)
+    def __init__(self, identity: str, dialer: Dialer, failover_timeout_s: float) -> None:
+        self.client = Client(identity, self, dialer, failover_timeout_s)
 
     def on_posted(self, value: Any) -> None:
         value(self.client)

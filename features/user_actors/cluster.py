@@ -13,6 +13,8 @@ from typing import Any, NoReturn, Protocol, Self, TypedDict, TypeVar, Unpack
 import msgspec
 
 from ...actors.callback_names import check_callbacks
+from ...actors.framework_parts.absence import leaving_text
+from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 from ...protocol.resources.bundle import Resources
 from . import frames
@@ -20,6 +22,7 @@ from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, e
 from .caller import Call
 from .client import Client
 from .codec import Codec, MakeArray, encoded, name_of
+from .directory import HEARTBEAT_S
 from .frames import MAX_NAMES, MAX_RECORD_BYTES, ActorInfo, Location, Outcome, RestartType, Spec, Strategy
 
 A = TypeVar("A", bound=Actor)
@@ -27,6 +30,8 @@ A = TypeVar("A", bound=Actor)
 MAX_ARGUMENTS_BYTES = MAX_RECORD_BYTES // 2
 CLOSE_S = 10.0
 """How long `close` waits for unfinished calls, and then for the supervisor."""
+LEAVE_S = 2.0
+"""How long it waits for the supervisor after Ctrl-C."""
 
 
 class SpawnOptions(TypedDict, total=False):
@@ -84,6 +89,8 @@ class BaseCluster(abc.ABC):
 
     Methods that ask the supervisor raise InvalidInput if it refuses, and Unavailable after `timeout_s`.
     """
+
+    _failover_timeout_s = FAILOVER_TIMEOUT_S
 
     def __init__(
         self, rng: random.Random, timeout_s: float, log: Callable[[str], None], role: str, make_array: MakeArray
@@ -165,15 +172,17 @@ class BaseCluster(abc.ABC):
         block that raises does not wait for the calls."""
         self._close(CLOSE_S)
 
-    def _close(self, wait_s: float) -> None:
+    def _close(self, wait_s: float, limit_s: float = CLOSE_S) -> None:
         if self._is_closed:
             return
         try:
             self._drain(wait_s)
             if self._owns_actors:
-                self._order(frames.Stop(self._token(), owner=self.identity), min(CLOSE_S, self._timeout_s or CLOSE_S))
+                self._order(frames.Stop(self._token(), owner=self.identity), min(limit_s, self._timeout_s or limit_s))
+                self._owns_actors = False
         except (Unavailable, InvalidInput) as error:
-            self._write_log(f"this program's actors will end only after their timeout: {error}")
+            left_s = self._failover_timeout_s + 3 * HEARTBEAT_S
+            self._write_log(f"this program's work may run on; {leaving_text(left_s)}: {error}")
         finally:
             self._is_closed = True
             self._disconnect()
@@ -185,7 +194,7 @@ class BaseCluster(abc.ABC):
         return self
 
     def __exit__(self, kind: object, *_: object) -> None:
-        self._close(CLOSE_S if kind is None else 0)
+        self._close(CLOSE_S if kind is None else 0, LEAVE_S if kind is KeyboardInterrupt else CLOSE_S)
 
     # -- for references -----------------------------------------------------------------------------------------------
 
@@ -224,6 +233,7 @@ class BaseCluster(abc.ABC):
         arguments = encoded("arguments", (args, dict(options.get("kwargs", {}))), MAX_ARGUMENTS_BYTES)
         self._codec.check(kind, arguments)
         spec = _spec(kind, arguments, group, "" if options.get("detached") else self.identity, options)
+        spec = msgspec.structs.replace(spec, failover_timeout_s=self._failover_timeout_s)
         order = frames.Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role)
         try:
             msgspec.json.decode(msgspec.json.encode(order), type=frames.Spawn)
@@ -236,8 +246,12 @@ class BaseCluster(abc.ABC):
             is_refused = True
             raise
         finally:  # after a timeout or an interrupt, the actors may exist
-            self._owns_actors |= bool(spec.owner) and not is_refused
+            if spec.owner and not is_refused:
+                self._own_actors()
         return [Ref(name, self) for name in names]
+
+    def _own_actors(self) -> None:
+        self._owns_actors = True
 
     def _order(self, order: frames.Order, timeout_s: float | None = None) -> list[Location]:
         self._check_open()

@@ -13,6 +13,7 @@ from typing import Literal
 import msgspec
 
 from ...actors.constraints import parse_constraint
+from ...protocol.durations import rounded_up
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
@@ -26,8 +27,8 @@ ENTRY_BYTES = 1_000
 """Room that each new actor needs besides its constructor's arguments."""
 LEASE_MARGIN_S = 5.0
 """Added to a lease before its holder is replaced, for clocks that run at different rates and a deposed leader."""
-OWNER_TIMEOUT_S = 60.0
-"""A program that is silent this long has ended."""
+HEARTBEAT_S = 5.0
+"""The interval at which a program shows that it is alive. Two are added to its failover timeout."""
 FIRST_BACKOFF_S, MAX_BACKOFF_S = 0.1, 10.0
 """The delay of the second restart within the period, which doubles with each further one."""
 MAX_TOKENS = 200
@@ -126,9 +127,12 @@ class Directory:
         return [self._location(self.entries[name]) if name in self.entries else _unknown(name) for name in names]
 
     def expire_owners(self, now_s: float) -> None:
-        """Stop the actors of programs that have ended without closing their cluster."""
-        for owner in [owner for owner, seen_s in self._owners_s.items() if now_s - seen_s > OWNER_TIMEOUT_S]:
-            self._stop(frames.Stop("", owner=owner))
+        """Stop the actors of programs that have been silent for their failover timeout."""
+        timeouts_s = {one.spec.owner: one.spec.failover_timeout_s for one in self.entries.values()}
+        for owner, seen_s in list(self._owners_s.items()):
+            if now_s - seen_s > (timeout_s := timeouts_s.get(owner, 0)) + 2 * HEARTBEAT_S:
+                why = f"its program had no contact with the cluster for more than {rounded_up(timeout_s)}"
+                self._stop(frames.Stop("", owner=owner), f"{why} (failover_timeout_s)")
 
     def _spawn(self, order: frames.Spawn, now_s: float) -> None:
         spec, names = order.spec, [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
@@ -170,7 +174,7 @@ class Directory:
             raise Unavailable(f"the actor {name} is still stopping")
         return old is None or not old.is_wanted
 
-    def _stop(self, order: frames.Stop) -> None:
+    def _stop(self, order: frames.Stop, why: str = "its program has ended") -> None:
         entries = [self.entries[name] for name in order.names if name in self.entries]
         if order.owner:
             self._owners_s.pop(order.owner, None)
@@ -178,7 +182,7 @@ class Directory:
         for entry in entries:
             entry.keeps_state &= order.keep_state
             if entry.is_wanted:
-                entry.fate, entry.reason = "stopped", "its program has ended" if order.owner else "by an order"
+                entry.fate, entry.reason = "stopped", why if order.owner else "by an order"
             self._settle(entry)
         self._forget_ended()
 

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, Struct
 
+from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.resources.bundle import Resources
 from ..calls.lane import Position
 
@@ -78,6 +79,8 @@ class Request(Struct, array_like=True, frozen=True):
     """Asks for a reply with all unconfirmed results."""
     leave: bool = False
     """The caller has closed the session."""
+    keep_s: Position = 0
+    """For at least this long without a frame, the caller may still return for its results."""
 
 
 class Reply(Struct, array_like=True, frozen=True):
@@ -129,6 +132,8 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     lane_ports: tuple[Port, Port] | None = None
     owner: Token = ""
     """The program with which the actor ends; empty for a detached actor."""
+    failover_timeout_s: Annotated[float, Meta(ge=0, le=1e9)] = FAILOVER_TIMEOUT_S
+    """How long its program may be out of contact."""
 
 
 class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):

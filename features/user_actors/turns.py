@@ -37,7 +37,7 @@ from .state import DurableState
 MAX_SESSIONS = 4_096
 """Above this number, the session of the caller that was silent longest is forgotten."""
 SESSION_S = 600.0
-"""The session of a caller that is silent this long is forgotten."""
+"""The session of a caller that is silent this long is forgotten, unless it has asked for more time."""
 MAX_QUEUED_BYTES = 64 << 20
 """Above this size of waiting calls, further ones are not taken. Their callers repeat them."""
 CALL_OVERHEAD_BYTES = 100
@@ -51,6 +51,7 @@ class Session:
         self.number = number
         self.peer = b""
         self.heard_s = 0.0
+        self.keep_s = 0
         self.queue: deque[WireCall] = deque()
         self.started = 0
         #: The results from the index `confirmed` on, of which those before the index `sent` were sent.
@@ -83,7 +84,7 @@ class Mailbox:
                 self._reply(peer, encode(Reply(self._task_id, request.channel, request.session, forgotten=True)))
             return
         session = session or self._open(request.channel)
-        session.peer, session.heard_s = peer, now_s
+        session.peer, session.heard_s, session.keep_s = peer, now_s, request.keep_s
         if request.leave:
             self._forget(session)
             return
@@ -142,7 +143,7 @@ class Mailbox:
 
     def forget_silent(self, now_s: float) -> None:
         """Forget the sessions of callers that have probably ended."""
-        for session in [one for one in self.sessions.values() if now_s - one.heard_s > SESSION_S]:
+        for session in [one for one in self.sessions.values() if now_s - one.heard_s > max(SESSION_S, one.keep_s)]:
             self._forget(session)
 
     def _send(self, session: Session, results: list[WireResult], is_last: bool) -> None:

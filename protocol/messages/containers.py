@@ -252,6 +252,10 @@ class ReadFile(Message, frozen=True):
     """Set by the agent while the access table is enforced: the sandbox's team, whose reads delay no other's."""
 
 
+REMOVED = (
+    "its sandbox is not there any more: an agent removes those of ended tasks by and by, and at once on a full disk"
+)
+"""The error of a read in a sandbox that its agent has removed."""
 STDIN = "stdin"
 """The path of a command's standard input."""
 

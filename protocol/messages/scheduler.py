@@ -20,6 +20,9 @@ from .base import Message
 from .bounds import Data, Few, Id, Many, Text
 from .values import Demand, Filters, FrameworkInfo, Launch, Offer, Status
 
+EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
+"""The text of the refusal `removed` for a Subscribe that comes too late."""
+
 # -- framework to master --------------------------------------------------------------------------------------------
 
 

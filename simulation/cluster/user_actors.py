@@ -197,7 +197,7 @@ class SimProgram(BaseCluster):
         self._world = actors.world
         self._lane = lane = SimLane(actors, host, "client", self._post_frame)
         super().__init__(random.Random(f"{actors.world.seed}/{host.name}"), ANSWER_S, lane.log, spec.role, make_array)
-        self._callbacks = callbacks = ClientCallbacks(self.identity, lane)
+        self._callbacks = callbacks = ClientCallbacks(self.identity, lane, self._failover_timeout_s)
         self._calls: deque[Call] = deque()
         host.restartable, host.retired = False, True
         host.add_port(LANE, lambda: lane).spawn("client", lambda: ClientActor(callbacks, masters, spec)).start()

@@ -65,7 +65,7 @@ GUARDED: tuple[tuple[Any, str, str, str], ...] = (
         for name in ("token_bytes", "token_hex", "token_urlsafe", "randbelow")
     ),
     (os, "urandom", "os.urandom", CHANCE),
-    (os, "getrandom", "os.getrandom", CHANCE),
+    *([(os, "getrandom", "os.getrandom", CHANCE)] if hasattr(os, "getrandom") else []),
     (os, "fork", "os.fork", CHILDREN),
     (os, "system", "os.system", CHILDREN),
     (threading.Thread, "start", "threading.Thread.start", THREADS),

@@ -19,12 +19,12 @@ from hypothesis import strategies as st
 from mesos_actor.isolation.inside import remove_tree
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.isolation.pipeline.paths import directory_name, sandbox_of
-from mesos_actor.isolation.sandbox import MAX_READ_BYTES, REMOVED, FileSandbox
+from mesos_actor.isolation.sandbox import MAX_READ_BYTES, FileSandbox
 from mesos_actor.isolation.sandbox_browser import inspect_path
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, OperationId, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.containers import CollectGarbage, FileData, GarbageCollected, ReadFile
+from mesos_actor.protocol.messages.containers import REMOVED, CollectGarbage, FileData, GarbageCollected, ReadFile
 from mesos_actor.protocol.messages.http import InspectPath
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
 

@@ -4,6 +4,9 @@ A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the task
 as in Mesos-DNS), or by a framework id. Among teams, a name may be followed by `.ROLE`. The first row has the kind
 `service`, the others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list
 starts again with a `service` row.
+
+A leader that has lost nearly all agents at once is more likely cut off than they are dead, so it still lists their
+tasks.
 """
 
 from __future__ import annotations
@@ -13,7 +16,7 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any
 
-from ....protocol.ids import FrameworkId, dns_name, host_of, id_number, is_sidecar
+from ....protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
 from ....protocol.messages.values import NamedPort
 from ....protocol.resources.entry import MAX_ROLE_CHARS
 from ....protocol.task_state import TaskState
@@ -26,6 +29,10 @@ MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""
 MAX_ENDING_CHARS = 1 + 2 * MAX_ROLE_CHARS
 """A dot and the longest `dns_name` of a role or a framework. Lower case can double a name's length."""
+AT_ONCE_US = 60_000_000
+"""Agents that became unreachable within this time of the latest one were lost together with it."""
+NEARLY_ALL = 4
+"""Nearly all agents are lost if at most one in so many is connected."""
 
 Row = dict[str, Any]
 Source = tuple[FrameworkEntry, str]
@@ -38,19 +45,47 @@ def position(after: str) -> tuple[int, int]:
 
 
 def candidates(
-    viewer: Viewer, cluster: ClusterState, term: int, match: Mapping[str, str], after: tuple[int, int]
+    viewer: Viewer, cluster: ClusterState, term: int, match: Mapping[str, str], after: tuple[int, int], now_us: int
 ) -> Iterator[tuple[str, Callable[[], Row] | None, int]]:
     """Yield the rows of `match["service"]` after a cursor, as `queries.Candidate`s."""
     sources = _sources(viewer, cluster, match.get("service", ""))
     last = after[1] if after[0] == term else -1
+    lost = _lost_at_once(cluster, now_us) if sources else {}
     if sources and after[0] != term:
-        yield f"{term}.-1", lambda: {"kind": "service", "recovering_agents": list(cluster.not_reregistered)}, 1
-    tasks = [(task, name) for framework, name in sources for task in framework.tasks.values() if task.number > last]
+        row = {"kind": "service", "recovering_agents": list(cluster.not_reregistered), "lost_agents": list(lost)}
+        yield f"{term}.-1", lambda: row, 1
+    tasks = [
+        (task, name)
+        for framework, name in sources
+        for task in chain(framework.tasks.values(), framework.unreachable.values() if lost else ())
+        if task.number > last
+    ]
     for task, name in sorted(tasks, key=lambda pair: pair[0].number):
-        listed = is_ready(cluster, task) and (
-            dns_name(_name_of(task)) == name if name else not is_sidecar(task.task_id)
-        )
+        is_usable = _was_ready(task) if task.agent_id in lost else is_ready(cluster, task)
+        listed = is_usable and (dns_name(_name_of(task)) == name if name else not is_sidecar(task.task_id))
         yield f"{term}.{task.number}", partial(_endpoint_row, cluster, task) if listed else None, 1
+
+
+def _lost_at_once(cluster: ClusterState, now_us: int) -> dict[AgentId, None]:
+    """The unreachable agents, if nearly all were lost together. While any other is connected, they count only for the
+    re-registration window: by then their work has moved there."""
+    most = (len(cluster.agents) + len(cluster.inactive_agents)) // NEARLY_ALL if cluster.inactive_agents else -1
+    connected = len(list(islice((one for one in cluster.agents.values() if one.connected), most + 1)))
+    if connected > most:
+        return {}
+    unreachable = [one for one in cluster.inactive_agents.values() if one.state == "unreachable"]
+    latest_us = max((one.since_us for one in unreachable), default=0)
+    lost = dict.fromkeys(one.agent_id for one in unreachable if one.since_us >= latest_us - AT_ONCE_US)
+    is_over = connected and now_us - latest_us > cluster.settings.reregister_window_ms * 1_000
+    return {} if is_over or connected * NEARLY_ALL > len(cluster.agents) + len(lost) else lost
+
+
+def _was_ready(task: TaskEntry) -> bool:
+    """Whether clients could use the task when its agent was lost."""
+    states = [entry[1] for entry in task.history[-2:]]
+    return (
+        states == [TaskState.RUNNING, TaskState.UNREACHABLE] and task.healthy is not False and not task.summary.sidecar
+    )
 
 
 def is_ready(cluster: ClusterState, task: TaskEntry) -> bool:
@@ -149,7 +184,7 @@ def _ports_of(task: TaskEntry) -> tuple[NamedPort, ...]:
 
 
 def _endpoint_row(cluster: ClusterState, task: TaskEntry) -> Row:
-    agent = cluster.agents[task.agent_id].info
+    agent = (cluster.agents.get(task.agent_id) or cluster.inactive_agents[task.agent_id]).info
     return {
         "kind": "endpoint",
         "task_id": task.task_id,

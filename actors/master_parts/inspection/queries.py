@@ -390,7 +390,7 @@ SOURCES: Sources = {
     "tasks": (_tasks, _task_place),
     "offers": (_offers, _offer_place),
     "endpoints": (
-        lambda view, match, at: endpoints.candidates(view.viewer, view.cluster, view.term, match, at),
+        lambda view, match, at: endpoints.candidates(view.viewer, view.cluster, view.term, match, at, view.now_us),
         endpoints.position,
     ),
     "roles": (_roles, str),

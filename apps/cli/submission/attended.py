@@ -12,13 +12,16 @@ from typing import Annotated
 import typer
 from msgspec.structs import replace
 
+from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, MAX_FOLLOWED, InstanceScheduler
 from ....features.commands.reads import STREAMS
 from ....features.commands.results import JobResult, JobState
 from ....features.commands.runs import Attempt, Chunk, JobRun
 from ....features.jobs.batch.output_names import DISCARD, file_name
+from ....features.jobs.shell.watchdog import Watchdog
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
+from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.ids import FrameworkId, TaskId
 from ....protocol.task_state import Reason
@@ -27,7 +30,7 @@ from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
 from ....runtime.session import run
 from ..exit_status import Exit, exit_of_task, signal_name
-from ..options import SLOWEST_CLUSTER
+from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import dropped_text, note, truncated_text
 from . import advice
 from .local_files import with_local_files
@@ -90,6 +93,8 @@ class Foreground(InstanceScheduler):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.cancel_timer(NO_MASTER)
+        if self.session:
+            _tell("connected again")
         self._activity.text = "waiting for a host with room"
         self.set_timer(NOTHING_FITS, NOTHING_FITS_S)
         super().on_registered(framework_id)
@@ -117,7 +122,7 @@ class Foreground(InstanceScheduler):
         told = "none of its tasks runs now" if self._has_launched else "nothing of this run was launched yet"
         if running := len(self._launched):
             told = "the task runs on" if running == 1 else f"{running} tasks run on"
-        _tell(f"the master is gone; {told}; looking for the next master")
+        _tell(f"no contact with the cluster; {told}; trying for {rounded_up(self.failover_timeout_s)}")
 
     def on_state(self, index: int, state: JobState, attempt: Attempt) -> None:
         super().on_state(index, state, attempt)
@@ -175,12 +180,15 @@ class Foreground(InstanceScheduler):
 
     def exit_status(self) -> int:
         """Return the exit status of the ended run, and print one line if it ended abnormally."""
+        if self.has_expired:
+            _tell(expiry_text(self.failover_timeout_s, "--failover-timeout"))
+            return Exit.AWAY
         if self.left:
             ran = ", ".join(f"{one.task_id} on {one.hostname}" for one in self.left[:MAX_NAMED])
             more = f" and {len(self.left) - MAX_NAMED} more" if len(self.left) > MAX_NAMED else ""
             _tell(
-                f"interrupted while no master answers: {ran}{more} ran when the master was lost and may run on; when a "
-                f"master is back, end that with: mesos-actor teardown {self.framework_id}"
+                f"interrupted while no master answers: {ran}{more} may run on; {leaving_text(self._left_for_s or 0)}; "
+                f"to end it sooner: mesos-actor cancel {self.framework_id}"
             )
             return Exit.INTERRUPTED
         if self.interrupted:
@@ -211,9 +219,13 @@ class Foreground(InstanceScheduler):
             _tell(f"{left}; to run only these, add: --indexes {','.join(ranges)}")
 
 
-def run_attended(spec: BatchSpec, cluster: Connection) -> int:
+def run_attended(spec: BatchSpec, cluster: Connection, failover_timeout_s: float) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
     batch, own_input = Foreground(spec, cluster.timeout_s), TaskInput()
+    # Warnings about links and late replies are for operators; this user gets notes instead.
+    log = Log(level="error")
+    watchdog = Watchdog(cluster, log)
+    batch.failover_timeout_s, batch.tell_id = failover_timeout_s, watchdog.guard_framework
     if text := advice.obstacle(cluster, spec.role, [replace(batch.spec, secrets=())]):  # a launch names a missing one
         batch.wait_because(text)
     if batch.count > 1:
@@ -236,9 +248,9 @@ def run_attended(spec: BatchSpec, cluster: Connection) -> int:
     before = {number: signal.signal(number, interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
     started = time.monotonic()
     try:
-        # Warnings about links and late replies are for operators; this user gets notes instead.
-        run(batch, cluster.masters, key_dir=cluster.key_dir, insecure=cluster.insecure, log=Log(level="error"))
+        run(batch, cluster.masters, key_dir=cluster.key_dir, insecure=cluster.insecure, log=log)
     finally:
+        watchdog.close(is_work_left=batch._left_for_s is not None)
         for number, handler in before.items():
             signal.signal(number, handler)
         batch.before_launch.close()
@@ -250,7 +262,7 @@ def run_attended(spec: BatchSpec, cluster: Connection) -> int:
         raise Unavailable(f"no master answered {within}; see: mesos-actor status")
     if batch.failed and (text := advice.unsent_file(batch.spec, by_options=True)):
         _tell(text)
-    if not batch.follows:
+    if not batch.follows and not batch.has_expired:
         _tell(f"{batch.count} tasks in {time.monotonic() - started:.2f} s, {batch.outcome}")
     return Exit.SIGNAL + signal.SIGPIPE if batch.output.unread else batch.exit_status()
 
@@ -267,6 +279,7 @@ def run_command(
     ] = None,
     *,
     given: Given,
+    failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Run a command on the cluster, with its input and output here, and end with its exit status.
@@ -286,7 +299,7 @@ def run_command(
     """
     batch = given(command or [])
     try:
-        spec = batch_spec(with_local_files({**batch, "failover_timeout": 0}))
+        spec = batch_spec(with_local_files(batch))
     except InvalidInput as error:
         raise without_spec_location(error, batch, "run") from None
-    raise SystemExit(run_attended(spec, cluster))
+    raise SystemExit(run_attended(spec, cluster, failover_timeout_s))

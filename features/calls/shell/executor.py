@@ -21,18 +21,22 @@ from typing import Any, ParamSpec, TypeVar
 
 import msgspec
 
+from ....actors.framework_parts.absence import leaving_text
 from ....protocol import environment
-from ....protocol.errors import InvalidInput
+from ....protocol.durations import FAILOVER_TIMEOUT_S
+from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import ExecutorId
 from ....protocol.messages.values import Command, ExecutorInfo
 from ....protocol.resources.bundle import Resources
 from ....protocol.validation.secrets import secrets_error
 from ....runtime.config_values import name_of
+from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import run
 from ....transport.lane import LaneDialer
 from ....transport.routes import Routes, relay_pass
+from ...jobs.shell.watchdog import Watchdog
 from ..lane import MAX_FRAME_BYTES
 from .content import CallContent
 from .framework import CallableFramework
@@ -62,7 +66,9 @@ class ClusterExecutor(Executor):
     is retried if its process is lost; by default never, because the call may have had side effects. `max_pending` is
     the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to the workers, which listen
     on one of `lane_ports` (default: any free port); without it every call is a task. `secrets` names secrets of
-    the role, which calls find as files in MESOS_ACTOR_SECRETS. `masters`, `key_dir`, `insecure`,
+    the role, which calls find as files in MESOS_ACTOR_SECRETS. Calls survive `failover_timeout_s` without contact with
+    the cluster; after that those that may have started are lost, and the executor goes on with the others.
+    `masters`, `key_dir`, `insecure`,
     `log` are the same as for `run`. Raises InvalidInput, ConfigError, SecurityError.
     """
 
@@ -81,6 +87,7 @@ class ClusterExecutor(Executor):
         lane: bool = True,
         lane_ports: range | None = None,
         secrets: Sequence[str] = (),
+        failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,
@@ -117,11 +124,12 @@ class ClusterExecutor(Executor):
         framework = CallableFramework(
             worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
-        framework.roles = (role,)
+        framework.roles, framework.failover_timeout_s = (role,), failover_timeout_s
         framework.name, framework.labels = name, {"mesos-actor/kind": "calls"}
         framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled
-        framework.info()  # raises if the role is invalid
-        schedule = partial(_schedule, dialer, masters=addresses, key_dir=key_dir, insecure=insecure, log=log)
+        framework.info()  # raises if the role or the timeout is invalid
+        watchdog = Watchdog(Connection(settings.masters, key_dir, insecure), log)
+        schedule = partial(_schedule, dialer, watchdog, masters=addresses, key_dir=key_dir, insecure=insecure, log=log)
         calls.start(framework, schedule, name)
         # Close when the executor is garbage collected. Interpreter exit is handled separately, and earlier.
         weakref.finalize(self, calls.close).atexit = False
@@ -207,10 +215,16 @@ def _checked_ports(lane: bool, ports: range | None) -> range:
     return ports
 
 
-def _schedule(dialer: LaneDialer | None, framework: CallableFramework, **options: Any) -> None:
+def _schedule(dialer: LaneDialer | None, watchdog: Watchdog, framework: CallableFramework, **options: Any) -> None:
+    framework.tell_id = watchdog.guard_framework
     try:
         run(framework, **options)
+        if framework._left_for_s is not None:
+            text = f"no master answers, so this program's work may run on; {leaving_text(framework._left_for_s)}"
+            framework.submitter.tell(text)
+            raise Unavailable(text)
     finally:
+        watchdog.close(is_work_left=framework._left_for_s is not None)
         if dialer is not None:
             dialer.close()
 

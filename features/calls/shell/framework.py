@@ -17,7 +17,8 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
-from ....protocol.ids import AgentId, ExecutorId
+from ....protocol.durations import FAILOVER_TIMEOUT_S
+from ....protocol.ids import AgentId, ExecutorId, FrameworkId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.containers import FileData
@@ -137,8 +138,8 @@ class CallableFramework(Framework):
     """Schedules calls on workers. `share` is the resources of one call; `worker` is the template for executors.
     Without a `dialer` for the lane, every call is a task. For the `borrower`, see state.py."""
 
-    failover_timeout_s = 60
-    """Lets calls survive a master restart or a short network partition."""
+    failover_timeout_s = FAILOVER_TIMEOUT_S
+    _is_attended = True
     handles_drains = True
     """A drain waits for running calls, which may not be safe to repeat. Leases expire by themselves."""
     _slow_callback_s = 5.0
@@ -186,6 +187,8 @@ class CallableFramework(Framework):
         self.cut_short = False
         self.anything_ran = False
         self.has_pointed_to_output = False
+        #: Called with the framework's id at each registration.
+        self.tell_id: Callable[[FrameworkId], object] = lambda _framework_id: None
 
     # -- calls come in ----------------------------------------------------------------------------------------------
 
@@ -215,6 +218,7 @@ class CallableFramework(Framework):
             self.waiting.clear()
             self.take_back(calls)
         if closing.grace_s is not None:
+            self._driving().hurry()
             for task_id in (*self.launched, *self.leases.live):
                 self.kill(task_id, grace_s=closing.grace_s)
 
@@ -235,9 +239,13 @@ class CallableFramework(Framework):
             self.links.close_all()
             self.stop()
 
-    def on_registered(self, framework_id: str) -> None:
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        self.tell_id(framework_id)
         self.is_suppressed = False
         self._suppress_if_idle()
+
+    def _on_expired(self) -> None:
+        self.workers.remove_all()
 
     def _needs_offers(self) -> bool:
         leases = self.leases
@@ -430,7 +438,7 @@ class CallableFramework(Framework):
         if lost.attempts >= MAX_READ_ATTEMPTS:
             self._settle_lost_call(status.task_id, True)
             return
-        self.lost_calls[status.task_id] = lost._replace(attempts=lost.attempts + 1)
+        self.lost_calls[status.task_id] = lost._replace(attempts=0 if self._is_away else lost.attempts + 1)
         self.read_file(status, wire.BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
         self.set_timer(f"{LOST_CALL_TIMER}{status.task_id}", READ_RETRY_S)
 

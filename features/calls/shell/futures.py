@@ -12,22 +12,20 @@ import itertools
 import mmap
 import os
 import socket
-import sys
 import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Future
 from concurrent.futures._base import PENDING, RUNNING
-from functools import partial
+from functools import cache, partial
 from typing import Any, TypeVar
 
 import msgspec
 
-from ....isolation.inside import open_inside
-from ....isolation.launcher.process_tree import boot_id
 from ....protocol.errors import LocalError
 from ....runtime.logs import Log
+from ....runtime.loop_signals import ends_by_interrupt
 from .content import CallContent
 from .framework import CallableFramework, Cancelled, Closing, Submitted
 from .results import WorkerLost, opened
@@ -40,14 +38,28 @@ MAX_LOCAL_CALL_BYTES = 32 << 10
 _encode = msgspec.msgpack.Encoder().encode
 
 
+@cache
+def _boot_id() -> str | None:
+    """This host's boot id; None on another system than Linux, where no worker runs."""
+    if not hasattr(os, "O_PATH"):
+        return None
+    from ....isolation.launcher.process_tree import boot_id
+
+    return boot_id()
+
+
 @contextlib.contextmanager
 def result_file(address: LaneAddress, name: str, flags: int) -> Iterator[int]:
     """Open a file in the results directory of a worker on this host. Raises OSError if it is not visible here."""
+    if address.boot_id != _boot_id():
+        raise FileNotFoundError(f"the worker at {address.endpoint} is on another host")
+    from ....isolation.inside import open_inside
+
     with contextlib.ExitStack() as descriptors:
         directory = os.open(address.results_path, os.O_PATH | os.O_DIRECTORY)
         descriptors.callback(os.close, directory)
         found = os.fstat(directory)
-        if address.boot_id != boot_id() or (found.st_dev, found.st_ino) != address.results_inode:
+        if (found.st_dev, found.st_ino) != address.results_inode:
             raise FileNotFoundError(f"{os.fsdecode(address.results_path)} is not the worker's directory")
         file = open_inside(directory, name, flags)
         descriptors.callback(os.close, file)
@@ -66,7 +78,6 @@ class LocalChannel:
         """The threads that read results, one for each connection. They run done-callbacks."""
         self._post = post
         self._settle = settle
-        self._boot_id = boot_id()
         self._lock = threading.Lock()
         self._socket: socket.socket | None = None
         self._modules_name = ""
@@ -79,7 +90,7 @@ class LocalChannel:
     # -- in the scheduler's thread ----------------------------------------------------------------------------------
 
     def is_near(self, address: LaneAddress) -> bool:
-        return address.boot_id == self._boot_id
+        return address.boot_id == _boot_id()
 
     def lend(self, task_id: str, address: LaneAddress, modules_name: str) -> bool:
         with self._lock:
@@ -483,7 +494,6 @@ def _close_at_exit(calls: Calls) -> None:
 def _close_all() -> None:
     """Close all executors at exit. After Ctrl-C, terminate their calls, as with ProcessPoolExecutor."""
     threading.main_thread().join()
-    at_prompt = hasattr(sys, "ps1")  # an interactive session also remembers an earlier Ctrl-C
-    interrupted = getattr(sys, "last_type", None) is KeyboardInterrupt and not at_prompt
+    interrupted = ends_by_interrupt()
     for calls in list(_running):
         calls.close(cancel=interrupted, grace_s=TERMINATION_GRACE_S if interrupted else None)

@@ -7,9 +7,8 @@ from typing import NamedTuple, Protocol
 
 import msgspec
 
-from ....isolation.sandbox import REMOVED
 from ....protocol.ids import AgentId
-from ....protocol.messages.containers import FileData
+from ....protocol.messages.containers import REMOVED, FileData
 from ....protocol.messages.values import ExecutorInfo, Status
 from ....protocol.task_state import Reason, TaskState
 from .content import CallContent
@@ -95,6 +94,8 @@ def is_leaving(status: Status) -> bool:
 
 
 def why_lost(status: Status) -> str:
+    if status.reason is Reason.FRAMEWORK_REMOVED:
+        return status.message
     if status.data[:1] == ENDED:
         return f"on agent {status.agent_id}: {status.message}"
     why = status.message or status.reason or "nothing more is known"

@@ -251,6 +251,7 @@ class LaneServer:
         self.leases: dict[str, LeaseRunner] = {}
         self._results = sandbox / wire.RESULTS
         self._listener: LaneListener | None = None
+        self._has_heard = False
         try:
             results = self._results.stat()
             ports = range(*settings.lane_ports)
@@ -268,18 +269,25 @@ class LaneServer:
 
     def open(self, task_id: str, on_ready: Callable[[], None]) -> tuple[int, ...]:
         """Prepare a lease, and return the descriptors for its process. Raises OSError."""
+        self._has_heard = True
         runner = self.leases[task_id] = LeaseRunner(self._results / Path(task_id).name, self._send, on_ready)
         return runner.descriptors
 
     def answer(self, frame: bytes) -> Reply | None:
         """Handle a request, and return its immediate reply if it has one. Raises msgspec.DecodeError."""
-        request = _REQUESTS.decode(frame)
+        request, self._has_heard = _REQUESTS.decode(frame), True
         runner = self.leases.get(request.task_id)
         return Reply() if runner is None else runner.receiver.on_request(request)
 
     def drain(self, task_id: str) -> None:
         """Return a lease's waiting calls to the client, and end the lease after its running call."""
         self._send(self.leases[task_id].receiver.drain())
+
+    def drain_if_silent(self) -> None:
+        """Drain all leases if the client has sent nothing since the last call. Their journals keep the results."""
+        for task_id in () if self._has_heard else self.leases:
+            self.drain(task_id)
+        self._has_heard = False
 
     def close(self) -> None:
         if self._listener is not None:
@@ -303,6 +311,8 @@ TERMINATE = "terminate/"
 """Prefix of the timer that sends SIGTERM to a lease's process; the task id follows."""
 OUTPUT, OUTPUT_S = "output/", 1.0
 """The timer, and its interval, with which a busy worker looks whether a call has printed."""
+SILENCE, SILENCE_S = "silence/", 10.0
+"""The timer, and its interval, with which a worker frees the resources of an absent client's leases."""
 DRAIN_S = 0.25
 """How long the running call of a killed lease may go on before SIGTERM, so that short calls are not lost."""
 NOT_BEGUN = "the call was ended before it began"
@@ -485,6 +495,7 @@ class CallableExecutor(Executor):
         if self.lane is not None and not error and msgspec.msgpack.decode(data, type=CallData).lease:
             try:
                 descriptors = self.lane.open(task_id, partial(self.post, LeaseReady(task_id)))
+                self.set_timer(SILENCE, SILENCE_S)
             except OSError as failure:
                 error = f"the lease cannot be opened: {failure}"
         if error:
@@ -502,6 +513,9 @@ class CallableExecutor(Executor):
             self._signal(TaskId(name.removeprefix(KILL)), signal.SIGKILL)
         elif name.startswith(TERMINATE):
             self._signal(TaskId(name.removeprefix(TERMINATE)), signal.SIGTERM)
+        elif name == SILENCE and self.lane is not None and self.lane.leases:
+            self.lane.drain_if_silent()
+            self.set_timer(SILENCE, SILENCE_S)
         elif name == OUTPUT:
             self._report_output()
         elif name in self.tasks:

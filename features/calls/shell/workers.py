@@ -193,6 +193,11 @@ class Workers:
             if not known:
                 del self._by_agent[agent_id]
 
+    def remove_all(self) -> None:
+        """Forget all workers, and close their links."""
+        self._links.close_all()
+        self._by_agent.clear()
+
     def on_tick(self, reading: bool) -> None:
         """Maintain the links, and retire idle workers: on a draining agent at once, unless `reading` results."""
         for worker in [worker for known in self._by_agent.values() for worker in known.values()]:

@@ -14,6 +14,7 @@ from typing import Any, Self, cast
 
 import msgspec
 
+from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, LocalError
 from ....protocol.ids import FrameworkId, TaskId, plain_name
 from ....protocol.message_sizes import MAX_TASKS_BYTES, encoded, task_bytes
@@ -37,7 +38,8 @@ class Commands:
     """Starts commands on the cluster's agents, as one framework in a thread of its own.
 
     `name`, `role` and `priority` are the framework's. If this program dies or is cut off from the masters, the cluster
-    kills its jobs after `failover_timeout_s`. Leaving a `with` or `async with` block, or the interpreter, is `close()`.
+    kills its jobs after `failover_timeout_s`; they are then LOST here, and new ones can be started. Leaving a `with` or
+    `async with` block, or the interpreter, is `close()`.
     `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. The connection is made in the background: jobs
     wait for it. Raises InvalidInput, ConfigError, SecurityError.
     """
@@ -49,7 +51,7 @@ class Commands:
         name: str = "Commands",
         role: str = "*",
         priority: int = 0,
-        failover_timeout_s: float = 60.0,
+        failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,
@@ -156,7 +158,8 @@ class Commands:
 
     @property
     def framework_id(self) -> Future[FrameworkId]:
-        """The framework's id, once a master has answered. The future raises LocalError if this ends before that."""
+        """The framework's id, once a master has answered. The future raises LocalError if this ends before that.
+        After `failover_timeout_s` without contact, there is a new framework and a new future."""
         return self._thread.framework_id
 
     @property
@@ -166,7 +169,7 @@ class Commands:
 
     @property
     def closed(self) -> bool:
-        """Whether `start` is refused: after `close`, or because the framework has failed or was removed."""
+        """Whether `start` is refused: after `close`, or because the framework has failed or was cancelled."""
         return self._thread.closed
 
     def close(self, *, kill: bool = True, wait: bool = True) -> None:
@@ -185,14 +188,15 @@ class Commands:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *_: object) -> None:
-        self.close()
+    def __exit__(self, kind: object, *_: object) -> None:
+        self._thread.close(kill=True, has_interrupted=kind is KeyboardInterrupt)
+        self._thread.join()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *_: object) -> None:
-        self.close(wait=False)
+    async def __aexit__(self, kind: object, *_: object) -> None:
+        self._thread.close(kill=True, has_interrupted=kind in (KeyboardInterrupt, asyncio.CancelledError))
         await asyncio.wrap_future(self._thread.ended)
 
 

@@ -13,9 +13,11 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from typing import Any, TypeVar
 
+from ....actors.framework_parts.absence import leaving_text
 from ....protocol.errors import LocalError
 from ....protocol.ids import FrameworkId
 from ....runtime.logs import Log
+from ....runtime.loop_signals import ends_by_interrupt
 from ..results import JobResult, JobState
 from ..runs import JobRun
 from ..scheduler import Close, CommandScheduler, Detach, Request
@@ -119,12 +121,12 @@ class SchedulerThread:
             self._asked[future] = lambda why: reply(otherwise(why))
         return future
 
-    def close(self, kill: bool) -> None:
+    def close(self, kill: bool, has_interrupted: bool = False) -> None:
         """Refuse new jobs, and end the run when all jobs have ended."""
         self._check_process()
         with self._lock:
             self._closed = True
-            self.post(Close(kill))
+            self.post(Close(kill, has_interrupted))
 
     def detach(self) -> None:
         """Refuse new jobs, and end the run without ending the launched ones."""
@@ -154,6 +156,8 @@ class SchedulerThread:
             self.log.event("error", "job_callback_failed", {"error": repr(error)})
 
     def _registered(self, framework_id: FrameworkId) -> None:
+        if self.framework_id.done() and self.framework_id.result() != framework_id:
+            self.framework_id = promise()
         if not self.framework_id.done():
             with self.calling_user():
                 self.framework_id.set_result(framework_id)
@@ -168,6 +172,9 @@ class SchedulerThread:
             run(self._scheduler)
         except BaseException as error:  # noqa: BLE001 - whatever it was, every waiting caller has to be told
             why = f"The scheduler has failed: {error}"
+        if (left_s := self._scheduler._left_for_s) is not None:
+            why = f"No master answers, so this program's work may run on; {leaving_text(left_s)}"
+            self.log.event("warning", "jobs_left", {"text": why})
         self._scheduler._over = True
         with self._lock:
             self._over = why
@@ -184,5 +191,5 @@ class SchedulerThread:
 
     def _at_exit(self) -> None:
         if os.getpid() == self._pid:
-            self.close(kill=True)
+            self.close(kill=True, has_interrupted=ends_by_interrupt())
             self.join()

@@ -8,14 +8,19 @@ from functools import partial
 from pathlib import Path
 
 from ....actors.callbacks import StopRequest
-from ....protocol.errors import LocalError
+from ....protocol.durations import FAILOVER_TIMEOUT_S
+from ....protocol.errors import InvalidInput, LocalError
+from ....runtime.config_values import name_of
+from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import client_session
 from ....transport.routes import Routes, relay_pass
 from ...calls.shell.modules import OwnModules
+from ...jobs.shell.watchdog import Watchdog
 from ..api import Actor, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
+from ..frames import Stop
 from ..supervisor import ActorSupervisor, NamespaceSpec
 from .links import WorkerLinks
 from .threaded import ThreadedCluster
@@ -26,7 +31,8 @@ class Cluster(ThreadedCluster):
 
     Actors' names are unique within a `namespace`, and each principal has namespaces of its own. The first program to
     use a namespace chooses the `role` of its resources. `timeout_s` limits the wait for the supervisor in `spawn`,
-    `lookup` and `stop`. `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
+    `lookup` and `stop`. Calls, and actors that are not detached, survive `failover_timeout_s` without contact with the
+    cluster. `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
     ConfigError, SecurityError.
     """
 
@@ -37,17 +43,22 @@ class Cluster(ThreadedCluster):
         namespace: str = "default",
         role: str = "*",
         timeout_s: float = 30.0,
+        failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,
     ) -> None:
         self._namespace = NamespaceSpec(checked_name("namespace", namespace), role)
         ActorSupervisor(self._namespace).info()  # raises if the role is invalid
+        if not 0 <= failover_timeout_s <= 10 * 365 * 86_400:
+            raise InvalidInput(f"failover_timeout_s: {failover_timeout_s!r} is not a time from 0 to ten years")
+        self._failover_timeout_s = failover_timeout_s
         super().__init__(timeout_s, log, role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
+        self._watchdog = Watchdog(Connection(",".join(map(name_of, self._masters)), key_dir, insecure), self._log)
         self._modules = OwnModules()
         self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
-        self._callbacks = ClientCallbacks(self.identity, self._links)
+        self._callbacks = ClientCallbacks(self.identity, self._links, failover_timeout_s)
         self._client = self._callbacks.client
         self._start()
 
@@ -58,6 +69,14 @@ class Cluster(ThreadedCluster):
             async with session.opened():
                 self._is_ready.set()
                 await session.wait()
+
+    def _own_actors(self) -> None:
+        super()._own_actors()
+        self._watchdog.guard(stop_actors, self._namespace.namespace, self._role, self.identity)
+
+    def _disconnect(self) -> None:
+        self._watchdog.close(is_work_left=self._owns_actors)
+        super()._disconnect()
 
     def _on_frame(self, frame: bytes) -> None:
         with contextlib.suppress(LocalError):  # the cluster is closing, or flooded and the next poll asks again
@@ -73,3 +92,10 @@ class Cluster(ThreadedCluster):
         from .packing import pack  # a program that only calls actors needs no pickler
 
         return pack(kind, self._modules)
+
+
+def stop_actors(connection: Connection, namespace: str, role: str, owner: str) -> None:
+    """End the actors of the program `owner` that are not detached. Raises Unavailable."""
+    masters, key_dir, insecure = connection.masters, connection.key_dir, connection.insecure
+    with Cluster(masters, namespace=namespace, role=role, key_dir=key_dir, insecure=insecure) as cluster:
+        cluster._order(Stop(cluster._token(), owner=owner), connection.timeout_s)

@@ -16,6 +16,7 @@ from typing import Any
 
 from ....protocol.errors import LocalError
 from ....runtime.logs import Log
+from ....runtime.loop_signals import ends_by_interrupt
 from ..api import Handler
 from ..caller import Call
 from ..client import Client
@@ -92,7 +93,10 @@ class ThreadedCluster(BaseCluster):
         self._is_ready.wait()
         if self._failure is not None:
             raise self._failure
-        atexit.register(self.close)
+        atexit.register(self._at_exit)
+
+    def _at_exit(self) -> None:
+        self.__exit__(KeyboardInterrupt if ends_by_interrupt() else None)
 
     @abc.abstractmethod
     async def _run(self) -> None:
@@ -173,7 +177,7 @@ class ThreadedCluster(BaseCluster):
             time.sleep(LOOK_AGAIN_S)
 
     def _disconnect(self) -> None:
-        atexit.unregister(self.close)
+        atexit.unregister(self._at_exit)
         if self._thread.is_alive():
             self._post(partial(_close_client, self._end_thread))
             if threading.current_thread() is not self._thread:

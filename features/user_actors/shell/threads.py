@@ -27,6 +27,8 @@ def make_array(dtype: str, shape: tuple[int, ...], data: bytes) -> Any:
 
 MAX_THREADS = 32
 """Limit on the blocking functions that run at once in one process. Further ones wait."""
+_CLOCK: int = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+"""Counts a suspension of the host, during which a lease runs out. On macOS the monotonic clock does so."""
 
 
 class ThreadPlatform:
@@ -36,7 +38,7 @@ class ThreadPlatform:
 
     def __init__(self, post: Callable[[Callable[[Worker], None]], None]) -> None:
         self._post = post
-        self._offset_s = time.time() - time.clock_gettime(time.CLOCK_BOOTTIME)
+        self._offset_s = time.time() - time.clock_gettime(_CLOCK)
         self._thread = threading.get_ident()
         # Not a ThreadPoolExecutor: the interpreter would wait for its threads, and so would the actor's next start.
         self._waiting: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -44,8 +46,7 @@ class ThreadPlatform:
         self._threads = 0
 
     def clock_s(self) -> float:
-        # Unlike the monotonic clock, this one counts a suspension of the host, during which a lease runs out.
-        return time.clock_gettime(time.CLOCK_BOOTTIME) + self._offset_s
+        return time.clock_gettime(_CLOCK) + self._offset_s
 
     def is_own_thread(self) -> bool:
         return threading.get_ident() == self._thread

@@ -245,6 +245,17 @@ def test_one_interrupt_ends_a_run_whose_master_stays_away(capfd: Capture) -> Non
     assert "interrupted while no master answers: t.0 on " in capfd.readouterr().err
 
 
+def test_a_run_that_was_away_for_too_long_says_so(capfd: Capture) -> None:
+    bench = Bench(lambda _: Run(duration_us=None))
+    bench.until_running()
+    bench.sim.faults.isolate(bench.host.name, for_s=620)
+
+    assert (bench.status(), bench.launches()) == (Exit.AWAY, 1)
+    assert capfd.readouterr().err.endswith(
+        "10 min, which ends its work there; allow more time with --failover-timeout\n"
+    )
+
+
 def test_a_run_on_a_busy_cluster_says_how_to_find_out_why(capfd: Capture) -> None:
     bench = Bench(lambda _: LONG, cpus=4)
     bench.until_running()

@@ -38,7 +38,7 @@ def test_a_master_that_was_killed_knows_its_cluster_again(cluster: Cluster, tmp_
     assert cluster.cli("wait", framework_id).status == 0
     ended = run.ended()
     assert (ended.status, ended.out) == (6, "before\n"), ended
-    assert "the master is gone; the task runs on" in ended.err
+    assert "no contact with the cluster; the task runs on" in ended.err
     assert cluster.cli("run", "--", "echo", "new work").out == "new work\n"
 
 
@@ -50,9 +50,11 @@ def test_one_interrupt_ends_a_run_that_has_lost_its_master_and_says_what_is_know
     ended = run.ended(10)
 
     assert ended.status == 130, ended
-    assert re.search(r"no master answers: sh-\w+\.0 on h1 ran when the master was lost", ended.err), ended
+    assert re.search(r"no master answers: sh-\w+\.0 on h1 may run on; the cluster ends it within 11 min", ended.err), (
+        ended
+    )
     restart_master(cluster)
-    cluster.ok("teardown", ended.err.split()[-1])
+    cluster.cli("cancel", ended.err.split()[-1])  # unless its watchdog was quicker
     until(lambda: not cluster.pids_with("sleep 86403"), "the next master has it ended")
 
 

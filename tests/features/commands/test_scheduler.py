@@ -15,7 +15,7 @@ from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kil
 from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
-from mesos_actor.protocol.messages.scheduler import Accept, Posted
+from mesos_actor.protocol.messages.scheduler import Accept, Posted, Teardown
 from mesos_actor.protocol.task_state import Reason
 from mesos_actor.simulation.cluster.sample_frameworks import CommandUser
 from mesos_actor.simulation.cluster.workload import RunCommands
@@ -275,11 +275,10 @@ def test_close_does_not_wait_for_a_master_that_is_away() -> None:
     assert bench.result(run).state is LOST
 
 
-def test_jobs_are_lost_with_their_framework(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(CommandUser, "failover_timeout_s", 5)
+def test_jobs_are_lost_with_their_framework() -> None:
     bench = Bench(1)
     jobs = [bench.running("sleep", "999"), bench.submit("true", cpus=9)]
-    bench.sim.faults.isolate(bench.host.name, at_s=bench.sim.now_s, for_s=60)
+    bench.sim.clients.ask(lambda operation_id: Teardown(bench.user.framework_id, operation_id))
 
     assert [(bench.result(run).state, bench.result(run).attempts) for run in jobs] == [(LOST, 1), (LOST, 0)]
 

@@ -117,6 +117,7 @@ def test_a_silent_caller_is_forgotten_without_running_a_call_twice(monkeypatch: 
     monkeypatch.setattr(turns, "SESSION_S", 5)
     sim = cluster()
     actors = sim.actors()
+    actors._callbacks.client.caller._keep_s = 5
     ledger = actors.spawn(Ledger)
     ledger.ask(Ledger.read).result()
     process = actors.worker_of(ledger)

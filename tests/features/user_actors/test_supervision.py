@@ -80,6 +80,7 @@ def test_too_many_failures_end_the_group_and_a_new_spawn_gets_the_state() -> Non
 def test_only_detached_actors_outlive_their_program() -> None:
     sim = cluster()
     closed, crashed = sim.actors(), sim.actors()
+    crashed._failover_timeout_s = 50
     for name, program in (("closed", closed), ("crashed", crashed)):
         program.spawn(Ledger, name=name).ask(Ledger.append, 1).result()
     crashed.spawn(Ledger, name="detached", detached=True).ask(Ledger.append, 2).result()
@@ -95,6 +96,38 @@ def test_only_detached_actors_outlive_their_program() -> None:
     ended = {"closed": ("stopped", False), "crashed": ("stopped", False)}
     assert states == {**ended, "detached": ("running", True), "alive": ("running", False)}
     assert later.lookup("detached").ask(Ledger.read).result() == [2]
+
+
+@pytest.mark.parametrize("sleeps", [False, True])
+def test_actors_and_their_results_wait_ten_minutes_for_their_program(sleeps: bool) -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    ledger = actors.spawn(Ledger)
+    ledger.ask(Ledger.read).result()
+    answers = [ledger.ask(Ledger.nap, 1, 1)]
+    sim.run(0.1)
+    sim.faults.isolate(actors.host, for_s=610)
+    answers.append(ledger.ask(Ledger.append, 2))
+    if sleeps:
+        sim.faults.pause(actors.host, at_s=sim.now_s + 1, for_s=609)
+    sim.run(610)
+
+    assert [answer.result(20) for answer in answers] == [1, 2]
+
+
+@pytest.mark.parametrize("for_s", [40, 200])
+def test_a_program_that_returns_too_late_is_told_and_can_spawn_again(for_s: float) -> None:
+    sim = cluster(agents=1)
+    actors = sim.actors()
+    actors._failover_timeout_s = 10
+    ledger = actors.spawn(Ledger)
+    ledger.ask(Ledger.read).result()
+    sim.faults.isolate(actors.host, for_s=for_s)
+    sim.run(for_s)
+
+    with pytest.raises(NotDelivered, match="failover_timeout_s"):
+        ledger.ask(Ledger.read).result()
+    assert actors.spawn(Ledger).ask(Ledger.append, 1).result() == 1
 
 
 def test_an_empty_namespace_leaves_the_cluster_and_returns_on_demand() -> None:

@@ -36,7 +36,9 @@ def serving(masters: int = 1, **fields: Any) -> SimCluster:
 
 def rows(sim: SimCluster, service: str = "web", after: str = "") -> list[dict[str, Any]]:
     state, at = sim.leader.cluster, endpoints.position(after)
-    found = endpoints.candidates(Viewer(state, "cluster"), state, sim.leader.term, {"service": service}, at)
+    found = endpoints.candidates(
+        Viewer(state, "cluster"), state, sim.leader.term, {"service": service}, at, sim.world.now_us
+    )
     return [build() for _, build, _ in found if build is not None]
 
 
@@ -124,6 +126,32 @@ def test_a_new_leader_does_not_shorten_a_watched_list() -> None:
     assert len(EndpointList().updated(first_page + rows(sim, after=cursor)).endpoints) == 1
     sim.agents[0].start()
     sim.until(lambda: EndpointList().updated(rows(sim)) == known)
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_a_leader_that_loses_all_agents_at_once_does_not_shorten_the_list(fails_over: bool) -> None:
+    sim = serving(masters=3)
+    known = first = EndpointList().updated(rows(sim))
+    for agent in sim.agents:
+        sim.faults.isolate(agent)
+    for step in range(200):
+        sim.run(0.25)
+        if step == 150 and fails_over and (leader := sim.leading_host()):
+            leader.crash()
+            sim.until(lambda: sim.leading() is not None)
+        known = known.updated(rows(sim))
+        assert known.endpoints == first.endpoints
+        assert fails_over or listed(sim) == BOTH
+    assert not sim.leader.cluster.agents
+
+
+def test_the_copies_of_one_lost_agent_leave_the_list() -> None:
+    sim = serving()
+    known = EndpointList().updated(rows(sim))
+    sim.faults.isolate(sim.agents[0])
+    sim.run(50)
+
+    assert {one.agent_id for one in known.updated(rows(sim)).endpoints} == {sim.agents[1].agent_id}
 
 
 def test_another_principal_cannot_join_a_service_by_its_name() -> None:

@@ -32,7 +32,6 @@ from mesos_actor.features.calls.shell.wire import (
     Wanted,
     begun_line,
 )
-from mesos_actor.isolation.sandbox import REMOVED
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,
@@ -51,7 +50,7 @@ from mesos_actor.protocol.ids import (
 )
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Query, QueryResult
-from mesos_actor.protocol.messages.containers import FileData, ReadFile
+from mesos_actor.protocol.messages.containers import REMOVED, FileData, ReadFile
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
     Decline,

@@ -1,0 +1,77 @@
+"""Ends a program's work on the cluster as soon as the program is killed.
+
+A master cannot tell a killed program from one that will return: a router, a relay or a change of address also closes
+connections. The program's own host can tell. There a shell waits on a pipe, which closes when the program dies.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Callable
+
+from ....protocol.ids import FrameworkId
+from ....protocol.messages.scheduler import Teardown
+from ....runtime.connection import Connection, new_id
+from ....runtime.logs import Log
+from ..summary import CANCELLED
+
+TRY_S = 30.0
+"""How long a watchdog tries to reach a master. After that the failover timeout ends the work."""
+
+
+class Watchdog:
+    """Calls a function in a new process if this one dies before `close`."""
+
+    def __init__(self, cluster: Connection, log: Log) -> None:
+        """`cluster.masters` must be a string or None."""
+        key_dir = cluster.key_dir and os.fspath(cluster.key_dir)
+        self._cluster = cluster._replace(key_dir=key_dir, timeout_s=TRY_S)
+        self._log = log
+        self._pid = os.getpid()
+        self._shell: subprocess.Popen[bytes] | None = None
+        self._code = ""
+
+    def guard(self, function: Callable[..., None], *arguments: str) -> None:
+        """Arrange `function(cluster, *arguments)`, in place of what was arranged before."""
+        code = (
+            f"from {Connection.__module__} import Connection; from {function.__module__} import {function.__name__}; "
+            f"{function.__name__}({self._cluster!r}, *{arguments!r})"
+        )
+        if code == self._code:
+            return
+        self.close()
+        command = ["/bin/sh", "-c", 'read -r _; exec "$@"', "mesos-actor-watchdog", sys.executable, "-P", "-c", code]
+        try:
+            # In a session of its own, it gets neither Ctrl-C nor the hang-up of the terminal.
+            quiet = subprocess.DEVNULL
+            self._shell = subprocess.Popen(
+                command, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet, start_new_session=True
+            )
+            self._code = code
+        except OSError as error:
+            text = f"if this program is killed, its work ends only after the failover timeout: {error}"
+            self._log.event("warning", "no_watchdog", {"text": text})
+
+    def guard_framework(self, framework_id: FrameworkId) -> None:
+        """Arrange the teardown of this framework."""
+        self.guard(tear_down, framework_id)
+
+    def close(self, is_work_left: bool = False) -> None:
+        """End the watch. If `is_work_left`, the function is called now, in the background."""
+        shell, self._shell, self._code = self._shell, None, ""
+        if shell is None or shell.stdin is None or os.getpid() != self._pid:
+            return
+        if not is_work_left:
+            shell.kill()
+            shell.wait()
+        shell.stdin.close()
+        if is_work_left:
+            threading.Thread(target=shell.wait, name="watchdog", daemon=True).start()
+
+
+def tear_down(cluster: Connection, framework_id: FrameworkId) -> None:
+    """End a framework with its tasks. Raises Unavailable, and NotFound if it has ended."""
+    cluster.order(Teardown(framework_id, new_id(), CANCELLED))

@@ -29,7 +29,7 @@ Mesos: src/slave/containerizer/containerizer.hpp.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from typing import Protocol
 
@@ -37,34 +37,9 @@ import msgspec
 
 from ..protocol.container_settings import ContainerSettings
 from ..protocol.ids import ContainerId
-from ..protocol.messages.base import Message
-from ..protocol.messages.containers import (
-    ForgetContainer,
-    KillContainer,
-    LaunchContainer,
-    MeasureContainers,
-    RecoverContainers,
-    UpdateContainer,
-    WriteFile,
-)
 from ..protocol.ports import Batching, Port
-from ..protocol.senders import Sender
 from ..protocol.validation.network import DEFAULT_SUBNET
 from .pipeline.fetch import DEFAULT_SOURCES, Sources
-
-ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (
-        LaunchContainer,
-        UpdateContainer,
-        KillContainer,
-        WriteFile,
-        MeasureContainers,
-        RecoverContainers,
-        ForgetContainer,
-    ),
-    Sender.PORT,
-)
-"""The requests above, accepted only from the agent in the same process."""
 
 
 class Containerizer(Port, Batching, Protocol):

@@ -16,11 +16,35 @@ from msgspec.structs import asdict, replace
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.bounds import MAX_REASON_CHARS
-from ...protocol.messages.containers import ContainerExited, ContainerFailed, RecoveredContainer
+from ...protocol.messages.containers import (
+    ContainerExited,
+    ContainerFailed,
+    ForgetContainer,
+    KillContainer,
+    LaunchContainer,
+    MeasureContainers,
+    RecoverContainers,
+    RecoveredContainer,
+    UpdateContainer,
+    WriteFile,
+)
 from ...protocol.ports import Outlet
-from ...protocol.senders import may_send
-from ..containerizer import ACCEPTS
+from ...protocol.senders import Sender, may_send
 from .isolator import Ending, Limitation
+
+ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
+    (
+        LaunchContainer,
+        UpdateContainer,
+        KillContainer,
+        WriteFile,
+        MeasureContainers,
+        RecoverContainers,
+        ForgetContainer,
+    ),
+    Sender.PORT,
+)
+"""The requests of containerizer.py, accepted only from the agent in the same process."""
 
 NOT_KNOWN = "no such container is known here"
 NEVER_RAN = "killed before its command ran"

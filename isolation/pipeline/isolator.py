@@ -34,7 +34,7 @@ import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
@@ -42,9 +42,11 @@ from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer, Usage
 from ...protocol.messages.values import NO_LIMITS, Statistics
-from ..outlet import Outlet
 from .records import ExecContext, ExecContexts
 from .threads import Threads
+
+if TYPE_CHECKING:  # the simulator imports this module, also on other systems than Linux
+    from ..outlet import Outlet
 
 _NO_CGROUPS = "because its agent does not use cgroup v2"
 _SEE_CHECK = "see what the host lacks: mesos-actor start --check --isolation cgroups"

@@ -14,6 +14,7 @@ from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principa
 from mesos_actor.protocol.messages.agents import ShutdownFramework
 from mesos_actor.protocol.messages.registry import FrameworkRecord
 from mesos_actor.protocol.messages.scheduler import (
+    EXPIRED,
     OperationResult,
     Reconcile,
     Refused,
@@ -251,7 +252,7 @@ def test_a_framework_that_does_not_come_back_is_removed_with_its_tasks(allocator
     world.framework("g")
     assert total(offer.resources for offer in world.offers("g")) == FOUR
     [refused] = subscribe(world, framework_id=framework)
-    assert (refused.reason, refused.fatal, refused.text) == ("removed", True, "Framework has been removed")
+    assert (refused.reason, refused.fatal, refused.text) == ("removed", True, EXPIRED)
     assert [(row["task_id"], row["state"], row["reason"]) for row in world.ask("tasks")] == [
         ("t", "KILLED", "FRAMEWORK_REMOVED")
     ]

@@ -35,7 +35,7 @@ def declared(body: list[ast.stmt], platform: str) -> Iterator[str]:
     system = SimpleNamespace(platform=platform, version_info=sys.version_info)
     for node in body:
         if isinstance(node, ast.If):
-            holds = eval(compile(ast.Expression(node.test), "", "eval"), {"sys": system})
+            holds = eval(compile(ast.Expression(node.test), "", "eval"), {"sys": system})  # noqa: S307
             yield from declared(node.body if holds else node.orelse, platform)
         elif isinstance(node, ast.FunctionDef | ast.ClassDef):
             yield node.name

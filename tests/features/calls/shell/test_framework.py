@@ -52,6 +52,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Query, QueryResult
 from mesos_actor.protocol.messages.containers import REMOVED, FileData, ReadFile
 from mesos_actor.protocol.messages.scheduler import (
+    EXPIRED,
     Accept,
     Decline,
     ExecutorLost,
@@ -60,7 +61,9 @@ from mesos_actor.protocol.messages.scheduler import (
     Offers,
     OperationResult,
     Posted,
+    Refused,
     Revive,
+    Subscribe,
     Subscribed,
     Suppress,
     Teardown,
@@ -598,3 +601,33 @@ def test_nothing_is_said_while_calls_run() -> None:
     assert CancelTimer("user/waits") in bench.ctx.effects
 
     assert SetTimer("user/waits", 5_000_000) in bench.update(task, TaskState.FINISHED, b"V")
+
+
+def test_after_its_failover_timeout_started_calls_are_lost_and_the_others_run_in_a_new_framework() -> None:
+    bench = Bench()
+    bench.submit(0, 1)
+    (started,) = bench.offer(cpus=1.5)
+    bench.effects(lambda: bench.driver.on_link_lost(bench.ctx, node_of(MASTER)))
+    refusal = Refused("removed", EXPIRED, True, operation_id=bench.driver.subscription.operation_id, about="Subscribe")
+
+    (again,) = sent(bench.get(refusal), Subscribe)
+    assert not sent(bench.get(refusal), Subscribe)
+    bench.get(Subscribed(FrameworkId("c0-0002"), ClusterId("c0"), Term(1), again.operation_id))
+    (following,) = bench.offer(cpus=1.5)
+
+    assert (again.framework_id, list(bench.settled), following.task_id) == ("", [0], "call-1")
+    assert "no contact with the cluster for more than 11 min" in bench.settled[0][1]
+    assert following.executor != started.executor
+
+
+def test_a_large_result_is_not_given_up_while_the_masters_are_away_too() -> None:
+    bench = Bench()
+    bench.submit(0)
+    (task,) = bench.offer()
+    bench.update(task, TaskState.FINISHED, FILE + msgspec.msgpack.encode(FileNote("results/call-0", 1)))
+    bench.effects(lambda: bench.driver.on_link_lost(bench.ctx, node_of(MASTER)))
+    for _ in range(120):
+        (ask,) = sent(bench.timer("user/read/call-0"), ReadFile)
+    bench.get(FileData(ask.operation_id, 0, 1, VALUE), SANDBOX)
+
+    assert bench.settled == {0: (VALUE, "")}

@@ -84,7 +84,7 @@ def use_the_client() -> None:
     command("run", "--name", "portable", "--cpus", "0.1", "--", "echo", "hello")
     for line in ("logs -f portable", "wait portable", "files ls portable", "show portable", "status", "jobs", "hosts"):
         command(*line.split())
-    command("init", "--client", "ada", "--key-dir", "new-keys")
+    command("init", "--client", "--key-dir", "new-keys")
     command("sim", "--runs", "1")
     with screen._waiting() as wait:
         wait(0)

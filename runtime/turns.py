@@ -368,7 +368,10 @@ class MessageLoop(ActorSystem):
             return  # expected between local actors during shutdown
         self.counts["dead_letters"] += 1
         kind = type(message).__name__
-        self._log("warning", "dead_letter", {"to": name, "kind": kind, "sender": sender}, "", cause)
+        is_late = name in self.cells and not self.alive()  # its last actor has ended, so the process is about to
+        self._log(
+            "info" if is_late else "warning", "dead_letter", {"to": name, "kind": kind, "sender": sender}, "", cause
+        )
         if node_of(sender) and self.transport is not None and not isinstance(message, Refused):
             text = f"there is no actor {name!r} in {self._node()}"
             self.transport.send(sender, name, cause, Refused(reason="unknown-actor", text=text, about=kind))

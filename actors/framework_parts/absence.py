@@ -65,8 +65,9 @@ class Absence:
 
     @timer("absence-report")
     def report(self, ctx: Context, _rest: str) -> None:
-        text = f"no master answers; this program's work goes on if one does within {rounded_up(self._left_s(ctx))}"
-        ctx.warn("no_contact", text=text)
+        if left_s := self._left_s(ctx):
+            text = f"no master answers; this program's work goes on if one does within {rounded_up(left_s)}"
+            ctx.warn("no_contact", text=text)
 
     @timer("absence")
     def expire(self, ctx: Context, _rest: str = "") -> None:

@@ -26,7 +26,7 @@ class Watchdog:
     """Calls a function in a new process if this one dies before `close`."""
 
     def __init__(self, cluster: Connection, log: Log) -> None:
-        """`cluster.masters` must be a string or None."""
+        """The new process gets `cluster` as its `repr`."""
         key_dir = cluster.key_dir and os.fspath(cluster.key_dir)
         self._cluster = cluster._replace(key_dir=key_dir, timeout_s=TRY_S)
         self._log = log

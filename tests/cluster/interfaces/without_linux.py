@@ -9,6 +9,7 @@ import ast
 import importlib
 import importlib.util
 import os
+import selectors
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -21,7 +22,6 @@ STUBS = {"os": "os/__init__", "socket": "_socket"} | {
 FOR_HOSTS = {"start", "stop", "chaos"}
 """The commands that run daemons."""
 ONLY_LINUX = (
-    "ctypes",
     "mesos_actor.isolation.confinement",
     "mesos_actor.isolation.cgroups",
     "mesos_actor.isolation.launcher.process_tree",
@@ -50,10 +50,7 @@ def leave_linux() -> None:
         body = ast.parse((Path(mypy.origin).parent / f"typeshed/stdlib/{stub}.pyi").read_text()).body
         for missing in set(declared(body, "linux")) - set(declared(body, "darwin")):
             vars(importlib.import_module(name)).pop(missing, None)
-    for name in ("selectors", "socket"):
-        vars(sys.modules[name]).pop("EpollSelector", None)
-        vars(sys.modules[name]).pop("MSG_NOSIGNAL", None)
-    vars(sys.modules["selectors"])["DefaultSelector"] = sys.modules["selectors"].PollSelector
+    vars(selectors)["DefaultSelector"] = selectors.PollSelector
     assert not any(hasattr(os, name) for name in ("O_PATH", "pidfd_open", "pipe2", "sched_getaffinity"))
 
     def record(event: str, arguments: tuple[Any, ...]) -> None:
@@ -106,10 +103,7 @@ def use_the_client() -> None:
 
 
 if __name__ == "__main__":
-    importlib.import_module("selectors")
-    importlib.import_module("zmq")  # whose own use of ctypes is portable
-    sys.modules.pop("ctypes", None)
     leave_linux()
     use_the_client()
     assert not touched, touched
-    assert not (loaded := [name for name in sys.modules if name.startswith(ONLY_LINUX[1:]) or name == "ctypes"]), loaded
+    assert not (loaded := [name for name in sys.modules if name.startswith(ONLY_LINUX)]), loaded

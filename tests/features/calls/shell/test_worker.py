@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import io
 import multiprocessing
 import os
@@ -21,6 +22,7 @@ import pytest
 
 from mesos_actor.actors.actor import Context, Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
+from mesos_actor.features.calls.lane import Request
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
@@ -36,8 +38,16 @@ from mesos_actor.features.calls.shell.wire import (
     FileNote,
     Wanted,
     WorkerSettings,
+    framed,
 )
-from mesos_actor.features.calls.shell.worker import AHEAD_BYTES, CallableExecutor, CallOutcome, CallProcess
+from mesos_actor.features.calls.shell.worker import (
+    AHEAD_BYTES,
+    CallableExecutor,
+    CallOutcome,
+    CallProcess,
+    LaneServer,
+    prepare,
+)
 from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import (
@@ -51,6 +61,7 @@ from mesos_actor.protocol.messages.scheduler import FromExecutor, Posted, ToExec
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
+from mesos_actor.transport.lane import LaneDialer
 
 FRAMEWORK, AGENT = FrameworkId("c0-0001"), AgentId("c0-S1")
 PYTHON = (sys.version_info[0], sys.version_info[1])
@@ -367,3 +378,26 @@ def test_multiprocessing_works_in_a_call(tmp_path: Path, method: str) -> None:
     worker.launch("t1", pool, (double,), {})
 
     assert value(worker.result()) == [2, 4]
+
+
+@pytest.mark.zmq
+def test_the_leases_of_a_silent_client_end_and_keep_their_journals(tmp_path: Path) -> None:
+    async def serve() -> None:
+        prepare(tmp_path)
+        lane = LaneServer(tmp_path, "127.0.0.1", WorkerSettings(PYTHON, 1, lane_key=LaneDialer(1).key))
+        channel, *_ = lane.open("lease", lambda: None)
+        os.set_blocking(channel, False)
+        for _ in range(3):
+            lane.answer(msgspec.msgpack.encode(Request()))
+            lane.drain_if_silent()
+        with pytest.raises(BlockingIOError):
+            os.read(channel, 100)
+
+        lane.drain_if_silent()
+
+        assert os.read(channel, 100) == framed(b"")
+        lane.leases["lease"].close()
+        lane.close()
+
+    asyncio.run(serve())
+    assert (tmp_path / "results" / "lease").exists()

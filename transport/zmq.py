@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 import time
 import zlib
@@ -75,6 +76,7 @@ AGENT_MAILBOXES = ("agent", "tunnels")
 SEARCH_PAUSES_S = (0, 1, 2)
 """The pauses before each search for another route to a peer that takes no connection."""
 _REKEY_RETRY_S = 1.0
+_CLAIMS_APART_S = 120.0
 _PROBE_AFTER_US = 100_000  # by then ZeroMQ knows whether the connection of a first frame is still open
 
 
@@ -114,6 +116,9 @@ class ZmqTransport:
         """Are called with the new keys when the key directory has changed, before any link ends because of that."""
         self.master_names: Callable[[], Collection[str]] = tuple
         """On a master, returns the `host:port` of all masters. No agent may take one as its name."""
+        self.claimed_s = 0.0
+        """For how long a peer has kept refusing our node name, because another key's link holds it."""
+        self._last_claimed_s = -math.inf
         self._settings = settings = settings or TransportSettings()
         self._loop = asyncio.get_running_loop()
         self._state = state = TransportState(settings, self._loop, report or _log_event, self._end_link)
@@ -359,6 +364,9 @@ class ZmqTransport:
         link.batches.clear()
         link.ready_frame = link.path = None
         self.counters["links_lost"] += 1
+        if reason == "peer:claimed":
+            pause_s, self._last_claimed_s = self._loop.time() - self._last_claimed_s, self._loop.time()
+            self.claimed_s = self.claimed_s + pause_s if pause_s < _CLAIMS_APART_S else 0.0
         if reason not in _ORDINARY_ENDS:
             self._state.count("link_ended", node=link.node, reason=reason)
         self._receiver.report_link_lost(link.node, link.account)

@@ -40,6 +40,7 @@ _CONDITIONS = {
     "recovery": ("not recovered its tasks", "Check the launcher and Docker on the host."),
     "work_directory": ("lost its work directory", "Move the directory back."),
     "address": ("lost its address", "Give the host its address back, or start the agent with the new one."),
+    "address-taken": ("the address of another agent", "Start the agent with --advertise and an address of its own."),
     "clock": ("a changed clock", "Restart the agent; its tasks keep running."),
     "exit-log": ("a damaged exit log", "Check the host's disk."),
 }

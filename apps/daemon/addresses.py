@@ -17,9 +17,12 @@ from ...runtime.config_values import host_and_port
 from ...transport.own_host import bracketed, is_own, source_towards
 from ...transport.routes import known_addresses, split
 from ...transport.zmq import ZmqTransport
+from ...transport.zmq_links import is_dialable
 from .start_config import resolved
 
 CHECK_S = 3.0
+CLAIMED_S = 15.0
+"""By then, a master has ended the link of an agent that had the address before and is dead."""
 _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
 """Addresses for documentation (RFC 5737, RFC 3849), to which only a default route leads."""
 
@@ -61,21 +64,25 @@ def _outward_addresses() -> Iterator[str]:
 
 
 class AddressWatch:
-    """An agent's port that notices when the host loses the announced address.
+    """An agent's port that calls `move(host)` when the announced address is no longer this agent's.
 
-    It then calls `move(host)` with the new one. If `obstacle` says why the agent cannot move, or while the host has no
-    new address, that is a condition. An address stays as long as the host has it, wherever the routes lead by then.
+    If the host loses it, the new one follows. An address stays as long as the host has it, wherever the routes lead by
+    then. If the masters know another agent by it, as from another private network, `hostname` takes its place. If
+    `obstacle` says why the agent cannot move, that is a condition.
     """
 
-    def __init__(self, transport: Callable[[], ZmqTransport], move: Callable[[str], None], obstacle: str) -> None:
-        self._transport, self._move, self._obstacle = transport, move, obstacle
+    def __init__(
+        self, transport: Callable[[], ZmqTransport], move: Callable[[str], None], hostname: str, obstacle: str
+    ) -> None:
+        self._transport, self._move, self._hostname, self._obstacle = transport, move, hostname, obstacle
         self._timer: asyncio.TimerHandle | None = None
-        self._trouble = ""
+        self._lost = self._taken = ""
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
         host = split(outlet.node)[0]
-        if is_own(host) and not is_loopback(host):  # a name, or the address of a NAT, is the operator's word
+        self._follows = is_own(host)  # a name, or the address of a NAT, is the operator's word
+        if not is_loopback(host):
             self._check()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
@@ -87,15 +94,30 @@ class AddressWatch:
 
     def _check(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
-        host, trouble = split(self._outlet.node)[0], ""
-        if not is_own(host):
-            masters = self._transport().routes.masters
-            new = "" if self._obstacle else own_address(ip for one in masters for ip in known_addresses(host_of(one)))
-            if new and not is_loopback(new):
-                self._outlet.log("address_changed", "warning", before=host, now=new)
-                self._move(new)
-            else:
-                trouble = f"this host no longer has {host}, and {self._obstacle or 'has no other address yet'}"
-        if trouble or self._trouble:  # repeated, because an actor that restarts forgets its conditions
-            self._outlet.send(local("agent"), ReportCondition("address", trouble, blocks_launches=False))
-        self._trouble = trouble
+        host, was_lost = split(self._outlet.node)[0], self._lost
+        self._lost = self._follow(host) if self._follows and not is_own(host) else ""
+        if not self._taken and self._transport().claimed_s > CLAIMED_S:
+            self._taken = self._give_way(host)
+        # Repeated, because an actor that restarts forgets its conditions.
+        if self._lost or was_lost:
+            self._outlet.send(local("agent"), ReportCondition("address", self._lost))
+        if self._taken:
+            self._outlet.send(local("agent"), ReportCondition("address-taken", self._taken))
+
+    def _follow(self, lost: str) -> str:
+        """Move to the host's new address, or return why not."""
+        masters = self._transport().routes.masters
+        new = "" if self._obstacle else own_address(ip for one in masters for ip in known_addresses(host_of(one)))
+        if not new or is_loopback(new):
+            return f"this host no longer has {lost}, and {self._obstacle or 'has no other address yet'}"
+        self._outlet.log("address_changed", "warning", before=lost, now=new)
+        self._move(new)
+        return ""
+
+    def _give_way(self, taken: str) -> str:
+        """Move to the host's name if possible, and return the condition's text."""
+        if self._obstacle or not is_dialable(f"tcp://{self._hostname}:1"):
+            return f"another agent announces {taken} too; start this one with another --advertise"
+        self._follows = False
+        self._move(self._hostname)
+        return f"another agent announces {taken} too, so this one announces its name, which others may not resolve"

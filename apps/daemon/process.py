@@ -223,7 +223,7 @@ class Daemon:
         if self.keys is not None and not self.keys.is_master and self.keys.agents_secret is not None:
             obstacle = "its key is only for that address"
         if self.part.role == "agent":
-            runtime.add_port("address", AddressWatch(self._transport, move, obstacle))
+            runtime.add_port("address", AddressWatch(self._transport, move, self.config.hostname, obstacle))
 
     # -- running ----------------------------------------------------------------------------------------------------
 

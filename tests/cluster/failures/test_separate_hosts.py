@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.apps.daemon.addresses import own_address
 from tests.cluster.ledger import audit
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until, why_impossible
 
@@ -111,6 +112,18 @@ def test_hosts_with_ipv6_only_work_and_follow_a_new_address(network: Network, cl
     logs(laptop, "two\n")
     assert addresses(laptop) == ["tcp://[fd77::2]:5052/agent"]
     assert "No problems" in laptop.cli("status")
+
+
+def test_of_two_interfaces_the_one_towards_the_masters_is_announced(network: Network) -> None:
+    host = network.add("a1", 11)
+    second = "ip link add eth1 type veth peer far; ip addr add 10.88.0.11/24 dev eth1; ip link set eth1 up"
+    host.run("sh", "-ec", f"{second}; ip link set far up; ip route add default via 10.88.0.1")
+    masters = ["10.77.0.1", "10.88.0.1", "fd77::1", "127.0.1.1", "127.0.1.1 10.77.0.1", "fd99::1"]
+    program = f"from {own_address.__module__} import own_address\nfor m in {masters}: print(own_address(m.split()))"
+
+    found = host.run(sys.executable, "-c", program).splitlines()
+
+    assert found == ["10.77.0.11", "10.88.0.11", "[fd77::11]", "10.88.0.11", "10.77.0.11", ""]
 
 
 @pytest.mark.parametrize(

@@ -42,6 +42,7 @@ from ...runtime.work_directory import (
 )
 from ...transport import descriptors, tunnels
 from ...transport.codec import build_frame_decoder
+from ...transport.invitations import has_joined
 from ...transport.routes import split
 from ...transport.security import Keys
 from ...transport.transport import Deliver, LinkLost
@@ -220,7 +221,7 @@ class Daemon:
             runtime.follow_node()
 
         obstacle = "its settings name that address" if bind or self.config.advertise else ""
-        if self.keys is not None and not self.keys.is_master and self.keys.agents_secret is not None:
+        if (keys := self.keys) and keys.directory and not (keys.is_master or has_joined(keys.directory)):
             obstacle = "its key is only for that address"
         if self.part.role == "agent":
             runtime.add_port("address", AddressWatch(self._transport, move, self.config.hostname, obstacle))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 import sys
 from collections.abc import Iterator
@@ -63,7 +64,7 @@ def equip(network: Network, keys: Path, masters: str) -> None:
 
 
 def logs(host: Host, text: str) -> None:
-    wait_until(lambda: text in host.log.read_text(), f"{host.name} logs {text!r}", 40)
+    wait_until(lambda: text in host.log.read_text(), f"{host.name} logs {text!r}")
 
 
 def addresses(laptop: Host) -> list[str]:
@@ -112,6 +113,26 @@ def test_hosts_with_ipv6_only_work_and_follow_a_new_address(network: Network, cl
     logs(laptop, "two\n")
     assert addresses(laptop) == ["tcp://[fd77::2]:5052/agent"]
     assert "No problems" in laptop.cli("status")
+
+
+@pytest.mark.thorough
+def test_two_agents_with_one_private_address_both_work(network: Network, cluster_keys: Path) -> None:
+    master = network.add("m1", 1)
+    shutil.copytree(cluster_keys, master.disk / "keys")
+    network.variables["MESOS_ACTOR_MASTERS"] = "10.77.0.1:5050"
+    master.spawn(*MESOS_ACTOR, *MASTER)
+    logs(master, "leading")
+    for number in (1, 2):
+        agent = network.add(f"a{number}", 11, behind_nat=True)
+        agent.renumber(20 + number)
+        invitation = shlex.split(master.cli("invite", "agent"))[1:]
+        agent.spawn("env", "-u", "MESOS_ACTOR_KEY_DIR", *MESOS_ACTOR, *invitation, *AGENT[3:])
+        logs(agent, " registered ")
+
+    assert addresses(master) == ["tcp://192.168.11.2:5052/agent", "tcp://a2:5052/agent"]
+    on_each = ("--instances", "2", "--cpus", "3", "--shell", "--", "hostname; sleep 1")
+    assert {line[-2:] for line in master.cli("run", *on_each).splitlines()} == {"a1", "a2"}
+    assert "a2 has the address of another agent" in master.attempt(*MESOS_ACTOR, "status").stdout
 
 
 def test_of_two_interfaces_the_one_towards_the_masters_is_announced(network: Network) -> None:

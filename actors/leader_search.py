@@ -11,6 +11,7 @@ from collections.abc import Sequence
 
 from ..protocol.backoff import Backoff
 from ..protocol.ids import Address
+from ..protocol.known_masters import KnownMasters
 
 FIRST_PAUSE_US = 500_000
 """The longest first pause between two attempts; then doubled."""
@@ -31,12 +32,12 @@ MAX_HINTS = 4
 
 
 class LeaderSearch:
-    """`current` is the master to ask now."""
+    """`current` is the master to ask now. If `masters` is a KnownMasters, the search follows its changes."""
 
     def __init__(self, masters: Sequence[Address]) -> None:
         if not masters:
             raise ValueError("masters: at least one address is needed")
-        self.masters = tuple(masters)
+        self.masters = KnownMasters.of(masters)
         self.current = self.masters[0]
         self._index = 0
         self._attempts = 0
@@ -104,6 +105,7 @@ class LeaderSearch:
         """`current` answered as the leader: the next search starts from the shortest pause, with this master."""
         self._attempts = self._hints = self._patience = 0
         self._retries_us.reset()
+        self.masters.leader = self.current
         self._lost, self._passed_over = Address(""), False
         if self.current in self.masters:
             self._index = self.masters.index(self.current)

@@ -195,7 +195,7 @@ def main() -> None:
     EmulatedAgent.rack_size = options.rack_size
     masters, keys = credentials(options.masters, options.key_dir)
     gc.disable()  # collections would cost more than the agents
-    asyncio.run(emulate(masters, keys, options.name, options.agents, options.separate, options.hold))
+    asyncio.run(emulate(tuple(masters), keys, options.name, options.agents, options.separate, options.hold))
 
 
 if __name__ == "__main__":

@@ -56,6 +56,10 @@ class LocalCluster(ClusterProcesses):
         port = self.masters.split(",")[number].rpartition(":")[2]
         self._start(f"master{number}", "--masters", self.masters, "--port", port, *arguments)
 
+    def join_master(self, name: str, address: str) -> None:
+        """Start a further master at `host:port`, which waits to be added."""
+        self._start(name, "--as", "master", "--join", "--masters", self.masters, "--port", address.rpartition(":")[2])
+
     def master_at(self, address: str) -> int:
         """The number of the master at `tcp://host:port/master`."""
         return self.masters.split(",").index(address.removeprefix("tcp://").partition("/")[0])

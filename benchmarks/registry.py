@@ -3,6 +3,7 @@
     python benchmarks/registry.py commits [--commits 20000] [--in-flight 100] [--rounds 3]
     python benchmarks/registry.py failover [--kills 11]
     python benchmarks/registry.py reregister [--agents 2000] [--tasks 20000] [--rounds 3]
+    python benchmarks/registry.py replace [--writers 4]
     python benchmarks/registry.py restart [--entries 100000]
 
 Real processes on loopback, CURVE on, an fdatasync before anything is answered. `commits`: three replicas, commands of
@@ -10,13 +11,15 @@ Real processes on loopback, CURVE on, an fdatasync before anything is answered. 
 SIGKILL of the leader, until another reports that it leads, and until a role's weight was set through it. `reregister`:
 the same with emulated agents that hold tasks, until the last of them is registered with the new leader and a framework
 has an offer from it. `restart`: one replica opens a directory with `--entries` entries, from its log and from a
-snapshot.
+snapshot. `replace`: each of three masters is replaced by a new one, the leader first, while clients that were given
+only the first three keep writing.
 """
 
 from __future__ import annotations
 
 import argparse
 import asyncio
+import contextlib
 import itertools
 import json
 import os
@@ -27,6 +30,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -37,6 +41,7 @@ from mesos_actor import Command, Framework, Offer, Status, Task, TaskState
 from mesos_actor.actors.actor import Actor, Context, handles
 from mesos_actor.actors.settings import MasterSettings
 from mesos_actor.features.jobs.placement import fill
+from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import Address, ClusterId, OperationId, Role, Term, local
 from mesos_actor.protocol.messages.clients import SetRoleWeight
 from mesos_actor.protocol.messages.registry import (
@@ -52,17 +57,22 @@ from mesos_actor.protocol.messages.values import AgentInfo
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.raft.files import DirectoryFiles
+from mesos_actor.raft.log import Journal, read_identity
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.open_directory import open_directory
 from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.raft.replica import Replica
-from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal
+from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, decode_proposal, encode_proposal
 from mesos_actor.runtime.client import Client, new_id
+from mesos_actor.runtime.config_values import name_of
+from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.runtime.local_processes import free_ports
 from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.registry_client import change_masters
 from mesos_actor.runtime.session import running
+from mesos_actor.runtime.work_directory import REGISTRY_DIRECTORY
 from mesos_actor.transport.security import create_cluster_key, load_keys
 from mesos_actor.transport.transport import Deliver, LinkLost, Transport
 from mesos_actor.transport.zmq import ZmqTransport
@@ -74,6 +84,9 @@ HERE = Path(__file__).resolve().parent
 ALONE = 300
 """Number of sequential commits used to measure latency."""
 SETTLE_S = 0.5
+ROLES_A_WRITER = 10
+WRITE_EVERY_S = 0.01
+"""The pause between a writer's writes. It keeps them few enough to stay in the log, where they are counted."""
 
 
 def command(number: int) -> SetWeight:
@@ -264,6 +277,90 @@ async def _one_failover(cluster: LocalCluster, value: int) -> tuple[float, float
     return led_s, wrote_s
 
 
+# -- other masters ----------------------------------------------------------------------------------------------------
+
+
+class Writers:
+    """Each client sets new weights, one after another, and retries with the same operation id."""
+
+    def __init__(self) -> None:
+        self.acknowledged: list[str] = []
+        self.longest_pause_s = 0.0
+        self.is_over = False
+
+    async def write(self, client: Client, name: str) -> None:
+        last_s = time.monotonic()
+        for number in itertools.count(1):
+            role = f"{name}-{number % ROLES_A_WRITER}"
+            order = SetRoleWeight(new_id(), Role(role), number)
+            while True:
+                try:
+                    await client.order(order)
+                    break
+                except Unavailable:
+                    await asyncio.sleep(0.01)
+            self.acknowledged.append(f"{role}={number}")
+            self.longest_pause_s, last_s = max(self.longest_pause_s, time.monotonic() - last_s), time.monotonic()
+            if self.is_over:
+                return
+            await asyncio.sleep(WRITE_EVERY_S)
+
+
+def _applied_writes(directory: Path) -> Counter[str]:
+    """Replay the log of a stopped master, and count how often each write changed the registry."""
+    counts: Counter[str] = Counter()
+    with contextlib.closing(DirectoryFiles(directory)) as files:
+        identity = read_identity(files)
+        assert identity is not None
+        journal, machine = Journal.open(files, identity), RegistryStateMachine()
+        if journal.first_index > 1:
+            sys.exit("the log was compacted, so that the writes cannot be counted; use fewer --writers")
+        for data, _, term in journal.entries(2, 1 << 62):
+            before, proposal = dict(machine.state.weights), decode_proposal(data)
+            machine.apply(term, data)
+            if proposal is not None and isinstance(write := proposal.command, SetWeight):
+                counts[f"{write.role}={write.weight_milli}"] += machine.state.weights[write.role] is not before.get(
+                    write.role
+                )
+    return counts
+
+
+async def _replace(cluster: LocalCluster, count: int) -> Writers:
+    writers, connection = Writers(), Connection(cluster.masters, cluster.key_dir, timeout_s=30)
+    new = [f"127.0.0.1:{port}" for port in free_ports(3)]
+    for number, name in enumerate(new):
+        cluster.join_master(f"new{number}", name)
+    async with contextlib.AsyncExitStack() as stack:
+        operator, *clients = [await stack.enter_async_context(connection.client()) for _ in range(count + 1)]
+        old = cluster.masters.split(",")
+        await operator.leader()
+        tasks = [asyncio.create_task(writers.write(one, f"writer{at}")) for at, one in enumerate(clients)]
+        for name in new:
+            await change_masters(operator, name, True, lambda _step: None)
+            leader = name_of(await operator.leader())
+            old.remove(leaving := leader if leader in old else old[0])
+            await change_masters(operator, leaving, False, lambda _step: None)
+            print(f"  {name} replaces {leaving}{', which led' * (leaving == leader)}", flush=True)
+        await asyncio.sleep(3 * SETTLE_S)  # until the last one has exited
+        writers.is_over = True
+        await asyncio.gather(*tasks)
+        await asyncio.sleep(SETTLE_S)
+    return writers
+
+
+def replace(options: argparse.Namespace) -> None:
+    with local_cluster(3) as cluster:
+        writers = asyncio.run(_replace(cluster, options.writers))
+    counts = _applied_writes(cluster.directory / "new2" / "master" / REGISTRY_DIRECTORY)
+    lost, doubled = sum(not counts[one] for one in writers.acknowledged), sum(n > 1 for n in counts.values())
+    print(
+        f"{len(writers.acknowledged)} writes; the longest pause of a writer {writers.longest_pause_s:.3f} s (target: "
+        f"at most 1 s); {lost} lost, {doubled} doubled"
+    )
+    if lost or doubled:
+        sys.exit(1)
+
+
 # -- all agents with the new leader -----------------------------------------------------------------------------------
 
 
@@ -411,6 +508,9 @@ def main() -> None:
     four.add_argument("--tasks", type=int, default=20_000)
     four.add_argument("--rounds", type=int, default=3)
     four.set_defaults(run=reregister)
+    five = kinds.add_parser("replace")
+    five.add_argument("--writers", type=int, default=4)
+    five.set_defaults(run=replace)
     three = kinds.add_parser("restart")
     three.add_argument("--entries", type=int, default=100_000)
     three.set_defaults(run=restart)

@@ -9,6 +9,7 @@
     + NotFound           the named object does not exist, or no longer exists
   + StorageError         an I/O error, or data is corrupt, locked, or written by a newer version
     + DiskFull           the disk is full: nothing was lost, and the write may be retried
+    + MasterRemoved      this master is no longer one of its cluster
   + SecurityError        a key is missing, unreadable or not the cluster's
   + Unavailable          no reply before the timeout
     + Unanswered         no master replied, not even with a refusal
@@ -60,6 +61,10 @@ class StorageError(MesosActorError):
 
 class DiskFull(StorageError):
     """The disk is full. Stored data is unchanged; retry the write when there is free space."""
+
+
+class MasterRemoved(StorageError):
+    """This master was removed from its cluster, so its registry must not be used again."""
 
 
 class SecurityError(MesosActorError):

@@ -3,19 +3,14 @@ disks. All of this state is discarded when the term ends."""
 
 from __future__ import annotations
 
-from typing import Protocol
-
 from msgspec import Struct
 
 from ..protocol.ids import OperationId, Term
-from ..protocol.messages.base import Message
-from ..protocol.messages.raft import Appended, AppendEntries, ChunkTaken, Origin, TakeOver
+from ..protocol.messages.raft import Appended, AppendEntries, ChunkTaken, TakeOver
 from ..protocol.messages.registry import ReplaceMember
-from .log import Journal
-from .membership import Membership
+from .member_changes import LedReplica, MemberChanges
 from .progress import EncodedSnapshot, Progress
-from .pysyncobj_core import Engine
-from .state_machine import Proposal, RegistryStateMachine, encode_proposal
+from .state_machine import Proposal, encode_proposal
 
 TRANSFER_S = 2.0
 """The timeout of a leadership transfer."""
@@ -50,27 +45,6 @@ class _Replacement(Struct, eq=False):
     proposed: bool = False
 
 
-class LedReplica(Protocol):
-    """The part of Replica (replica.py) that Leadership uses."""
-
-    journal: Journal
-    machine: RegistryStateMachine
-    members: Membership
-    engine: Engine
-    now_s: float
-    snapshot_index: int
-
-    @property
-    def name(self) -> str: ...
-    @property
-    def now_us(self) -> int: ...
-    @property
-    def origin(self) -> Origin: ...
-    def send(self, peer: str, message: Message) -> None: ...
-    def submit(self, data: bytes) -> int: ...
-    def encoded_snapshot(self) -> EncodedSnapshot | None: ...
-
-
 class Leadership:
     """The leader state of one replica, reused for every term that it leads."""
 
@@ -79,7 +53,8 @@ class Leadership:
         self._term = 0
         self.first_index = 0
         """The index of this term's first entry. Once it is applied, so is everything that earlier terms committed."""
-        self._round = 0
+        self.round = 0
+        """The number of the latest broadcast."""
         self.progress: dict[str, Progress] = {}
         self._reads: list[_Read] = []
         self._transfer: _Transfer | None = None
@@ -87,6 +62,7 @@ class Leadership:
         #: master -> the new disk that asked to replace its disk in this term
         self._asking: dict[str, str] = {}
         self._blob: EncodedSnapshot | None = None
+        self.changes = MemberChanges(replica, self)
 
     @property
     def ready(self) -> bool:
@@ -99,13 +75,18 @@ class Leadership:
         """Whether a leadership transfer is in progress, during which proposals are refused."""
         return self._transfer is not None
 
+    @property
+    def replacing(self) -> str:
+        """The master whose disk is being replaced; empty if none."""
+        return "" if self._replacement is None else self._replacement.name
+
     # -- sending ------------------------------------------------------------------------------------------------------
 
     def broadcast(self) -> None:
         """Start a new round: send each follower a heartbeat with the entries that it lacks."""
         if self._term != self._replica.engine.term:
             self._begin()
-        self._round += 1
+        self.round += 1
         for peer in self.progress:
             self._send(peer)
 
@@ -119,6 +100,17 @@ class Leadership:
         self._reads.clear()
         self._asking.clear()
         self._transfer = self._replacement = self._blob = None
+        self.changes.end()
+
+    def use_members(self) -> None:
+        """Follow a new list. A removed master gets no more entries, so it never has an uncommitted removal."""
+        others = self._replica.members.others
+        self.progress = {peer: progress for peer, progress in self.progress.items() if peer in others}
+
+    @property
+    def voters(self) -> dict[str, Progress]:
+        """`progress` without a master that is being added."""
+        return {peer: progress for peer, progress in self.progress.items() if peer in self._replica.members.others}
 
     def flush(self) -> None:
         """Send newly submitted entries to the followers."""
@@ -140,7 +132,7 @@ class Leadership:
     def _next_entries(self, progress: Progress) -> AppendEntries:
         replica = self._replica
         return progress.entries(
-            replica.journal, replica.origin, replica.engine.commit_index, self._round, replica.now_us
+            replica.journal, replica.origin, replica.engine.commit_index, self.round, replica.now_us
         )
 
     def _send(self, peer: str) -> None:
@@ -148,7 +140,7 @@ class Leadership:
         if not progress.needs_snapshot(replica.journal):
             replica.send(peer, self._next_entries(progress))
         elif (blob := progress.blob or self._newest_blob()) is not None:
-            replica.send(peer, progress.chunk(blob, replica.origin, self._round))
+            replica.send(peer, progress.chunk(blob, replica.origin, self.round))
 
     def _newest_blob(self) -> EncodedSnapshot | None:
         replica = self._replica
@@ -188,6 +180,8 @@ class Leadership:
         if progress is None:
             return None
         counts = replica.members.counts(peer, storage_id)
+        if peer not in replica.members.others:
+            return self.changes.on_answer(progress, storage_id, round_)
         if waiting is not None and waiting.name == peer:
             if storage_id == waiting.storage_id:
                 progress.answered_s = replica.now_s
@@ -216,9 +210,9 @@ class Leadership:
 
     def _confirmed_round(self) -> int:
         """The newest round that a majority, including this replica, has answered."""
-        rounds = sorted((p.round for p in self.progress.values()), reverse=True)
+        rounds = sorted((p.round for p in self.voters.values()), reverse=True)
         needed = (len(rounds) + 1) // 2  # followers needed: a majority of all members, minus this one
-        return rounds[needed - 1] if needed else self._round
+        return rounds[needed - 1] if needed else self.round
 
     # -- requests from operators and the master -----------------------------------------------------------------------
 
@@ -227,7 +221,7 @@ class Leadership:
         includes everything committed before this call. (Dissertation 6.4, ReadIndex.)"""
         if not self.ready or len(self._reads) >= MAX_READS:
             return False
-        self._reads.append(_Read(self._round + 1, self._replica.engine.commit_index, token))
+        self._reads.append(_Read(self.round + 1, self._replica.engine.commit_index, token))
         self.broadcast()
         return True
 
@@ -245,13 +239,13 @@ class Leadership:
         replica = self._replica
         if not self.ready:
             return "this master does not lead"
-        if not self.progress:
+        if not self.voters:
             return "there is no other master"
         if not target:
-            target = max(self.progress, key=lambda peer: (self._counted_index(peer), peer))
+            target = max(self.voters, key=lambda peer: (self._counted_index(peer), peer))
         if target == replica.name:
             return f"{target} leads already"
-        if target not in self.progress:
+        if target not in self.voters:
             return f"{target} is not a master of this cluster"
         if not self.progress[target].counts:
             return f"{target} has a new disk that is not let in yet"
@@ -268,12 +262,14 @@ class Leadership:
     def replace(self, name: str, storage_id: str) -> None:
         """Handle a new disk's request, sent twice a second, to replace the disk of `name`. See membership.py."""
         replica, waiting = self._replica, self._replacement
-        if not self.ready or name not in self.progress:
+        if not self.ready or name not in self.voters:
             return
         self._asking[name] = storage_id
+        if waiting is None and (replica.members.is_changing or self.changes.is_pending):
+            return
         if waiting is None or (waiting.name == name and waiting.storage_id != storage_id and not waiting.proposed):
             self._replacement = _Replacement(
-                name, storage_id, self._round + 1, replica.journal.last_index, replica.now_s
+                name, storage_id, self.round + 1, replica.journal.last_index, replica.now_s
             )
             self._reset_progress(name, counts=False)
             self.broadcast()
@@ -314,6 +310,7 @@ class Leadership:
         if not engine.leads:
             self._end()
             return
+        self.changes.expire(now_s)
         transfer, waiting = self._transfer, self._replacement
         if transfer is not None and now_s > transfer.deadline_s:
             self._transfer = None

@@ -45,12 +45,25 @@ from .segment import (
     segment_sequences,
 )
 
-__all__ = ["MAX_COMMAND_BYTES", "SEGMENT_BYTES", "Entry", "Identity", "Journal", "read_identity", "write_identity"]
+__all__ = [
+    "ALONE",
+    "MAX_COMMAND_BYTES",
+    "SEGMENT_BYTES",
+    "Entry",
+    "Identity",
+    "Journal",
+    "read_identity",
+    "write_identity",
+]
 
 SEGMENT_BYTES = 8 << 20
 """A segment is closed at this size, which it may exceed by one turn's writes."""
 ENTRY_OVERHEAD_BYTES = 32
 """The size that `entries` counts per entry in addition to its command."""
+
+ALONE = "single"
+"""The member name of a master that was founded alone. It is not an address, so that master may change its port or
+host until another one is added."""
 
 _IDENTITY_NAME = "identity"
 _IDENTITY_MAGIC = b"mactid\n\0"
@@ -64,7 +77,7 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     member: str
     """Its replica's name, as `10.0.0.1:5050`."""
     members: tuple[str, ...]
-    """All replicas' names, sorted."""
+    """All replicas' names at its first start, sorted. Later the log says who they are."""
     storage_id: str
     """This disk's id: 32 hex digits, never reused."""
     founding: bool = False
@@ -72,13 +85,17 @@ class Identity(msgspec.Struct, frozen=True, array_like=True):
     base_digest: str = ""
     """The digest of the backup that this directory was restored from; empty if none."""
     learner: bool = False
-    """This disk replaces a lost one. Its votes do not count until the other members have admitted it."""
+    """This disk replaces a lost one, or is `joining`. Its votes do not count until it is admitted."""
     founders: tuple[tuple[str, str], ...] = ()
     """All members with their disks, set once each is known to know all others. From then on this disk may vote."""
     key_fingerprint: str | None = None
     """The fingerprint of the cluster's original key; empty: no key. None: this disk is not a member yet."""
     location: Location = Location()
     """Where the directory was when it was opened last."""
+    joining: bool = False
+    """It belongs to a new master, which no operator has added yet."""
+    removed: bool = False
+    """Its master was removed from the cluster."""
 
 
 def read_identity(files: Files) -> Identity | None:

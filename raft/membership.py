@@ -1,8 +1,8 @@
-"""Tracks which disk is registered for each master, and whether this disk may vote.
+"""Tracks who the masters are, which disk is registered for each, and whether this disk may vote.
 
 A replica that loses its disk forgets its votes and the entries it acknowledged. If it simply rejoined under its old
 name, acknowledged writes could be lost and two leaders could be elected. So every disk has a unique storage id, the
-registry records each master's disk, and a new disk gets a vote in only two ways:
+registry records each master's disk, and a new disk gets a vote in only three ways:
 
 - *Founding*: all members were initialized, and each has had its own disk confirmed by every other member. The full list
   is persisted before the first vote, so a member that is wiped and initialized again meanwhile is rejected and exits. A
@@ -10,25 +10,40 @@ registry records each master's disk, and a new disk gets a vote in only two ways
 - *Replacing* (`--replace`): the new disk is a learner and marks every term it sees as already voted in. It asks the
   leader, which sends it the log and then appends ReplaceMember. A member with that entry in its log counts neither the
   old nor the new disk; after applying the entry, it counts the new one.
+- *Joining* (`--join`): the new master is a learner until an operator adds it. The leader appends ChangeMembers, whose
+  list differs from the previous one by one master. It is in force from the moment that it is in a replica's log, so it
+  is derived afresh from the applied state and the log after each change of either, and a snapshot never holds it early.
 
 A replacement thus passes through a configuration without that master, whose quorum is still a majority of all masters.
 Majorities of consecutive configurations overlap, as in single-server changes (Raft dissertation, section 4.1): a
 majority made of other members commits the entry, so a replica that lacks it, and would count the old disk, can no
 longer be elected. (If the new disk counted as soon as the entry was in the log, {a, c new} could commit it while {b, c
-old} elect a leader without it.)
+old} elect a leader without it.) For the same reason, a leader appends an entry of either kind only when it has applied
+all earlier ones, and an entry of its own term.
 """
 
 from __future__ import annotations
+
+from collections.abc import Callable
 
 import msgspec
 
 from ..protocol.errors import StorageError
 from ..protocol.ids import ClusterId, Term
 from ..protocol.messages.raft import Hello, Origin
-from .log import Identity
+from .log import ALONE, Identity
 from .state_machine import FORMAT_VERSION, NamedDisks, RegistryStateMachine, disks_named_in
 
-_CHANGING = (b"FoundCluster", b"ReplaceMember")
+_CHANGING = (b"FoundCluster", b"ReplaceMember", b"ChangeMembers")
+MAX_CONTACTS = 64
+
+
+def removal_text(name: str) -> str:
+    """What a removed master tells its operator."""
+    return (
+        f"master {name} was removed from its cluster; delete its work directory, and to use this host again, start it "
+        "with --join and add it with: mesos-actor masters add"
+    )
 
 
 class Membership:
@@ -37,7 +52,13 @@ class Membership:
     def __init__(self, identity: Identity, machine: RegistryStateMachine) -> None:
         self.identity = identity
         self.machine = machine
+        self.names = identity.members
+        """The masters, sorted, according to the last list in the log, whether or not that is committed."""
         self.others = tuple(name for name in identity.members if name != identity.member)
+        self.on_change: Callable[[], None] = lambda: None
+        """Called when `names` has changed."""
+        #: the masters that a learner was last told of
+        self._named: tuple[str, ...] = ()
         #: (index, disks) of entries in the log that are not applied yet, in order
         self._tail: list[tuple[int, NamedDisks]] = []
         #: master -> storage id, as first reported by that founding member; never overwritten
@@ -56,8 +77,8 @@ class Membership:
         self.unsaved = False
         """Whether `identity` must be persisted before any message that depends on it is sent."""
         self.changed = False
-        """Whether a disk was replaced since the last snapshot. A snapshot makes it count right after a restart."""
-        #: founders that this learner has met
+        """Whether the members have changed since the last snapshot. A snapshot makes that count after a restart."""
+        #: masters about which this learner has warned
         self._told: set[str] = set()
         self.warnings: list[str] = []
         """Warnings for operators, which the owner logs and clears."""
@@ -68,19 +89,56 @@ class Membership:
         """Record that an entry was appended to the log."""
         if any(word in data for word in _CHANGING) and (named := disks_named_in(data)) is not None:
             self._tail.append((index, named))
+            self.derive_names()
 
     def truncated(self, index: int) -> None:
         """The entries from `index` on are gone from the log."""
         self._tail = [item for item in self._tail if item[0] < index]
+        self.derive_names()
 
     def applied(self, index: int) -> None:
         """Record that entries up to `index` are applied. Raises StorageError if this disk was replaced."""
         self._applied = index
         if not self._tail or self._tail[0][0] > index:
             return
-        self.changed = self.changed or any(at <= index and not named.founding for at, named in self._tail)
+        self.changed = self.changed or any(at <= index and named.kind != "founding" for at, named in self._tail)
         self._tail = [item for item in self._tail if item[0] > index]
         self.check_own_disk()
+
+    def derive_names(self) -> None:
+        """Set `names` from the applied state and the rest of the log. The owner calls it after loading a snapshot."""
+        lists = (named.disks for _, named in reversed(self._tail) if named.kind != "replacement")
+        listed = next(lists, None) or self.machine.state.members or self.identity.members
+        names = tuple(sorted(self.identity.member if name == ALONE and self._began_alone else name for name in listed))
+        if names != self.names:
+            self.names, self.others = names, tuple(name for name in names if name != self.identity.member)
+            self.on_change()
+
+    @property
+    def is_changing(self) -> bool:
+        """Whether the log has an entry about members that is not applied yet."""
+        return bool(self._tail)
+
+    @property
+    def _began_alone(self) -> bool:
+        """Whether entries and records may call this master ALONE."""
+        return self.identity.members == (ALONE,)
+
+    def take_name(self, name: str) -> None:
+        """Give a master that was founded alone its `host:port` as name. The owner then persists its identity."""
+        self.identity, self.unsaved = msgspec.structs.replace(self.identity, member=name), True
+        self.derive_names()
+
+    @property
+    def removed(self) -> dict[str, str]:
+        """Disk -> name of the masters whose removal is applied."""
+        cluster = self.machine.state.cluster
+        return {disk: name for name, disk in cluster.removed_members} if cluster is not None else {}
+
+    @property
+    def removed_names(self) -> tuple[str, ...]:
+        """The names of former masters that no present one has."""
+        return tuple(sorted({*self.removed.values()} - {*self.names}))
 
     def check_own_disk(self) -> None:
         """Raise StorageError if the registry lists another disk for this master."""
@@ -101,19 +159,21 @@ class Membership:
 
     def _confirmed(self, name: str) -> str:
         """The disk of `name` according to committed entries or, while founding, to Hello messages."""
-        if known := self.machine.disk_of(name):
-            return known
+        if self._began_alone and self.names == (name,):
+            return self.identity.storage_id
+        if self.machine.state.members:
+            return self.machine.disk_of(name)
         if not self.waiting:  # this disk was a member before the restart, so the founding entry was applied
             for _, named in self._tail:
-                if named.founding:
+                if named.kind == "founding":
                     return named.disks.get(name, "")
         return self._heard.get(name, "")
 
     def disk_of(self, name: str) -> str:
         """The storage id of `name`, including unapplied log entries; empty if unknown."""
         for _, named in reversed(self._tail):
-            if name in named.disks:
-                return named.disks[name]
+            if name in named.disks or named.kind == "change":
+                return named.disks.get(name, "")
         return self._confirmed(name)
 
     def knows(self, name: str, storage_id: str) -> bool:
@@ -122,10 +182,14 @@ class Membership:
 
     def counts(self, name: str, storage_id: str) -> bool:
         """Whether that disk's votes and acknowledgements count: it is registered for `name`, and no pending entry may
-        change that."""
-        if not storage_id or self._confirmed(name) != storage_id:
-            return False
-        return all(named.disks.get(name, storage_id) == storage_id for _, named in self._tail)
+        replace it. A new list shows that the entries before it are committed."""
+        disk = self._confirmed(name)
+        for _, named in self._tail:
+            if named.kind == "change":
+                disk = named.disks.get(name, "")
+            elif named.disks.get(name, disk) != disk:
+                disk = ""
+        return disk == storage_id != ""
 
     @property
     def may_vote(self) -> bool:
@@ -162,15 +226,23 @@ class Membership:
     def cluster_id(self) -> ClusterId:
         """Empty while it is not known."""
         cluster = self.machine.state.cluster
-        founded = cluster is not None and not (self.identity.founding and self.identity.base_digest)
-        return cluster.cluster_id if cluster is not None and founded else ClusterId("")
+        if cluster is not None:
+            return ClusterId("") if self.identity.founding and self.identity.base_digest else cluster.cluster_id
+        # After a restart nothing is applied yet. The founding is committed if this disk or another was admitted.
+        is_founded = not self.waiting or any(named.kind != "founding" for _, named in self._tail)
+        return ClusterId(self._tail[0][1].cluster_id if is_founded and self._tail else "")
+
+    @property
+    def contacts(self) -> list[str]:
+        """Whom a disk greets until it is a member."""
+        return sorted({*self.identity.members, *self.names, *self._named} - {self.identity.member, ALONE})
 
     def settle(self) -> bool:
         """Return whether this disk has just become a member. The owner then persists its identity."""
         identity = self.identity
         if not self.waiting or self.machine.disk_of(identity.member) != identity.storage_id:
             return False
-        self.identity = msgspec.structs.replace(identity, founding=False, learner=False)
+        self.identity = msgspec.structs.replace(identity, founding=False, learner=False, joining=False)
         self.unsaved = True
         return True
 
@@ -182,7 +254,12 @@ class Membership:
 
     def heard(self, peer: str, origin: Origin) -> None:
         """Record the format version that `peer` supports."""
-        self._versions[peer] = origin.version
+        if peer in self.others:
+            self._versions[peer] = origin.version
+
+    def may_read(self, names: list[str], version: int) -> bool:
+        """Whether neither this master nor any of `names` is known to lack `version`."""
+        return min(self._versions.get(name, self.max_version) for name in names) >= version <= self.max_version
 
     @property
     def version(self) -> int:
@@ -201,7 +278,7 @@ class Membership:
         identity = self.identity
         return Hello(
             self.origin(term),
-            identity.members,
+            self.names,
             identity.founding,
             identity.learner,
             identity.base_digest,
@@ -209,7 +286,9 @@ class Membership:
             disk=speaker,
             index=self._applied,
             heard=self._heard if identity.founding else {},
-            on_record=bool(to) and self.machine.disk_of(to) == disk,
+            on_record=bool(to) and (self.machine.disk_of(to) if self.waiting else self._confirmed(to)) == disk,
+            joining=identity.joining,
+            removed=disk if disk in self.removed else "",
         )
 
     def on_hello(self, peer: str, message: Hello) -> bool:
@@ -222,15 +301,16 @@ class Membership:
             and self._is_replacement_claim_current(message)
         ):
             raise StorageError(self._replaced_by(message.disk))
-        if tuple(message.members) != identity.members:
-            self._reject_other_members(peer, tuple(message.members))
-        elif not identity.founding:
-            if identity.learner and message.founding and peer not in self._told:
-                self._told.add(peer)
-                self.warnings.append(
-                    f"{peer} waits to found a new cluster, in which nothing can be replaced: start this master with "
-                    "--initialize on an empty directory"
-                )
+        if message.removed == identity.storage_id:
+            self.identity, self.unsaved = msgspec.structs.replace(identity, removed=True), True
+        elif identity.learner:
+            self._on_learners_answer(peer, message)
+        elif message.founding and tuple(message.members) != identity.members:
+            self.warnings.append(  # another list has other majorities, so founding with it could produce two leaders
+                f"{peer} was started with --masters {','.join(message.members)} and this master with "
+                f"{','.join(identity.members)}; start all with the same list"
+            )
+        elif not identity.founding or peer not in identity.members:
             return False
         elif message.on_record:
             self._on_record = True
@@ -242,11 +322,11 @@ class Membership:
             )
         elif message.founding:
             return self._on_founder(peer, message)
-        elif message.origin.cluster_id and not self.machine.disk_of(identity.member):
+        elif message.origin.cluster_id and not message.learner and not self.machine.disk_of(identity.member):
             raise StorageError(
                 f"registry: {peer} is a master of the existing cluster {message.origin.cluster_id}, so this one is not "
                 "to found a new cluster. If the disk of this master is lost, start it with --replace on an empty "
-                "directory"
+                "directory; if it is a further master, with --join"
             )
         return False
 
@@ -257,15 +337,19 @@ class Membership:
             return True
         return message.index > self._applied
 
-    def _reject_other_members(self, peer: str, members: tuple[str, ...]) -> None:
-        """Reject a different member list: it has different majorities, so joining it could produce two leaders."""
-        text = (
-            f"{peer} was started with --masters {','.join(members)} and this master with "
-            f"{','.join(self.identity.members)}; start all with the same list"
-        )
-        if self.identity.learner:
-            raise StorageError(f"registry: {text}: remove this directory and replace again with the cluster's own list")
-        self.warnings.append(text)
+    def _on_learners_answer(self, peer: str, message: Hello) -> None:
+        """Learn of further masters, one of which leads, and warn once if `peer` cannot admit this disk."""
+        me, text = self.identity.member, ""
+        if message.learner:
+            return
+        self._named = message.members[:MAX_CONTACTS]
+        if message.founding:
+            text = "waits to found a new cluster, in which nothing can be replaced: start this master with --initialize"
+        elif me not in message.members and not self.identity.joining:
+            text = f"knows no master {me} that could be replaced: start this master with --join"
+        if text and peer not in self._told and len(self._told) < MAX_CONTACTS:
+            self._told.add(peer)
+            self.warnings.append(f"{peer} {text} on an empty directory")
 
     def _record_disk(self, peer: str, storage_id: str) -> bool:
         return self._heard.setdefault(peer, storage_id) == storage_id

@@ -13,7 +13,7 @@ from typing import Any, Literal, TypeVarTuple
 
 import msgspec
 
-from ..protocol.errors import DiskFull, StorageError
+from ..protocol.errors import DiskFull, MasterRemoved, StorageError
 from ..protocol.ids import Address, ClusterId, Node, OperationId, Principal, Term, local, node_of
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import WhoLeads
@@ -21,10 +21,12 @@ from ..protocol.messages.containers import DiskSpace, ReportCondition
 from ..protocol.messages.raft import (
     Appended,
     AppendEntries,
+    ChangeMasters,
     ChunkTaken,
     DescribeMember,
     Hello,
     InstallChunk,
+    MasterList,
     MemberDescription,
     ReadRegistry,
     RequestVote,
@@ -41,16 +43,18 @@ from ..protocol.messages.registry import (
     ProposalRefused,
     Propose,
 )
-from ..protocol.messages.scheduler import Refused
+from ..protocol.messages.scheduler import OperationResult, Refused
 from ..protocol.ownership import LOCAL
 from ..protocol.ports import Outlet, TimerHandle
 from ..protocol.senders import Sender, may_send
 from . import operator_requests
 from .command_rules import entry_error
 from .files import Files
-from .log import write_identity
+from .log import ALONE, read_identity, write_identity
+from .member_changes import CopyCheck
+from .membership import removal_text
 from .node_settings import NodeSettings
-from .open_directory import Start, names_of, open_directory
+from .open_directory import Start, names_at_start, open_directory
 from .operator_requests import NOBODY
 from .progress import MasterConditions
 from .registry_state import Applied
@@ -122,7 +126,8 @@ class SnapshotWriter:
 
 PEER_MESSAGES = (RequestVote, Vote, AppendEntries, Appended, InstallChunk, ChunkTaken, TakeOver, Hello)
 ACCEPTS: Mapping[type[Message], Sender] = {
-    **dict.fromkeys((*PEER_MESSAGES, DescribeMember, TransferLeadership, ReadRegistry), Sender.KEY_HOLDER),
+    **dict.fromkeys((*PEER_MESSAGES, TransferLeadership, ChangeMasters, ReadRegistry), Sender.KEY_HOLDER),
+    DescribeMember: Sender.ANYBODY,
     **dict.fromkeys((Propose, DiskSpace, ReportCondition, WhoLeads), Sender.PORT),
 }
 Arguments = TypeVarTuple("Arguments")
@@ -135,8 +140,9 @@ MAX_PENDING = 20_000
 
 
 class RegistryPort:
-    """The registry's port. `me` and `members` are `host:port`, ignored for a single master. `open_files` opens the
-    directory, which is at `location`. `observe(index, term, data)` is called for every applied entry."""
+    """The registry's port. `me` and `members` are `host:port`; after the first start, the log says who the members
+    are. `open_files` opens the directory, which is at `location`. `observe(index, term, data)` is called for every
+    applied entry."""
 
     urgent = True
     """(See ports.Urgent.)"""
@@ -153,7 +159,12 @@ class RegistryPort:
         observe: Callable[[int, int, bytes], None] | None = None,
         location: Location = Location(),  # noqa: B008 (frozen)
     ) -> None:
-        self.me, self._members = names_of(me, members)
+        self._given = me, members
+        self.on_list: Callable[[MasterList], None] = lambda _list: None
+        """Called when a change of the masters is applied, or found at the start."""
+        self.begin_copy_check: Callable[[], CopyCheck] | None = None
+        """See MemberChanges."""
+        self._listed = MasterList()
         self.settings = settings or NodeSettings()
         self._open_files = open_files
         self._start_how: Start = start
@@ -161,7 +172,6 @@ class RegistryPort:
         self._master = master
         self._observe = observe
         self._location = location
-        self._names = {Node(f"tcp://{name}"): name for name in self._members if name != self.me}
         #: index -> (term, operation, requester) of proposals in the log
         self._pending: dict[int, tuple[int, OperationId, Address]] = {}
         self._notified: Message | None = None
@@ -192,8 +202,7 @@ class RegistryPort:
         try:
             opened = open_directory(
                 self._files,
-                self.me,
-                self._members,
+                *names_at_start(read_identity(self._files), *self._given, self._start_how),
                 self._start_how,
                 settings.segment_bytes,
                 outlet.rng,
@@ -216,6 +225,8 @@ class RegistryPort:
             self._files.close()
             raise
         self.replica.observe = self._observe
+        if self.begin_copy_check is not None:
+            self.replica.leadership.changes.begin_copy_check = self.begin_copy_check
         self._operators = operator_requests.OperatorRequests(self.replica, outlet, self._master)
         if opened.journal.cut_bytes:
             self._log("registry_log_cut", "warning", bytes=opened.journal.cut_bytes)
@@ -231,7 +242,7 @@ class RegistryPort:
         member (a backup's does not count), because a master with a wrong key never receives any message."""
         machine, members = self.replica.machine, self.replica.members
         cluster, known = machine.state.cluster, members.identity.key_fingerprint
-        if known is None and cluster is not None and machine.disk_of(self.me) == members.identity.storage_id:
+        if known is None and cluster is not None and machine.disk_of(self.replica.name) == members.identity.storage_id:
             known = cluster.key_fingerprint
             members.identity = msgspec.structs.replace(members.identity, key_fingerprint=known)
             members.unsaved = True
@@ -248,17 +259,19 @@ class RegistryPort:
         if not may_send(ACCEPTS, principal, message) and (type(message) in ACCEPTS or principal != LOCAL):
             self._refuse_stranger(sender, principal, message)
         elif isinstance(message, PEER_MESSAGES):
-            name = self._names.get(node_of(sender))
-            if name is None:
+            name = node_of(sender).removeprefix("tcp://")
+            if not sender.startswith("tcp://") or name == self.replica.name:
                 self._refuse_stranger(sender, principal, message)
             elif not self.room.blocked_since_us:  # otherwise we could not persist it; the peer will resend
-                if isinstance(message, Appended):
+                if isinstance(message, Appended) and name in self.replica.members.others:
                     self._conditions.disk_problems[name] = message.disk_problem
                 self.replica.receive(name, message, self._now_s())
         elif isinstance(message, DescribeMember):
             self._outlet.send(sender, self.describe(message))
         elif isinstance(message, TransferLeadership | ReadRegistry):
             self._operators.serve(sender, principal, message, self.leader())
+        elif isinstance(message, ChangeMasters):
+            self._on_change_masters(sender, principal, message)
         elif isinstance(message, Propose):
             self._on_propose(sender, message)
         elif isinstance(message, DiskSpace | ReportCondition):
@@ -273,8 +286,8 @@ class RegistryPort:
 
     def on_link_lost(self, node: Node) -> None:
         """(See ports.LinkListener.)"""
-        name = self._names.get(node)
-        if name is not None:
+        name = node.removeprefix("tcp://")
+        if name == self.replica.engine.leader:
             self.replica.on_link_lost(name, self._now_s())
             self._arm()
 
@@ -355,6 +368,8 @@ class RegistryPort:
         """Sync all writes, then do the work that waited for the sync."""
         replica = self.replica
         self._persist_identity()
+        if replica.members.identity.removed:
+            raise MasterRemoved(removal_text(replica.name))
         self._sync()
         replica.tick(self._now_s())
         self._sync()
@@ -378,6 +393,7 @@ class RegistryPort:
         self._persist_identity()
         self._propose_founding()
         self._notify_master()
+        self._publish_list()
         self._report_conditions()
         self._operators.settle()
         for text in replica.members.warnings:
@@ -518,26 +534,59 @@ class RegistryPort:
                 self._outlet.send(self._master, following)
                 self._log("registry_follows", term=engine.term, leader=following.leader)
 
+    def _publish_list(self) -> None:
+        state = self.replica.machine.state
+        if (
+            state.cluster is None
+            or state.cluster.member_changes == self._listed.changes
+            or self.replica.members.waiting
+        ):
+            return
+        names = tuple(sorted(state.members))
+        removed = tuple(sorted({*self.replica.members.removed.values()} - {*names}))
+        self._listed = MasterList(state.cluster.member_changes, names, removed)
+        self._log("registry_masters", masters=",".join(names))
+        for name in removed if isinstance(self._notified, Leading) else ():
+            for condition in self._conditions.forget(name):
+                self._outlet.send(self._master, condition)
+        if ALONE not in names:  # a backup that was restored for one master
+            self.on_list(self._listed)
+
     def _report_conditions(self) -> None:
         if isinstance(self._notified, Leading):
             self._conditions.disk_problems[self._outlet.node.removeprefix("tcp://")] = self.room.condition
-            for condition in self._conditions.changes(self.replica.leadership.progress, self.replica.now_s):
+            for condition in self._conditions.changes(self.replica.leadership.voters, self.replica.now_s):
                 self._outlet.send(self._master, condition)
 
     @property
     def member_names(self) -> tuple[str, ...]:
-        """The masters' `host:port`."""
-        return self._members
+        """The `host:port` of the other masters, and of those that wait to be added."""
+        return (*self.own_and_others()[1], *self.replica.leadership.changes.joining(self._now_s()))
 
     def leader(self) -> Address:
         """The leading master's mailbox; empty when none is known."""
         leader = self.replica.engine.leader
-        return Address(f"tcp://{leader}/master") if leader and leader != self.me else NOBODY
+        return Address(f"tcp://{leader}/master") if leader and leader != self.replica.name else NOBODY
 
     # -- operators ----------------------------------------------------------------------------------------------------
 
+    def own_and_others(self) -> tuple[str, tuple[str, ...]]:
+        """The names of this master and of the others; none of those while it waits to be added."""
+        others = () if self.replica.state == "joining" else self.replica.members.others
+        return self.replica.name, tuple(name for name in others if name != ALONE)
+
     def describe(self, request: DescribeMember) -> MemberDescription:
         return self._operators.describe(request, self.leader(), self._now_s(), self.room)
+
+    def _on_change_masters(self, sender: Address, principal: Principal, message: ChangeMasters) -> None:
+        if self._start_how == "trial":
+            text = "a one-host cluster has no other masters; see: mesos-actor registry export --help"
+        elif self.room.blocked_since_us and self.replica.engine.leads:
+            text = f"on the leading master {self.room.condition}; free some space there"
+        else:
+            self._operators.change(sender, principal, message, self.leader())
+            return
+        self._outlet.send(sender, OperationResult(message.operation_id, False, "invalid", text))
 
     def _refuse_stranger(self, sender: Address, principal: Principal, message: Message) -> None:
         """Refuse an unauthorized message, logging once per sender and kind. Raft messages get no answer."""

@@ -74,6 +74,7 @@ def _records_for_import(records: ClusterRecords) -> ClusterRecords:
     for record in records:
         if isinstance(record, ClusterRecord):
             numbers = {"next_agent": record.next_agent + ID_GAP, "next_framework": record.next_framework + ID_GAP}
+            numbers["member_changes"] = record.member_changes and record.member_changes + ID_GAP
             kept.append(msgspec.structs.replace(record, **numbers))
         elif isinstance(record, FrameworkRecord) and not record.removed:
             kept.append(msgspec.structs.replace(record, deadline_us=0))

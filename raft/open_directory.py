@@ -11,23 +11,29 @@ from ..protocol.errors import ConfigError, StorageError
 from ..protocol.location import copied, known
 from ..protocol.messages.records import Location
 from .files import Files
-from .log import Identity, Journal, read_identity, write_identity
+from .log import ALONE, Identity, Journal, read_identity, write_identity
+from .membership import removal_text
 from .segment import HEADER_BYTES, segment_sequences
 from .snapshot import SnapshotStore
 
-Start = Literal["open", "initialize", "replace", "trial", "moved"]
+Start = Literal["open", "initialize", "replace", "join", "trial", "moved"]
 """The start mode. `initialize`: the first start of a new cluster's master. `replace`: an empty disk replaces a lost
-one. `trial`: the one-host cluster, which initializes itself if new. `moved`: the directory was moved here and is no
-longer used at its old location. `open`: a normal start."""
-
-
-ALONE = "single"
-"""The member name in a single-master cluster. It is not an address, so that master may change its port or host."""
+one. `join`: the first start of a master that is to be added. `trial`: the one-host cluster, which initializes itself if
+new. `moved`: the directory was moved here and is no longer used at its old location. `open`: a normal start."""
 
 
 def names_of(me: str, members: tuple[str, ...]) -> tuple[str, tuple[str, ...]]:
-    """The member names of this replica and of its whole group, from their `host:port`."""
+    """The member names of a founder and of its whole group, from their `host:port`."""
     return (ALONE, (ALONE,)) if len(members) <= 1 else (me, tuple(sorted(members)))
+
+
+def names_at_start(
+    identity: Identity | None, me: str, members: tuple[str, ...], start: Start
+) -> tuple[str, tuple[str, ...]]:
+    """Like `names_of`, for any start. A master that has or had others is always known by its address."""
+    if start == "join" or (identity is not None and identity.member != ALONE):
+        return me, tuple(sorted({me, *members}))
+    return names_of(me, members)
 
 
 class Opened(msgspec.Struct, frozen=True):
@@ -54,8 +60,10 @@ def open_directory(
     if identity is None:
         _remove_unfinished_log(files)
         _check_first_start(members, start)
-        storage_id, is_learner = f"{rng.getrandbits(128):032x}", start == "replace"
-        identity = Identity(me, members, storage_id, founding=not is_learner, learner=is_learner, location=location)
+        storage_id, is_learner = f"{rng.getrandbits(128):032x}", start in ("replace", "join")
+        identity = Identity(
+            me, members, storage_id, not is_learner, learner=is_learner, location=location, joining=start == "join"
+        )
         journal = Journal.create(files, identity, segment_bytes)
         write_identity(files, identity)
         return Opened(identity, journal, snapshots)
@@ -71,15 +79,22 @@ def check_start(identity: Identity | None, me: str, members: tuple[str, ...], st
     if identity is None:
         _check_first_start(members, start)
         return
-    if start in ("initialize", "replace"):
+    if identity.removed:
+        raise ConfigError(f"work_dir: {removal_text(identity.member)}")
+    if start in ("initialize", "replace", "join"):
         raise ConfigError(
             f"{start}: the registry of {identity.member} is in this work directory already; leave out --{start}"
         )
-    if identity.members != members or identity.member != me:
+    if identity.member == ALONE != me:
+        raise ConfigError(
+            f"masters: this master was founded alone, and was started as one of {','.join(members)}; start it alone, "
+            "start the others with --join, and add each with: mesos-actor masters add"
+        )
+    if identity.member != me or (identity.founding and identity.members != members):
         raise ConfigError(
             f"masters: this registry belongs to {identity.member} of {','.join(identity.members)}, and was started "
-            f"as {me} of {','.join(members)}; start it with the list that it was made with, or move it with: "
-            "mesos-actor registry export and import"
+            f"as {me} of {','.join(members)}; start it with the address and the list that it was made with; masters "
+            "are changed with: mesos-actor masters add and remove"
         )
     if start != "moved" and (why := copied(identity.location, location)):
         raise ConfigError(
@@ -93,9 +108,11 @@ def _check_first_start(members: tuple[str, ...], start: Start) -> None:
     if start in ("open", "moved"):
         raise ConfigError(
             "initialize: there is no registry in this work directory. A new cluster: start each of its masters once "
-            "with --initialize. A master whose disk is lost: start it with --replace. Else: is this the right "
-            "--work-dir?"
+            "with --initialize. A master whose disk is lost: start it with --replace. A further master: with --join. "
+            "Else: is this the right --work-dir?"
         )
+    if start == "join" and len(members) == 1:
+        raise ConfigError(f"join: --masters names only this master, {members[0]}; name one that the cluster has now")
     if start == "replace" and len(members) == 1:
         raise ConfigError(
             "replace: a single master has nobody to learn from; restore a backup with: mesos-actor registry import, or "

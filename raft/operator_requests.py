@@ -1,4 +1,4 @@
-"""Serves operator requests to a replica: status, leadership transfer, and reading the registry in pieces."""
+"""Serves operator requests to a replica: status, transfers, changes of masters, and reading the registry."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from ..protocol.audit import served
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import Address, OperationId, Principal, address, node_of
 from ..protocol.messages.raft import (
+    ChangeMasters,
     DescribeMember,
     MemberDescription,
     Peer,
@@ -89,7 +90,7 @@ class OperatorRequests:
                     int((now_s - progress.answered_s) * 1_000),
                     None if progress.clock.ahead_us is None else progress.clock.ahead_us // 1_000,
                 )
-                for name, progress in replica.leadership.progress.items()
+                for name, progress in replica.leadership.voters.items()
             )
         return MemberDescription(
             operation_id=message.operation_id,
@@ -108,6 +109,8 @@ class OperatorRequests:
             peers=peers,
             condition=room.condition,
             condition_since_us=room.since_us,
+            joining=tuple(replica.leadership.changes.joining(now_s)),
+            removed=replica.members.removed_names,
         )
 
     def _silent_ms(self, now_s: float) -> int:
@@ -149,6 +152,25 @@ class OperatorRequests:
             self._audit(order, f"invalid: {refusal}")
         else:
             self._transfers[message.operation_id] = (order, self._replica.engine.term)
+
+    # -- adding and removing masters ----------------------------------------------------------------------------------
+
+    def change(self, sender: Address, principal: Principal, message: ChangeMasters, leader: Address) -> None:
+        """Take the next step of a change, and say how it stands."""
+        replica, name = self._replica, self._outlet.node.removeprefix("tcp://")
+        if not replica.engine.leads:
+            self._refuse(sender, message.operation_id, "not-leading", "This master does not lead", leader)
+            return
+        order = Order(sender, principal, f"ChangeMasters {'add' if message.adds else 'remove'}={message.name}")
+        replica.now_s, last_index = self._outlet.now_us() / 1_000_000, replica.journal.last_index
+        try:
+            reason, text = replica.leadership.changes.advance(message.name, message.adds, name)
+        except InvalidInput as error:
+            reason, text = "invalid", str(error)
+            self._audit(order, f"invalid: {text}")
+        if replica.journal.last_index != last_index:
+            self._audit(order)
+        self._outlet.send(sender, OperationResult(message.operation_id, False, reason, text))
 
     # -- reading ------------------------------------------------------------------------------------------------------
 

@@ -145,6 +145,11 @@ class MasterConditions:
         """Return the conditions that have begun, changed or ended since the last call."""
         return [*self._clocks(others), *self._absences(others, now_s), *self._disks()]
 
+    def forget(self, name: str) -> list[ReportCondition]:
+        """Return the conditions that end because a master is no longer one."""
+        self.disk_problems[name] = ""
+        return [ReportCondition(f"clock of {name}", "")] if self._ahead_s.pop(name, 0) else []
+
     def _clocks(self, others: Mapping[str, Progress]) -> Iterator[ReportCondition]:
         for name, progress in others.items():
             reported, apart_us = self._ahead_s.get(name, 0), progress.clock.apart_us

@@ -14,6 +14,7 @@ from __future__ import annotations
 import hashlib
 import importlib.metadata
 import importlib.util
+import math
 import random
 import sys
 import zlib
@@ -54,6 +55,32 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     """A leader steps down after this long without replies from a majority."""
     lost_link_ms: int = 100
     """A follower whose link to the leader broke (kill -9 closes it at once) requests votes within this time."""
+    max_doublings: int = 4
+    """How often elections that do not last may double the timeouts."""
+
+
+class Unrest:
+    """Doubles the timeouts with each term that is over soon, and halves them for each SETTLED_S that a term lasts.
+
+    The first two elections in a row change nothing, since the second may be due to a split vote.
+    """
+
+    SETTLED_S = 30.0
+
+    def __init__(self, term: int, max_doublings: int) -> None:
+        self._max_level = max_doublings + 1
+        self.is_excused = False
+        """Whether the next election has a cause other than a timeout: a broken link to the leader, or a transfer."""
+        self._term, self._since_s, self._level = term, -math.inf, 0
+
+    def slowdown(self, term: int, now_s: float) -> int:
+        """Note the current term, and return the factor for the timeouts."""
+        periods = int(min(self._max_level, (now_s - self._since_s) / self.SETTLED_S))
+        level = max(0, self._level - periods)
+        if term != self._term:
+            level = min(self._max_level, level + (not periods and not self.is_excused))
+            self._term, self._since_s, self._level, self.is_excused = term, now_s, level, False
+        return 1 << max(0, level - 1)
 
 
 class Hooks(Protocol):
@@ -139,6 +166,8 @@ class _Core(_SyncObj):  # type: ignore[misc]
     _SyncObj__raftCurrentTerm: int
     _SyncObj__votedForNodeId: str | None
     _SyncObj__raftLeader: _Peer | None
+    _SyncObj__selfNode: _Peer
+    _SyncObj__otherNodes: set[_Peer]
     _SyncObj__raftCommitIndex: int
     _SyncObj__raftLastApplied: int
     _SyncObj__raftElectionDeadline: float
@@ -146,6 +175,7 @@ class _Core(_SyncObj):  # type: ignore[misc]
 
     def __init__(self, me: str, others: tuple[str, ...], timing: Timing, hooks: Hooks, rng: random.Random) -> None:
         self._hooks, self._timing, self._rng = hooks, timing, rng
+        self.slowdown = 1
         config = SyncObjConf(
             autoTick=False,
             appendEntriesPeriod=timing.heartbeat_ms / 1_000,
@@ -162,7 +192,8 @@ class _Core(_SyncObj):  # type: ignore[misc]
 
     def _SyncObj__generateRaftTimeout(self) -> float:
         timing = self._timing
-        return (timing.election_min_ms + (timing.election_max_ms - timing.election_min_ms) * self._rng.random()) / 1_000
+        timeout_ms = timing.election_min_ms + (timing.election_max_ms - timing.election_min_ms) * self._rng.random()
+        return self.slowdown * timeout_ms / 1_000
 
     def _SyncObj__sendAppendEntries(self) -> None:
         self._SyncObj__newAppendEntriesTime = _CLOCK[0] + self._timing.heartbeat_ms / 1_000
@@ -207,6 +238,18 @@ class Engine:
         voted_for = journal.getVotedForNodeId() if journal.getCurrentTerm() >= journal.last_term else None
         self._core._SyncObj__votedForNodeId = voted_for
         self.rebase(journal.first_index)
+
+    def set_members(self, me: str, others: tuple[str, ...], now_s: float) -> None:
+        """Count majorities among these from now on. A new member has acknowledged nothing, and has just been heard."""
+        core, before = self._core, self._peers
+        self.me, self.others, self._peers = me, others, {other: _Peer(other) for other in others}
+        core._SyncObj__selfNode, core._SyncObj__otherNodes = _Peer(me), set(self._peers.values())
+        core._SyncObj__connectedNodes = set(self._peers.values())
+        if self.leads:
+            core._SyncObj__raftLeader = core._SyncObj__selfNode
+        for other in self._peers.keys() - before.keys():
+            self.matched(other, 0)
+            self.heard_from(other, now_s)
 
     # -- status -------------------------------------------------------------------------------------------------------
 
@@ -254,6 +297,15 @@ class Engine:
         self._core._SyncObj__raftElectionDeadline = at_s
 
     @property
+    def slowdown(self) -> int:
+        """The factor by which election timeouts, and a leader's wait for its majority, are longer than in `Timing`."""
+        return self._core.slowdown
+
+    @slowdown.setter
+    def slowdown(self, factor: int) -> None:
+        self._core.slowdown = factor
+
+    @property
     def next_heartbeat_s(self) -> float:
         return self._core._SyncObj__newAppendEntriesTime
 
@@ -264,7 +316,7 @@ class Engine:
         answered for `fallback_ms` and `grace_s`."""
         assert not self.journal.dirty, "the commit rule counts our own copy, which must be safe"
         _CLOCK[0] = now_s
-        self._core.conf.leaderFallbackTimeout = self._fallback_s + grace_s
+        self._core.conf.leaderFallbackTimeout = self._fallback_s * self.slowdown + grace_s
         if self.leads or now_s > self.election_deadline_s:  # otherwise pysyncobj has nothing to do
             self._core.doTick(0.0)
 
@@ -289,13 +341,13 @@ class Engine:
         """Accept `leader` as the leader of the current term, and add `grace_s` to the next election timeout."""
         self.postpone_election(now_s + grace_s)
         self._core._SyncObj__setState(0)
-        self._core._SyncObj__raftLeader = self._peers[leader]
+        self._core._SyncObj__raftLeader = self._peers.get(leader) or _Peer(leader)  # it may be newer than our list
 
     def on_vote_request(self, candidate: str, term: int, last_index: int, last_term: int, now_s: float) -> None:
         """Pass a vote request to pysyncobj. If it grants the vote, it records it and calls `give_vote`."""
         _CLOCK[0] = now_s
         message = {"type": "request_vote", "term": term, "last_log_index": last_index, "last_log_term": last_term}
-        self._core._SyncObj__onMessageReceived(self._peers[candidate], message)
+        self._core._SyncObj__onMessageReceived(_Peer(candidate), message)
 
     def count_vote(self, voter: str, term: int, now_s: float) -> None:
         """Count a vote for us. Call at most once per voter and term: pysyncobj counts messages."""

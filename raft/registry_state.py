@@ -32,6 +32,7 @@ from ..protocol.messages.registry import (
     AppendEvents,
     AppendToJob,
     AuditRecord,
+    ChangeMembers,
     ClusterRecord,
     CollectRecords,
     Command,
@@ -89,6 +90,8 @@ MAX_INVITATIONS = 1_000
 """When full, a spent one is forgotten."""
 MAX_USER_KEYS = 10_000
 """Every agent holds them all."""
+MAX_REMOVED_MEMBERS = 32
+"""Removed masters that are remembered, so that one that returns can be told."""
 MAX_WEIGHT_MILLI = 1_000_000_000
 
 _GROWING = (AdmitAgent, UpdateAgent, AdmitFramework, SetWeight)
@@ -135,9 +138,26 @@ def _oldest(records: Iterable[Any], count: int) -> list[Any]:
 def _found_cluster(state: RegistryState, command: FoundCluster) -> Applied:
     """Found the cluster with the command's members. A repeat or a restored registry keeps its id and counters."""
     before = state.cluster or ClusterRecord(command.cluster_id)
-    cluster = replace(before, key_fingerprint=command.key_fingerprint)
+    members = [MemberRecord(name, storage_id, command.now_us) for name, storage_id in command.members]
+    return _set_members(state, replace(before, key_fingerprint=command.key_fingerprint), members)
+
+
+def _change_members(state: RegistryState, cluster: ClusterRecord, command: ChangeMembers) -> Applied:
+    """Never refuses, because the list has been in force since it entered the log."""
+    before = {member.storage_id: member for member in state.members.values()}
+    members = [
+        replace(before.pop(disk), name=name) if disk in before else MemberRecord(name, disk, command.now_us)
+        for name, disk in command.members
+    ]
+    removed = (*cluster.removed_members, *((member.name, disk) for disk, member in before.items()))
+    cluster = replace(
+        cluster, member_changes=cluster.member_changes + 1, removed_members=removed[-MAX_REMOVED_MEMBERS:]
+    )
+    return _set_members(state, cluster, members)
+
+
+def _set_members(state: RegistryState, cluster: ClusterRecord, members: list[MemberRecord]) -> Applied:
     state.put(cluster)
-    members = tuple(MemberRecord(name, storage_id, command.now_us) for name, storage_id in command.members)
     names = {member.name for member in members}
     removed = tuple(key_of(member) for name, member in sorted(state.members.items()) if name not in names)
     state.members.clear()
@@ -519,6 +539,7 @@ def _collect(state: RegistryState, _cluster: ClusterRecord, command: CollectReco
 
 _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotApplied]] = {
     ReplaceMember: _replace_member,
+    ChangeMembers: _change_members,
     AdmitAgent: _admit_agent,
     UpdateAgent: _update_agent,
     MarkUnreachable: _mark_unreachable,

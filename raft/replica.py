@@ -39,7 +39,7 @@ from .leader import Leadership
 from .log import Identity, Journal
 from .membership import Membership
 from .progress import EncodedSnapshot
-from .pysyncobj_core import Engine, Timing
+from .pysyncobj_core import Engine, Timing, Unrest
 from .segment import REPAIR
 from .snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
 from .state_machine import RegistryStateMachine, Result, decode_image
@@ -77,8 +77,10 @@ class Replica:
         self.engine = Engine(identity.member, self.members.others, journal, self, timing, rng, now_s)
         self.applied_bytes = 0
         """The size of the entries that were applied since the last `take_snapshot`."""
-        self.snapshot_index = self._restore(keep_entries)
         self.leadership = Leadership(self)
+        self.members.on_change = self._use_members
+        self.snapshot_index = self._restore(keep_entries)
+        self._unrest = Unrest(self.engine.term, timing.max_doublings)
         self.heard_s: float | None = None
         """When the leader's last message arrived."""
         self.ahead_us = 0
@@ -121,8 +123,13 @@ class Replica:
             if at > index:
                 self.members.appended(at, data)
         self.members.applied(index)
+        self.members.derive_names()
         self.members.check_own_disk()
         return index
+
+    def _use_members(self) -> None:
+        self.engine.set_members(self.name, self.members.others, self.now_s)
+        self.leadership.use_members()
 
     # -- status -------------------------------------------------------------------------------------------------------
 
@@ -142,7 +149,8 @@ class Replica:
     def state(self) -> str:
         """As in MemberDescription."""
         if self.members.waiting and not self.members.may_campaign:
-            return "founding" if self.members.identity.founding else "learner"
+            identity = self.members.identity
+            return "founding" if identity.founding else "joining" if identity.joining else "learner"
         return self.engine.state
 
     def silent_s(self, now_s: float) -> float | None:
@@ -159,7 +167,7 @@ class Replica:
     def next_wake_s(self) -> float:
         """When `tick` must be called at the latest; infinity for a group of one that has its leader."""
         engine = self.engine
-        if engine.leads and not engine.others:
+        if engine.leads and not engine.others and not self.leadership.progress:
             return math.inf
         wake_s = engine.next_heartbeat_s if engine.leads else engine.election_deadline_s
         return min(wake_s, self._hello_at_s) if self.members.waiting else wake_s
@@ -170,9 +178,11 @@ class Replica:
         """Run due timeouts. The journal must be synced before the call, and may be dirty after it."""
         self.now_s = now_s
         engine = self.engine
+        self._unrest.is_excused |= self._taking_over or self.leadership.transferring
+        engine.slowdown = self._unrest.slowdown(engine.term, now_s)
         if self.members.waiting and now_s >= self._hello_at_s:
             self._hello_at_s = now_s + HELLO_S
-            for peer in self.members.others:
+            for peer in self.members.contacts:
                 self.send(peer, self.members.hello(engine.term))
         if not engine.leads and now_s > engine.election_deadline_s and not self._is_free_to_campaign():
             engine.postpone_election(now_s)
@@ -202,7 +212,7 @@ class Replica:
         """Handle a broken link. If `peer` was the leader, it is probably dead, so request votes soon."""
         self.now_s = now_s
         if peer == self.engine.leader and not self.engine.leads:
-            self._link_lost = True
+            self._link_lost = self._unrest.is_excused = True
             wait_s = self._timing.lost_link_ms / 1_000 * self._rng.uniform(0.2, 1)
             self.engine.election_deadline_s = min(self.engine.election_deadline_s, now_s + wait_s)
 
@@ -210,7 +220,8 @@ class Replica:
         if self.engine.leads:
             return True
         silent_s = self.silent_s(self.now_s)
-        recent = silent_s is not None and silent_s < self._timing.election_min_ms / 1_000 + self.grace_s
+        timeout_s = self.engine.slowdown * self._timing.election_min_ms / 1_000 + self.grace_s
+        recent = silent_s is not None and silent_s < timeout_s
         return bool(self.engine.leader) and recent and not self._link_lost
 
     # -- messages -----------------------------------------------------------------------------------------------------
@@ -219,7 +230,8 @@ class Replica:
         self.outbox.append((peer, message))
 
     def receive(self, peer: str, message: PeerMessage, now_s: float) -> None:
-        """Handle a message from member `peer`. Raises StorageError if this disk must no longer be used."""
+        """Handle a message from the master `peer`, which may be newer than our list. Raises StorageError if this disk
+        must no longer be used."""
         self.now_s = now_s
         ours, theirs = self.members.cluster_id, message.origin.cluster_id
         if ours and theirs and ours != theirs:
@@ -228,17 +240,23 @@ class Replica:
                 "directories"
             )
             return
-        self.members.heard(peer, message.origin)
-        self._HANDLERS[type(message)](self, peer, message)
+        if message.origin.storage_id in self.members.removed:
+            if not (isinstance(message, Hello) and message.answer):
+                self.send(peer, self.members.hello(self.engine.term, peer, message.origin.storage_id))
+        elif theirs or isinstance(message, Hello) or peer in self.members.others or peer in self.leadership.progress:
+            self.members.heard(peer, message.origin)
+            self._HANDLERS[type(message)](self, peer, message)
 
     def _on_hello(self, peer: str, message: Hello) -> None:
         if self.members.on_hello(peer, message):
             self._hello_at_s = self.now_s  # the peer is waiting for our confirmation
         if not message.answer:
             self.send(peer, self.members.hello(self.engine.term, peer, message.origin.storage_id))
-        if tuple(message.members) != self.members.identity.members:
-            return  # a different member list has different majorities: never admit such a disk
-        if message.learner and not self.members.counts(peer, message.origin.storage_id):
+        if not message.learner or self.members.counts(peer, message.origin.storage_id):
+            return
+        if message.joining:
+            self.leadership.changes.on_greeting(peer, message.origin.storage_id)
+        else:
             self.leadership.replace(peer, message.origin.storage_id)
 
     # -- votes --------------------------------------------------------------------------------------------------------
@@ -255,8 +273,9 @@ class Replica:
 
     def _on_request_vote(self, peer: str, message: RequestVote) -> None:
         engine, term = self.engine, message.origin.term
-        if not self.members.may_vote or not self.members.knows(peer, message.origin.storage_id):
+        if not self.members.may_vote or not self._may_be_member(peer, message):
             return
+        self._unrest.is_excused |= message.transfer
         if message.pre:
             newer = (message.last_term, message.last_index) >= (self.journal.last_term, self.journal.last_index)
             granted = newer and term >= engine.term and not self._is_leader_alive()
@@ -270,6 +289,13 @@ class Replica:
         else:
             engine.on_vote_request(peer, term, message.last_index, message.last_term, self.now_s)
 
+    def _may_be_member(self, peer: str, message: RequestVote) -> bool:
+        """Whether the candidate's disk is registered, or may be in entries that we lack. It may need our vote then."""
+        if self.members.knows(peer, message.origin.storage_id):
+            return True
+        is_ahead = (message.last_term, message.last_index) > (self.journal.last_term, self.journal.last_index)
+        return is_ahead and not self.members.identity.founding and not self._is_leader_alive()
+
     def _on_vote(self, peer: str, message: Vote) -> None:
         """Handle a vote or pre-vote, counting each voter only once."""
         engine = self.engine
@@ -281,7 +307,7 @@ class Replica:
             return
         if message.pre and message.term == engine.term + 1 and not engine.leads:
             self._granted.add(peer)
-            if (len(self._granted) + 1) * 2 > len(self.members.identity.members) and not self._is_leader_alive():
+            if (len(self._granted) + 1) * 2 > len(self.members.names) and not self._is_leader_alive():
                 self._may_campaign = True
                 engine.election_deadline_s = 0.0
         elif not message.pre and message.term == engine.term and engine.state == "candidate":
@@ -410,6 +436,7 @@ class Replica:
         self.engine.rebase(snapshot.index)
         self.snapshot_index = snapshot.index
         self.members.applied(snapshot.index)
+        self.members.derive_names()
         self.members.changed = False  # that snapshot is already persisted
         self.members.check_own_disk()
 

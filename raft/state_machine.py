@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections import OrderedDict
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -21,6 +21,7 @@ from ..protocol.ids import OperationId, Principal, Term
 from ..protocol.messages.registry import (
     AnyClusterRecord,
     AppendAudit,
+    ChangeMembers,
     ClusterRecords,
     Command,
     FoundCluster,
@@ -268,10 +269,12 @@ def decode_image(image: bytes) -> Image:
 
 
 class NamedDisks(NamedTuple):
-    """The master -> storage id assignments in a log entry. `founding`: the initial assignment of all masters."""
+    """The master -> storage id assignments in a log entry. Only a replacement does not name all masters."""
 
     disks: dict[str, str]
-    founding: bool
+    kind: Literal["founding", "replacement", "change"]
+    cluster_id: str = ""
+    """Of a founding."""
 
 
 def disks_named_in(data: bytes) -> NamedDisks | None:
@@ -279,9 +282,11 @@ def disks_named_in(data: bytes) -> NamedDisks | None:
     proposal = decode_proposal(data)
     match proposal.command if proposal is not None else None:
         case FoundCluster() as founded:
-            return NamedDisks(dict(founded.members), founding=True)
+            return NamedDisks(dict(founded.members), "founding", founded.cluster_id)
         case ReplaceMember() as replaced:
-            return NamedDisks({replaced.name: replaced.storage_id}, founding=False)
+            return NamedDisks({replaced.name: replaced.storage_id}, "replacement")
+        case ChangeMembers() as changed:
+            return NamedDisks(dict(changed.members), "change")
         case _:
             return None
 

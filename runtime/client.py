@@ -18,6 +18,7 @@ from ..actors.leader_search import LeaderSearch
 from ..protocol.durations import rounded_up
 from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
 from ..protocol.ids import Address, Node, OperationId, Principal, node_of
+from ..protocol.known_masters import KnownMasters
 from ..protocol.messages.access import Join, PublishedKeys
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
@@ -31,6 +32,7 @@ from ..protocol.ports import Outlet
 from ..protocol.resources.text import shown
 from ..protocol.senders import Sender
 from ..protocol.validation.network import is_loopback
+from ..transport import master_list
 from ..transport.codec import encode_message
 from ..transport.invitations import is_renewal_due, store_published
 from ..transport.routes import is_unknown
@@ -78,7 +80,7 @@ class Client:
     def __init__(self, masters: Sequence[Address], keys: Keys | None, timeout_s: float = 5.0) -> None:
         if not masters:
             raise InvalidInput("masters: none given; name at least one as HOST:PORT")
-        self.masters = tuple(masters)
+        self.masters = KnownMasters.of(masters)
         self.timeout_s = timeout_s
         self.failover_timeout_s = 0.0
         """If longer than `timeout_s`, a request to the leader is repeated for this long. For those who follow a job."""
@@ -104,6 +106,8 @@ class Client:
 
         self._runtime = Runtime(transport=transport, log=Log(level="error"))
         self._runtime.add_port("client", self._answers)
+        self._list = master_list.ListFollower(self.masters)
+        self._runtime.add_port(master_list.MAILBOX, self._list)
 
     async def __aenter__(self) -> Client:
         await self._runtime.start()
@@ -176,6 +180,8 @@ class Client:
         """Send `message` and return the answer with `operation_id`, or None on timeout. Raises InvalidInput, naming the
         value, if the message cannot be sent."""
         _check_sendable(message)
+        if to.endswith(("/master", "/registry")):
+            self._list.watch(to)  # now, because a command may end with the answer
         try:
             answer = await asyncio.wait_for(self._answers.ask(to, message, operation_id), timeout_s)
         except TimeoutError:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Sequence
 from ..protocol.durations import duration_ms
 from ..protocol.errors import ConfigError, InvalidInput
 from ..protocol.ids import Address, Node, address, node_of
+from ..protocol.messages.raft import MAX_REPLICAS
 from ..protocol.resources.text import bytes_of, shown
 from ..protocol.validation.network import parse_subnet
 
@@ -19,8 +20,6 @@ DEFAULT_MASTER_PORT = 5_050
 """(Mesos: --port of the master.)"""
 MAX_MASTERS = 64
 """The maximum length of any list of masters, such as those a client tries."""
-MAX_REPLICAS = 7
-"""Masters per cluster. Each stores the registry, and every write waits for a majority."""
 MAX_DURATION_MS = 10 * 365 * 24 * 3_600 * 1_000
 MAX_COUNT = 1_000_000_000
 MAX_SIZE_BYTES = 1 << 60

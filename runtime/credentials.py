@@ -15,6 +15,7 @@ from pathlib import Path
 from ..protocol.environment import SECRETS
 from ..protocol.errors import ConfigError
 from ..protocol.ids import Address
+from ..protocol.known_masters import MAX_ADDRESSES, KnownMasters
 from ..protocol.validation.network import is_loopback
 from ..transport.security import (
     Keys,
@@ -33,13 +34,15 @@ MASTERS_FILE = "masters"
 """In a key directory: one line `host:port,...`."""
 CONTEXT_VARIABLE = "MESOS_ACTOR_CONTEXT"
 LOCAL_CONTEXT = "local"
+FORMER_FILE = "masters.former"
+"""Beside it, in the same form: masters that were removed, by which a stale --masters is recognised."""
 
 Masters = str | Sequence[str] | None
 
 
 def credentials(
     masters: Masters, key_dir: str | Path | None = None, insecure: bool = False, log: Log | None = None
-) -> tuple[tuple[Address, ...], Keys | None]:
+) -> tuple[KnownMasters, Keys | None]:
     """Return the masters' mailboxes and the client's keys. If security is off, keys are None and a warning is logged.
 
     `masters`: `host:port` items, as comma-separated text or a list. If None or empty, MESOS_ACTOR_MASTERS is used, else
@@ -49,20 +52,48 @@ def credentials(
     named = master_addresses(given) if given else ()
     directory = given_key_dir(key_dir, named) or user_key_dir()
     addresses = named or (() if insecure else stored_masters(directory)) or master_addresses(DEFAULT_MASTERS)
+    wanted = masters if isinstance(masters, KnownMasters) else addresses
     if insecure:
         if log is not None:
             text = "no encryption, no authentication: anybody may act as anybody"
             log.event("warning", "insecure", {"text": text})
-        return addresses, None
+        return known_masters(wanted, None), None
     hosts = (host_and_port("masters", name_of(address))[0] for address in addresses)
     if directory == user_key_dir() and all(map(is_loopback, hosts)) and key_file(directory) is None:
-        return addresses, stand_in_keys(directory)
-    return addresses, load_keys(directory)
+        return known_masters(wanted, None), stand_in_keys(directory)
+    return known_masters(wanted, directory), load_keys(directory)
 
 
-def stored_masters(key_dir: Path) -> tuple[Address, ...]:
+def known_masters(given: Sequence[Address], directory: Path | None) -> KnownMasters:
+    """Return `given` with the masters that `directory` lists, as a list that stores there what it learns. A
+    KnownMasters is returned as it is. Raises ConfigError.
+
+    Several clusters may share a key. So the directory's list is used, or replaced, only if it has an address in common
+    with the other one, counting former masters.
+    """
+    if isinstance(given, KnownMasters):
+        return given
+    if directory is None:
+        return KnownMasters(given)
+
+    def store(present: Sequence[Address], former: Sequence[Address]) -> None:
+        stored, before = stored_masters(directory), stored_masters(directory, FORMER_FILE)
+        if stored and {*stored, *before}.isdisjoint((*present, *former)):
+            return
+        if gone := [one for one in dict.fromkeys((*before, *former)) if one not in present]:
+            store_masters(directory, gone[-MAX_ADDRESSES:], FORMER_FILE)
+        store_masters(directory, present)
+
+    known, stored = KnownMasters(given, store), stored_masters(directory)
+    former = [one for one in stored_masters(directory, FORMER_FILE) if one not in stored] if stored else []
+    if not {*stored, *former}.isdisjoint(given):
+        known.extend(stored, former)
+    return known
+
+
+def stored_masters(key_dir: Path, name: str = MASTERS_FILE) -> tuple[Address, ...]:
     """Return the masters' mailboxes that a key directory lists; none if it has no list. Raises ConfigError."""
-    path = key_dir / MASTERS_FILE
+    path = key_dir / name
     try:
         return master_addresses(path.read_text().strip())
     except (FileNotFoundError, NotADirectoryError):
@@ -71,14 +102,14 @@ def stored_masters(key_dir: Path) -> tuple[Address, ...]:
         raise ConfigError(f"{path} is no list of masters ({error}); write HOST:PORT,… into it, or delete it") from None
 
 
-def store_masters(key_dir: Path, masters: Sequence[str]) -> None:
+def store_masters(key_dir: Path, masters: Sequence[str], name: str = MASTERS_FILE) -> None:
     """Replace a key directory's list of masters, given as `host:port` or as mailboxes, if it differs. Raises
     SecurityError if it cannot be written."""
     addresses = master_addresses(masters)
     with contextlib.suppress(ConfigError):  # a damaged list is replaced
-        if stored_masters(key_dir) == addresses:
+        if stored_masters(key_dir, name) == addresses:
             return
-    replace_file(key_dir / MASTERS_FILE, ",".join(map(name_of, addresses)).encode(), 0o644)
+    replace_file(key_dir / name, ",".join(map(name_of, addresses)).encode(), 0o644)
 
 
 def given_key_dir(key_dir: str | Path | None, masters: Sequence[Address] = ()) -> Path | None:
@@ -95,7 +126,8 @@ def given_key_dir(key_dir: str | Path | None, masters: Sequence[Address] = ()) -
     if (context := current_context()) == LOCAL_CONTEXT:
         return None
     directory = context_dir(context)
-    is_elsewhere = masters and set(masters).isdisjoint(stored_masters(directory)) and key_file(user_key_dir())
+    listed = (*stored_masters(directory), *stored_masters(directory, FORMER_FILE)) if masters else ()
+    is_elsewhere = masters and set(masters).isdisjoint(listed) and key_file(user_key_dir())
     return None if is_elsewhere else directory
 
 

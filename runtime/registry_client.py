@@ -1,14 +1,14 @@
-"""A client for the registry's replicas: reads their status, transfers leadership, and exports the registry.
-
-Requires the cluster's key.
+"""A client for the registry's replicas: reads their status, transfers leadership, adds and removes masters, and exports
+the registry. All but the status requires the cluster's key.
 """
 
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 import msgspec
 
@@ -16,7 +16,10 @@ from ..protocol.errors import InvalidInput, MesosActorError, Unavailable
 from ..protocol.ids import Address, Node, OperationId, address
 from ..protocol.messages.base import Message
 from ..protocol.messages.raft import (
+    CHANGING,
     MAX_BACKUP_BYTES,
+    UNCHANGED,
+    ChangeMasters,
     DescribeMember,
     MemberDescription,
     ReadRegistry,
@@ -85,7 +88,10 @@ async def describe(client: Client) -> list[MasterStatus]:
         if refusals:
             raise MesosActorError(f"the masters refuse to say how they stand: {refusals[0]}")
         raise Unavailable(f"no master answered within {_patience_s(client):g} s at {', '.join(found)}; {client.hint()}")
-    return sorted(found.values(), key=lambda standing: standing.name)
+    leader = leader_of(answered)
+    removed = leader.removed if leader is not None else ()
+    shown = (one for one in found.values() if one.description is not None or one.name not in removed)
+    return sorted(shown, key=lambda standing: standing.name)
 
 
 def _patience_s(client: Client) -> float:
@@ -93,7 +99,7 @@ def _patience_s(client: Client) -> float:
 
 
 def _named_by(one: MemberDescription) -> Iterable[str]:
-    return filter(None, (name_of(one.leader), *one.missing, *(peer.name for peer in one.peers)))
+    return filter(None, (name_of(one.leader), *one.missing, *one.joining, *(peer.name for peer in one.peers)))
 
 
 async def _describe(client: Client, name: str) -> MasterStatus:
@@ -141,6 +147,35 @@ async def transfer(client: Client, to: str = "") -> str:
         if time.monotonic() >= deadline:
             raise Unavailable(f"{before.name} no longer leads, and nobody else yet; see: mesos-actor masters")
         await asyncio.sleep(LOOK_AGAIN_S)
+
+
+# -- adding and removing masters ------------------------------------------------------------------------------------
+
+
+async def change_masters(client: Client, name: str, adds: bool, show: Callable[[str], None]) -> None:
+    """Add or remove the master at `name` (`host:port`), and return once that is committed. `show` gets each step.
+    Raises InvalidInput with the leader's reason, Unavailable if one step lasts longer than the client's timeout."""
+
+    async def ask(master: Address, wait_s: float) -> Message | None:
+        message = ChangeMasters(new_id(), name, adds)
+        return await client.ask(_registry(name_of(master)), message, message.operation_id, wait_s)
+
+    step, deadline = "", math.inf
+    while time.monotonic() < deadline:
+        _, answer = await client.first_answer(ask)
+        if answer is None:
+            raise Unavailable(f"no leading master answered within {client.timeout_s:g} s; {client.hint()}")
+        if not isinstance(answer, OperationResult) or answer.reason != CHANGING:
+            if step and isinstance(answer, OperationResult) and answer.reason == UNCHANGED:
+                return
+            raise InvalidInput(_words(answer))
+        if answer.text != step:
+            step, deadline = answer.text, time.monotonic() + client.timeout_s
+            show(step)
+        await asyncio.sleep(LOOK_AGAIN_S)
+    raise Unavailable(
+        f"still {step} after {client.timeout_s:g} s; see mesos-actor status, and repeat with a longer --timeout"
+    )
 
 
 # -- export ---------------------------------------------------------------------------------------------------------

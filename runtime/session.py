@@ -26,7 +26,9 @@ from ..actors.framework_parts.driver import FrameworkActor
 from ..protocol import environment
 from ..protocol.errors import ConfigError, InternalError, LocalError, Unavailable
 from ..protocol.ids import Address, ContainerId, ExecutorId, FrameworkId
+from ..protocol.known_masters import KnownMasters
 from ..protocol.messages.scheduler import Posted
+from ..transport import master_list
 from ..transport.own_host import RoutesToAgent
 from ..transport.security import Keys
 from ..transport.transport import Deliver, LinkLost, Transport
@@ -291,7 +293,10 @@ def _runtime(masters: Sequence[Address] | None, keys: Keys | None, state_dir: st
     store = SqliteStore(Path(state_dir).expanduser() / STATE_FILE) if state_dir is not None else MemoryStore()
     # The driver's own handlers take microseconds. A slow one is a user callback, which LoopHost logs.
     settings = RuntimeSettings(slow_handler_ms=10_000, commit_thread=True, commit_lingers=False)
-    return Runtime(transport=dialling(keys, log, masters), store=store, log=log, settings=settings)
+    runtime = Runtime(transport=dialling(keys, log, masters), store=store, log=log, settings=settings)
+    if isinstance(masters, KnownMasters):
+        runtime.add_port(master_list.MAILBOX, master_list.ListFollower(masters))
+    return runtime
 
 
 def dialling(keys: Keys | None, log: Log, masters: Sequence[Address] | None = ()) -> TransportFactory:

@@ -11,6 +11,7 @@ import msgspec
 
 from ...protocol.backoff import Backoff
 from ...protocol.ids import Address, AgentId, Node, Term, node_of
+from ...protocol.known_masters import KnownMasters
 from ...protocol.location import known
 from ...protocol.message_sizes import MAX_ORDER_BYTES
 from ...protocol.messages.agents import (
@@ -92,6 +93,10 @@ class Registration:
 
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self._backoff_us = _backoff_of(settings)
+
+    def use_masters(self, masters: KnownMasters) -> None:
+        """Search among a list that follows the cluster, instead of that of the settings. Call it before the start."""
+        self._search = LeaderSearch(masters)
 
     @property
     def agent_id(self) -> AgentId:

@@ -115,7 +115,7 @@ COMMANDS = {
     "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
     "offers": Entry("show.offers", "List the offers that are not answered yet."),
     "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
-    "masters": Entry("operators.masters.masters", "List the masters with their lag, or transfer leadership."),
+    "masters": Entry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
     "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
     "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
     "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),

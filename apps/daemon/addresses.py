@@ -18,7 +18,6 @@ from ...transport.own_host import bracketed, is_own, source_towards
 from ...transport.routes import known_addresses, split
 from ...transport.zmq import ZmqTransport
 from ...transport.zmq_links import is_dialable
-from .start_config import resolved
 
 CHECK_S = 3.0
 CLAIMED_S = 15.0
@@ -121,3 +120,12 @@ class AddressWatch:
         self._follows = False
         self._move(self._hostname)
         return f"another agent announces {taken} too, so this one announces its name, which others may not resolve"
+
+
+def resolved(name: str) -> list[str]:
+    """Return the addresses of a host, IPv4 first; none if it does not resolve. Waits for the name server."""
+    try:
+        found = socket.getaddrinfo(name, None, proto=socket.IPPROTO_TCP)
+    except (OSError, UnicodeError):
+        return []
+    return [str(entry[4][0]) for entry in sorted(found, key=lambda entry: entry[0])]

@@ -34,11 +34,13 @@ from ...protocol.errors import ConfigError, DiskFull, StorageError
 from ...protocol.ids import ContainerId, address
 from ...protocol.messages.values import OutputLimit
 from ...protocol.resources.bundle import Resources
-from ...runtime.credentials import contexts_dir
+from ...runtime.config_values import master_addresses
+from ...runtime.credentials import contexts_dir, known_masters
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.store import NAMED, REPAIR, SqliteStore, lock_directory
 from ...runtime.work_directory import location_of
+from ...transport import master_list
 from ...transport.security import Keys, user_key_dir
 from ...transport.zmq import ZmqTransport
 from .agent_keys import KeysPort
@@ -160,6 +162,10 @@ class AgentAssembly:
 
         lacking = unenforced(work_dir, detected.resources, choice.name, config.containerizers)
 
+        masters = None if self._has_master else known_masters(master_addresses(config.masters), work_dir)
+        if masters is not None:
+            runtime.add_port(master_list.MAILBOX, master_list.ListFollower(masters))
+
         def agent() -> Agent:
             sessions.close()  # a restarted actor knows none of them
             checks.close()
@@ -178,6 +184,9 @@ class AgentAssembly:
                 settings = replace(settings, masters=(address(self._transport().node, "master"),))
             http = self.http
             self.actor = http.agent(settings, self._transport().node) if http else Agent(settings, (Accountant,))
+            if masters is not None:
+                self.actor.registration.use_masters(masters)
+                self._transport().routes.masters = masters
             return self.actor
 
         runtime.spawn("agent", agent, durable=True)

@@ -116,11 +116,12 @@ def _settings(config: StartConfig, part: ProcessRole) -> Said:
 
 def _registry(config: StartConfig, part: ProcessRole) -> Said:
     from ...raft.log import identity_in
-    from ...raft.open_directory import check_start, names_of
+    from ...raft.open_directory import check_start, names_at_start
 
     directory = config.directory(part.role)
     identity = identity_in(directory / REGISTRY_DIRECTORY)
-    me, members = names_of(own_master(config, part, own_hosts(config.masters)), config.masters)
+    own = own_master(config, part, own_hosts(config.masters))
+    me, members = names_at_start(identity, own, config.masters, config.registry_start)
     check_start(identity, me, members, config.registry_start, location_of(directory) if identity else Location())
     yield "ok", "will be created" if identity is None else "belongs to this master"
 

@@ -198,6 +198,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
     "insecure": config_values.switch,
     "initialize": config_values.switch,
     "replace": config_values.switch,
+    "join": config_values.switch,
     "moved": config_values.switch,
     "resources": _resources,
     "attributes": _attributes,
@@ -371,11 +372,9 @@ def _build(found: dict[str, _Given], environ: Mapping[str, str]) -> StartConfig:
     fields["role_as"] = fields.pop("as", "auto")
     fields["resources"], fields["without"] = fields.get("resources", (Resources(), frozenset()))
     fields.setdefault("hostname", socket.gethostname() or "localhost")
-    if fields.get("initialize") and fields.get("replace"):
-        raise ConfigError(
-            f"initialize ({found['initialize'].source}) and replace ({found['replace'].source}): one begins a new "
-            "cluster, the other joins an old one; give one of them, and only once"
-        )
+    firsts = [f"{name} ({found[name].source})" for name in ("initialize", "replace", "join") if fields.get(name)]
+    if len(firsts) > 1:
+        raise ConfigError(f"{' and '.join(firsts)}: these are different first starts; give one of them, and only once")
     if "work_dir" not in fields:
         fields["work_dir"] = default_work_dir(environ, is_root=os.geteuid() == 0)
     fields |= _of_joined_agent(fields)

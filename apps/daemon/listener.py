@@ -21,7 +21,7 @@ from ...transport.settings import MASTER_TRANSPORT
 from ...transport.transport import Deliver, LinkLost
 from ...transport.zmq import ZmqTransport
 from .addresses import first_address
-from .start_config import ProcessRole, StartConfig, own_hosts, own_master
+from .start_config import ProcessRole, StartConfig, own_hosts, own_master, recorded_name
 
 if TYPE_CHECKING:
     from ...features.gateway.shell.port_sharing.shared_port import SharedPort
@@ -155,15 +155,16 @@ class Listener:
         return f"tcp://{bracketed(bind)}:{port}", advertise
 
     def _listed_host(self) -> str:
-        """Return the host of our entry in the master list. Empty for a single master, unless it listens everywhere and
+        """Return the host by which masters know us. Empty for a single master, unless it listens everywhere and
         is listed by a name of this host: that stays right when the host's address changes."""
         config = self.config
-        if self.part.role != "master" or not config.masters:
+        if self.part.role != "master":
             return ""
+        has_others = len(config.masters) > 1 or config.join or recorded_name(config)
         own = own_hosts(config.masters)
         host = host_and_port("masters", own_master(config, self.part, own))[0]
         is_named = host in own and not (config.bind or is_ip(host) or is_loopback(host))
-        return bracketed(host) if is_named or len(config.masters) > 1 else ""
+        return bracketed(host) if is_named or has_others else ""
 
 
 def creates_key(config: StartConfig, role: str) -> bool:

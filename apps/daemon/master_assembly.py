@@ -36,6 +36,7 @@ from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.reserve import Reserve
 from ...runtime.work_directory import REGISTRY_DIRECTORY, location_of
+from ...transport import master_list
 from ...transport.security import Keys, published_text
 from ...transport.zmq import ZmqTransport
 from ..gateway.supervisor import GatewayConfig, GatewaySupervisor
@@ -131,9 +132,13 @@ class MasterAssembly:
         """Add the ports and the actor. Raises ConfigError."""
         return_long_blocks()
         self._registry = self._registry_port(reserve)
+        publisher = master_list.ListPublisher()
+        self._registry.on_list = publisher.publish
+        runtime.add_port(master_list.MAILBOX, publisher)
         runtime.add_port("registry", self._registry)
         if self.config.master.history_max_age_ms > 0:
             self._history = self._history_port(runtime)
+            self._registry.begin_copy_check = self._history.begin_copy_check
             runtime.add_port("history", self._history)
         self.relay = RelayPort(self._transport, lambda: self._registry.member_names, self._registry.leader)
         runtime.add_port("relay", self.relay)
@@ -188,7 +193,7 @@ class MasterAssembly:
             return FileDatabase(directory, lambda: LOW_FACTOR * self.config.master.disk_low_bytes)
 
         tracer = _tracer(runtime, self.config.otlp_endpoint) if self.config.otlp_endpoint else None
-        return HistoryPort(self._name, self.config.masters, database, self._retention(), tracer)
+        return HistoryPort(self._registry.own_and_others, database, self._retention(), tracer)
 
     def _retention(self) -> Retention:
         return Retention(self.config.master.history_max_age_ms * 1_000, self.config.master.history_max_bytes)
@@ -203,7 +208,7 @@ class MasterAssembly:
         if not config.http:
             return contextlib.nullcontext()
         own = self._transport().node.removeprefix("tcp://")
-        others = [one for one in config.masters if one != own] if len(config.masters) > 1 else []
+        others = self._registry.own_and_others()[1]
         settings = GatewayConfig(
             masters=(own, *others),
             directory=str(self._directory),

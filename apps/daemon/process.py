@@ -24,7 +24,7 @@ from ...actors.agent_parts.registration import IDENTITY_KEY
 from ...actors.problems.problem import counted
 from ...actors.reservations.agent_resources import RESOURCES_KEY
 from ...isolation.disk.space import DiskSpacePort
-from ...protocol.errors import ConfigError, DiskFull, InternalError, SecurityError, StorageError
+from ...protocol.errors import ConfigError, DiskFull, InternalError, MasterRemoved, SecurityError, StorageError
 from ...protocol.ids import Address, local
 from ...runtime.credentials import DEFAULT_MASTERS, LOCAL_CONTEXT, current_context
 from ...runtime.logs import Level, Log
@@ -229,7 +229,7 @@ class Daemon:
     # -- running ----------------------------------------------------------------------------------------------------
 
     def run(self) -> int:
-        """Run until shutdown. Returns 0 after SIGTERM or SIGINT, and 1 after a failure, which is logged."""
+        """Run until shutdown. Returns 0 after SIGTERM, SIGINT or a master's removal, and 1 after a logged failure."""
         limit = descriptors.raise_limit()
         if limit < descriptors.LOW:
             text = (
@@ -239,6 +239,9 @@ class Daemon:
             self.log.event("warning", "few_descriptors", {"limit": limit, "text": text})
         try:
             asyncio.run(self._main())
+        except MasterRemoved as error:
+            self.log.event("warning", "master_removed", {"text": str(error)})
+            return 0
         except (StorageError, InternalError, SecurityError) as error:
             self.log.event("error", "process_failed", {"kind": type(error).__name__, "text": str(error)})
             return 1
@@ -334,7 +337,7 @@ class Daemon:
     def _next_command(self, where: str) -> str:
         config, is_alone = self.config, self.part.role == "both"
         masters = where if is_alone else ",".join(config.masters) or where
-        words = ["mesos-actor", "run" if is_alone else "status"]
+        words = ["mesos-actor", *(("masters", "add", where) if config.join else ("run" if is_alone else "status",))]
         words += ["--masters", masters] if masters != DEFAULT_MASTERS else []
         words += ["--insecure"] if config.insecure else ["--key-dir", str(config.key_dir)] if config.key_dir else []
         if not (config.insecure or config.key_dir) and current_context() != LOCAL_CONTEXT:

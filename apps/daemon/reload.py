@@ -45,7 +45,7 @@ FIXED = {
     "agent.images_max_bytes": _AT_START,
 }
 """The other settings of `[master]` and `[agent]`, each with the reason why it needs a restart."""
-FIRST_START = ("initialize", "replace", "moved")
+FIRST_START = ("initialize", "replace", "join", "moved")
 """Settings for one start, which a reload ignores."""
 
 

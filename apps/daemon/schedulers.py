@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import os
 import resource
 import signal
 import sys
@@ -23,8 +22,6 @@ from ...runtime.session import dialling
 from ...runtime.supervisor import Supervisor
 from ...transport.security import Keys
 
-NICENESS = 2
-"""Added to the master's niceness, so that the master gets more of a contended processor."""
 MAX_DATA_BYTES = 2 << 30
 """The memory limit of a process (RLIMIT_DATA)."""
 OOM_SCORE_ADJ = 1_000
@@ -72,7 +69,6 @@ async def _run(config: ProcessConfig, log: Log) -> None:
 def main() -> None:
     """Run schedulers until standard input closes."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C in the master's terminal is for the master
-    os.nice(NICENESS)
     soft_bytes, hard_bytes = resource.getrlimit(resource.RLIMIT_DATA)
     if not 0 <= soft_bytes <= MAX_DATA_BYTES:
         resource.setrlimit(resource.RLIMIT_DATA, (MAX_DATA_BYTES, hard_bytes))

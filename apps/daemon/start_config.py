@@ -24,6 +24,7 @@ from ...runtime.config_values import (
     refused,
 )
 from ...runtime.logs import Level
+from ...runtime.work_directory import REGISTRY_DIRECTORY
 
 ENVIRONMENT_PREFIX = "MESOS_ACTOR_"
 
@@ -79,6 +80,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Create the registry: this is the master's first start in a new cluster."""
     replace: bool = False
     """Rejoin under the same name with an empty disk, after this master's disk was lost."""
+    join: bool = False
+    """Wait to be added to a running cluster: this is a further master's first start."""
     moved: bool = False
     """The work directory was brought here from another machine or disk, and is not used there any more."""
     resources: Resources = Resources()
@@ -120,8 +123,10 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         return all(is_loopback(host_and_port("masters", one)[0]) for one in self.masters)
 
     @property
-    def registry_start(self) -> Literal["initialize", "replace", "moved", "open"]:
+    def registry_start(self) -> Literal["initialize", "replace", "join", "moved", "open"]:
         """How a master opens its registry."""
+        if self.join:
+            return "join"
         return "initialize" if self.initialize else "replace" if self.replace else "moved" if self.moved else "open"
 
     def directory(self, role: str) -> Path:
@@ -183,6 +188,8 @@ def role_of(config: StartConfig, own: Collection[str]) -> ProcessRole:
         if given and part.role == "agent" and (name, config.role_as) != ("replace", "agent"):
             why = f"is none of {', '.join(config.masters)}" if config.role_as == "auto" else "was started --as agent"
             raise refused(name, given, f"is for masters, and this process {why}", f"leave it out, or {_BE_A_MASTER}")
+    if config.join and (part.role != "master" or not config.masters):
+        raise refused("join", config.join, "is for a further master", "give it with --as master and --masters")
     if config.agent_http_port is not None and (part.role == "master" or not config.http):
         raise refused("agent_http_port", config.agent_http_port, "is for agents with --http on", "leave it out")
     if config.otlp_endpoint and (part.role == "agent" or not config.master.history_max_age_ms):
@@ -206,7 +213,7 @@ _BE_A_MASTER = "name this host's own address and --port in --masters"
 
 def _derive_role(config: StartConfig, own: Collection[str]) -> ProcessRole:
     ports = [number for name, number in (host_and_port("masters", one) for one in config.masters) if name in own]
-    role = config.role_as
+    role = "master" if config.join and config.role_as == "auto" else config.role_as
     if role == "agent" and not config.masters:
         raise refused("as", role, "has no master to join", "add --masters HOST:PORT")
     if role == "auto" and not config.masters:
@@ -228,17 +235,19 @@ def _derive_role(config: StartConfig, own: Collection[str]) -> ProcessRole:
 
 
 def own_master(config: StartConfig, part: ProcessRole, own: Collection[str]) -> str:
-    """Return the `host:port` entry of `config.masters` for this master or single-host cluster.
+    """Return the `host:port` of this master or single-host cluster: its entry in `config.masters`, if it needs one.
 
-    Raises ConfigError if the number of masters is even or above MAX_REPLICAS, or if the list does not identify this
+    Raises ConfigError if the number of founders is even or above MAX_REPLICAS, or if the list does not identify this
     process. `part` and `own` come from `role_of` and `own_hosts`.
     """
     masters = config.masters
-    if not masters:
+    known = recorded_name(config) if part.role == "master" else ""
+    if not masters and not known:
         return join_host_port("127.0.0.1", part.port)
-    check_replicas(masters)
-    if len(masters) == 1:
-        return masters[0]
+    if not (known or config.join or config.replace):
+        check_replicas(masters)
+        if len(masters) == 1:
+            return masters[0]
     if part.role == "both":
         raise refused("as", part.role, "is a cluster of this host alone", "start a master and an agent apart")
     advertised = config.advertise.lower()
@@ -247,6 +256,15 @@ def own_master(config: StartConfig, part: ProcessRole, own: Collection[str]) -> 
         for one, (name, port) in zip(masters, (host_and_port("masters", one) for one in masters), strict=True)
         if port == part.port and (name == advertised if advertised else name in own)
     ]
+    if known and (not entries or len(masters) == 1):  # it was added, or founded alone, under a name of its own
+        return join_host_port(advertised.strip("[]") or host_and_port("masters", known)[0], part.port)
+    if config.join and not entries:
+        if not part.port:
+            raise refused("port", part.port, "would change at each start", "give a master a fixed port")
+        from .addresses import first_address
+
+        bound = config.bind if config.bind not in ("", "0.0.0.0", "::") else "127.0.0.1" if config.on_loopback else ""
+        return join_host_port((advertised or bound or first_address(masters)).strip("[]"), part.port)
     if len(entries) != 1:
         here = config.advertise or "this host"
         problem = "has no entry for" if not entries else f"has {len(entries)} entries for"
@@ -257,10 +275,23 @@ def own_master(config: StartConfig, part: ProcessRole, own: Collection[str]) -> 
     return entries[0]
 
 
+def recorded_name(config: StartConfig) -> str:
+    """Return the `host:port` by which other masters know the one of this work directory; empty if there is none."""
+    from ...raft.log import ALONE, identity_in
+
+    try:
+        identity = identity_in(config.directory("master") / REGISTRY_DIRECTORY)
+    except OSError:
+        return ""  # opening the registry reports it
+    return "" if identity is None or identity.member == ALONE else identity.member
+
+
 def own_hosts(masters: Collection[str]) -> frozenset[str]:
     """Return the hosts in `masters` (`host:port` each) that refer to this host by name, address or resolved address,
     such as Debian's 127.0.1.1. A name that does not resolve is not this host."""
     import psutil
+
+    from .addresses import resolved
 
     addresses = {a.address.partition("%")[0] for nic in psutil.net_if_addrs().values() for a in nic}
     names = {socket.gethostname().lower(), "localhost"} | addresses
@@ -269,12 +300,3 @@ def own_hosts(masters: Collection[str]) -> frozenset[str]:
         for name, _ in (host_and_port("masters", one) for one in masters)
         if name in names or any(ip in addresses or (ip != name and is_loopback(ip)) for ip in resolved(name))
     )
-
-
-def resolved(name: str) -> list[str]:
-    """Return the addresses of a host, IPv4 first; none if it does not resolve. Waits for the name server."""
-    try:
-        found = socket.getaddrinfo(name, None, proto=socket.IPPROTO_TCP)
-    except (OSError, UnicodeError):
-        return []
-    return [str(entry[4][0]) for entry in sorted(found, key=lambda entry: entry[0])]

@@ -22,11 +22,13 @@ from ...features.mesos_api.shell.libprocess_port import LibprocessPort
 from ...features.mesos_api.shell.sasl import SaslServer
 from ...features.page.shell.files import page_files
 from ...protocol.errors import MesosActorError
+from ...protocol.known_masters import KnownMasters
 from ...runtime.config_values import host_and_port, master_addresses
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
 from ...runtime.session import dialling
 from ...runtime.supervisor import Supervisor
+from ...transport import master_list
 from ...transport.security import load_keys
 from ..daemon.process_metrics import of_loop, of_process
 from .supervisor import ANNOUNCE_VARIABLE, GatewayConfig
@@ -49,9 +51,10 @@ class Gateway:
         self._tls = None
         if authorized is not None and config.tls != "off":
             self._tls = Tls(authorized.parent, required=config.tls == "on", report_bad=self._report_tls)
+        self._masters = KnownMasters(master_addresses(config.masters))
         self._actor = MasterGateway(
             GatewaySettings(
-                masters=master_addresses(config.masters),
+                masters=self._masters,
                 hostname=config.hostname,
                 attributes=config.attributes,
                 page_files=page_files(),
@@ -71,6 +74,7 @@ class Gateway:
         # A failed actor ends the process: a restarted one would not know the open streams, whose clients would hang.
         runtime = Runtime(transport=dialling(self._keys, self._log), log=self._log, supervisor=Supervisor(intensity=0))
         runtime.add_port("http", self._server)
+        runtime.add_port(master_list.MAILBOX, master_list.ListFollower(self._masters))
         runtime.add_port("host", HostLoadPort(lambda: self._measure(runtime)))
         runtime.add_port("libprocess", LibprocessPort(mark_of=self._server.marks.of))
         runtime.spawn("gateway", lambda: self._actor, restart="permanent")

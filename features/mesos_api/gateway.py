@@ -6,6 +6,8 @@ leader's state. Paths are those of Mesos; the prefix `/master` and a trailing sl
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import msgspec
 
 from ...actors.actor import Context, handles
@@ -37,7 +39,7 @@ PARTS = (Feed, Orders, EventStreams, Facts, Admission, SchedulerApi, NativeDrive
 class GatewaySettings(msgspec.Struct, frozen=True, kw_only=True):
     """Settings of one gateway."""
 
-    masters: tuple[Address, ...]
+    masters: Sequence[Address]
     """Addresses of the masters, this host's master first."""
     hostname: str
     """The host name reported to clients."""

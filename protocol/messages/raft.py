@@ -1,7 +1,7 @@
 """Messages between registry replicas (mailbox `registry` of each master's process), and from operators to a replica.
 
 Messages between replicas carry an `Origin`: the sender's disk, cluster and term. A replica accepts them only from a
-member's address with the cluster's key. Any of them may be lost, duplicated, delayed or reordered; raft/replica.py
+holder of the cluster's key. Any of them may be lost, duplicated, delayed or reordered; raft/replica.py
 needs no delivery guarantees. (Names and fields: Raft paper, figures 2 and 13; dissertation 9.6.)
 """
 
@@ -11,6 +11,7 @@ import msgspec
 
 from ..ids import Address, ClusterId, OperationId, Term
 from .base import Message, Value
+from .bounds import Few, Id
 
 MAX_BACKUP_BYTES = 1 << 30
 """Larger registry backup files are refused unread. 100,000 agents with their attributes take about 40 MB."""
@@ -18,6 +19,10 @@ DISK_CONDITION = "disk"
 """A leading replica reports a master's full or read-only disk as the condition `disk of HOST:PORT`."""
 SILENT_CONDITION = "silence"
 """A leading replica reports a follower that does not answer as the condition `silence of HOST:PORT`."""
+CHANGING, UNCHANGED = "changing", "unchanged"
+"""Reasons in the answer to ChangeMasters: the change is in progress; the committed list is as the request wants it."""
+MAX_REPLICAS = 7
+"""Masters per cluster. Each stores the registry, and every write waits for a majority."""
 
 
 class Origin(Value, frozen=True):
@@ -118,7 +123,7 @@ class TakeOver(Message, frozen=True):
 
 
 class Hello(Message, frozen=True):
-    """Introduces a replica that founds a cluster or replaces a lost disk. Answer: Hello with `answer` set.
+    """Introduces a replica that founds a cluster, replaces a lost disk or joins. Answer: Hello with `answer` set.
 
     An initialized member participates only once it knows that all members are initialized. If the cluster's records
     list another disk under its name, it has lost its disk and must report that instead of voting.
@@ -137,6 +142,10 @@ class Hello(Message, frozen=True):
     """From a founding member: every master it knows of, including itself, with its disk."""
     on_record: bool = False
     """In an answer: the requester's disk is the one registered for its master."""
+    joining: bool = False
+    """From a learner: it is a new master, which waits for an operator to add it."""
+    removed: str = ""
+    """In answer to any message from this disk: its master was removed."""
 
 
 # -- from operators -------------------------------------------------------------------------------------------------
@@ -145,7 +154,7 @@ class Hello(Message, frozen=True):
 class DescribeMember(Message, frozen=True):
     """Requests the status of any replica. Answer: MemberDescription."""
 
-    operation_id: OperationId
+    operation_id: Id[OperationId]
 
 
 class Peer(Value, frozen=True):
@@ -160,8 +169,8 @@ class Peer(Value, frozen=True):
 
 class MemberDescription(Message, frozen=True):
     """A replica's status. `state`: `leader`, `follower`, `candidate`, `founding` (waits for the other members),
-    `learner` (replaces a lost disk, cannot vote yet). `silent_ms`: time since the leader's last message; -1: none yet.
-    Only a leader sets `peers`."""
+    `learner` (replaces a lost disk, cannot vote yet), `joining` (waits to be added). `silent_ms`: time since the
+    leader's last message; -1: none yet. Only a leader sets `peers`."""
 
     operation_id: OperationId
     name: str
@@ -181,6 +190,20 @@ class MemberDescription(Message, frozen=True):
     condition: str = ""
     """A problem with its host; empty: none known."""
     condition_since_us: int = 0
+    joining: tuple[str, ...] = ()
+    """New masters that wait to be added."""
+    removed: tuple[str, ...] = ()
+    """Former masters."""
+
+
+class ChangeMasters(Message, frozen=True):
+    """Operator, to the leading replica: add or remove the master at `name` (`host:port`). Each request takes the change
+    a step further, so repeat it. Answer: Refused with `not-leading`, or an OperationResult that is never `ok`, with the
+    reason CHANGING, UNCHANGED (which after CHANGING means that it is done) or `invalid`."""
+
+    operation_id: OperationId
+    name: str
+    adds: bool
 
 
 class TransferLeadership(Message, frozen=True):
@@ -212,3 +235,18 @@ class RegistryPiece(Message, frozen=True):
     data: bytes
     leader: Address = Address("")
     silent_ms: int = 0
+
+
+# -- between the mailboxes `masters` of a master and of an agent or a client -------------------------------------------
+
+
+class WatchMasters(Message, frozen=True):
+    """Asks a master for the list of masters. Answer: MasterList, now and after each change while the link lasts."""
+
+
+class MasterList(Message, frozen=True):
+    """The present and the former masters, as `host:port`. A newer list has more `changes`; with 0 it says nothing."""
+
+    changes: int = 0
+    names: Few[Id[str]] = ()
+    removed: Few[Id[str]] = ()

@@ -29,6 +29,10 @@ class ClusterRecord(Record, frozen=True):
     next_framework: int = 0
     key_fingerprint: str = ""
     """The fingerprint of the cluster's public key; empty for a cluster without keys."""
+    member_changes: int = 0
+    """Grows whenever a master is added or removed."""
+    removed_members: tuple[tuple[str, str], ...] = ()
+    """The name and the disk of the masters that were removed last, oldest first."""
 
 
 class MemberRecord(Record, frozen=True):
@@ -244,6 +248,13 @@ class ReplaceMember(Message, frozen=True):
     now_us: int
 
 
+class ChangeMembers(Message, frozen=True):
+    """Adds or removes one master. `members` is the whole new list, as in FoundCluster."""
+
+    members: tuple[tuple[str, str], ...]
+    now_us: int
+
+
 class AdmitAgent(Message, frozen=True):
     """A new agent gets the next id; a repeated `registration` gets the id it already has."""
 
@@ -427,6 +438,7 @@ class RemoveKeys(Message, frozen=True):
 Command = (
     FoundCluster
     | ReplaceMember
+    | ChangeMembers
     | AdmitAgent
     | UpdateAgent
     | MarkUnreachable
@@ -462,6 +474,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     AddInvitation: 5,
     RedeemInvitation: 5,
     RemoveKeys: 5,
+    ChangeMembers: 5,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
 NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, SetQuotas, AppendAudit, AppendEvents, AddInvitation)

@@ -4,17 +4,19 @@ figure 3 of the Raft paper, checked after every event of a master's process."""
 from __future__ import annotations
 
 import math
+import re
 
 from ...protocol.ids import OperationId
 from ...protocol.messages.base import Message
-from ...protocol.messages.raft import Appended, AppendEntries, ChunkTaken, InstallChunk, TakeOver, Vote
+from ...protocol.messages.raft import Appended, AppendEntries, ChangeMasters, ChunkTaken, InstallChunk, TakeOver, Vote
 from ...protocol.messages.registry import Committed, InvitationRecord, KeyRecord, Leading, Propose
-from ...raft.state_machine import decode_proposal
+from ...raft.state_machine import decode_proposal, disks_named_in
 from ..cluster.cluster import SimCluster
 from ..cluster.masters import SimMaster
 from ..world.trace import Event
 from .base import ClusterInvariant
 
+_LISTS = re.compile(b"FoundCluster|ChangeMembers")
 _STEPS = ("port_timer", "start", AppendEntries, Appended, InstallChunk, ChunkTaken, Vote, Propose, Committed, Leading)
 
 
@@ -176,6 +178,33 @@ class InvitationsAreNotOverused(ClusterInvariant):
                     self.fail(f"invitation {invitation.key_id} is for {invitation.uses}, and has admitted {len(keys)}")
                 if record.since_us >= invitation.expires_us:
                     self.fail(f"invitation {invitation.key_id} has admitted {record.key_id} after its expiry")
+
+
+class MastersChangeInSteps(ClusterInvariant):
+    """A leader proposes a list of masters only when the previous one is committed, and a snapshot holds the list that
+    was committed at its index."""
+
+    name = "masters-change-in-steps"
+    looks_at = ("start", InstallChunk, ChangeMasters)
+
+    def look(self, event: Event) -> None:
+        master = self.sim.master_on.get(event.host)
+        if master is None or not master.up:
+            return
+        replica = master.replica
+        if isinstance(event.message, ChangeMasters):
+            unsure = (
+                replica.journal.entries(replica.engine.commit_index + 1, 1 << 62) if replica.leadership.ready else []
+            )
+            if sum(b"Member" in data and disks_named_in(data) is not None for data, _, _ in unsure) > 1:
+                self.fail(f"{master.name} has proposed a change of the masters before the previous one is committed")
+            return
+        index, found = replica.engine.applied_index, sorted(replica.machine.state.members)
+        entries = {at: data for one in self.sim.masters for at, _, data in one.applied if at <= index}
+        named = (disks_named_in(entries[at]) for at in sorted(entries, reverse=True) if _LISTS.search(entries[at]))
+        committed = next((sorted(one.disks) for one in named if one is not None), found)
+        if found and found != committed:
+            self.fail(f"{master.name} has the masters {found} at entry {index}, and committed are {committed}")
 
 
 class RegistryIsLinearizable(ClusterInvariant):

@@ -92,27 +92,32 @@ class SimCluster:
 
         registry = (registry_settings or NodeSettings()).with_master(master_settings)
         history = Retention(master_settings.history_max_age_ms * 1_000, master_settings.history_max_bytes)
-        self.masters = [
-            SimMaster(
-                world,
-                "master" if masters == 1 else f"master{number}",
-                number,
-                masters,
-                make_master,
-                registry,
-            )
-            for number in range(masters)
-        ]
+
+        def new_master(number: int) -> SimMaster:
+            name = "master" if (masters, number) == (1, 0) else f"master{number}"
+            master = SimMaster(world, name, number, masters, make_master, registry)
+            if history.max_age_us:
+                master.keep_history(history)
+            return master
+
+        self._new_master = new_master
+        self.masters = [new_master(number) for number in range(masters)]
         self.master_on = {master.name: master for master in self.masters}
         """The masters by the names of their hosts."""
         self.clients = Clients(world, self.masters)
         """The clients other than frameworks that workloads start."""
         for master in self.masters:
-            if history.max_age_us:
-                master.keep_history(history)
             master.start()
 
     # -- set-up -----------------------------------------------------------------------------------------------------
+
+    def add_master(self) -> SimMaster:
+        """Start a further master as with `--join`. It has no vote until an operator sends ChangeMasters."""
+        master = self._new_master(len(self.masters))
+        self.masters.append(master)
+        self.master_on[master.name] = master
+        master.start()
+        return master
 
     def add_agent(
         self,

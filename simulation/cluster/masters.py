@@ -7,7 +7,7 @@ import errno
 import sqlite3
 import weakref
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from ...actors.master import Master
 from ...features.history.shell.port import HistoryPort, Retention
@@ -125,12 +125,13 @@ class SimMaster:
     def __init__(
         self, world: World, name: str, number: int, count: int, make: Callable[[], Master], settings: NodeSettings
     ) -> None:
-        """Create master `number` of `count`. `settings` configures its replica."""
+        """Create master `number`. The first `count` found the cluster, and later ones join it. `settings` configures
+        its replica."""
         self.name = name
         self.member = f"10.0.0.{number + 1}:5050"
         self._members = tuple(f"10.0.0.{n + 1}:5050" for n in range(count))
         self.settings = settings
-        self._how: Start = "initialize"
+        self._how: Start = "initialize" if number < count else "join"
         self.applied: list[tuple[int, int, bytes]] = []
         """(index, term, data) of every entry that any of its processes has applied, in order."""
         self.newest_term = 0
@@ -152,7 +153,7 @@ class SimMaster:
 
         def port() -> HistoryPort:
             assert self._history is not None
-            return HistoryPort(self.member, self._members, self._history.used_by, retention)
+            return HistoryPort(lambda: self.registry.own_and_others(), self._history.used_by, retention)
 
         self.host.add_port("history", port)
 
@@ -167,9 +168,12 @@ class SimMaster:
 
     def _open(self) -> RegistryPort:
         how = "open" if read_identity(self.host.files) is not None else self._how
-        return RegistryPort(
+        port = RegistryPort(
             self.host.open_files, self.member, self._members, how, settings=self.settings, observe=self._observe
         )
+        if self._history is not None:
+            port.begin_copy_check = lambda: cast(HistoryPort, self.host.port("history")).begin_copy_check()
+        return port
 
     def _observe(self, index: int, term: int, data: bytes) -> None:
         self.applied.append((index, term, data))
@@ -202,11 +206,16 @@ class SimMaster:
         return found
 
     @property
-    def replica(self) -> Replica:
-        """The running replica. Raises LookupError while its host is down."""
+    def registry(self) -> RegistryPort:
+        """The running registry port. Raises LookupError while its host is down."""
         found = self.host.port("registry")
         assert isinstance(found, RegistryPort)
-        return found.replica
+        return found
+
+    @property
+    def replica(self) -> Replica:
+        """The running replica. Raises LookupError while its host is down."""
+        return self.registry.replica
 
     @property
     def leads(self) -> bool:

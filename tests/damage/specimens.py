@@ -22,7 +22,8 @@ from mesos_actor.protocol.messages.base import Record
 from mesos_actor.protocol.messages.records import UserRecord
 from mesos_actor.protocol.messages.registry import FoundCluster, SetWeight
 from mesos_actor.raft.files import DirectoryFiles
-from mesos_actor.raft.open_directory import ALONE, Start, open_directory
+from mesos_actor.raft.log import ALONE
+from mesos_actor.raft.open_directory import Start, open_directory
 from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.raft.replica import Replica
 from mesos_actor.raft.state_machine import Proposal, RegistryStateMachine, encode_proposal

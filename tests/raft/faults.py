@@ -15,6 +15,7 @@ from mesos_actor.protocol.messages.raft import TransferLeadership
 from mesos_actor.protocol.messages.registry import SetWeight
 from mesos_actor.raft.state_machine import decode_proposal
 from mesos_actor.simulation.cluster.clients import INITIAL, PACE_US, PATIENCE_US, ROLES, History, RegistryUser
+from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.testing import Chances, NetworkSettings, NodeSettings, SeededPlan, SimCluster, WorldSettings, cluster
 
 OPERATORS = 4
@@ -78,7 +79,7 @@ def setting(seed: int) -> Setting:
 class Trial:
     """One run, as far as it got."""
 
-    def __init__(self, seed: int, chosen: Setting | None = None) -> None:
+    def __init__(self, seed: int, chosen: Setting | None = None, spares: int = 0) -> None:
         self.setting = chosen or setting(seed)
         self._rng = random.Random(f"faults {seed}")
         how = self.setting
@@ -92,6 +93,8 @@ class Trial:
             ),
             settings=WorldSettings(network=NetworkSettings(fifo=how.fifo), sync_us=how.sync_us),
         )
+        for _ in range(spares):
+            self.sim.add_master()
         self.history = History()
         addresses = tuple(master.address for master in self.sim.masters)
         self.operators = [
@@ -115,8 +118,11 @@ class Trial:
 
     def _founded(self) -> bool:
         """Whether somebody leads, and all masters are members."""
-        masters = self.sim.masters
-        return self.sim.leading() is not None and all(m.up and not m.replica.members.waiting for m in masters)
+        return self.sim.leading() is not None and all(m.up and not m.replica.members.waiting for m in self.members())
+
+    def members(self) -> list[SimMaster]:
+        """The masters that must agree in the end."""
+        return self.sim.masters
 
     def _strike(self) -> None:
         """Faults at random times, each undone some time later."""
@@ -124,8 +130,8 @@ class Trial:
         due: list[tuple[float, int, str, int, int, float]] = []
         for number in range(self.setting.faults):
             at_s, lasts_s = rng.uniform(0, BAD_S), rng.choice((0.05, 0.3, 1.5, 4.0, 10.0))
-            who = rng.randrange(self.setting.masters)
-            other = (who + rng.randrange(1, self.setting.masters)) % self.setting.masters
+            who = rng.randrange(len(self.sim.masters))
+            other = (who + rng.randrange(1, len(self.sim.masters))) % len(self.sim.masters)
             if rng.random() < 0.4:
                 who = -1  # whoever leads then
             due.append((at_s, number, rng.choice(self.setting.kinds), who, other, lasts_s))
@@ -137,7 +143,7 @@ class Trial:
                 at_s, number, kind, who, other, lasts_s = due.pop(0)
                 self._to(begin_s + at_s)
                 who = self._leader_or(other) if who < 0 else who
-                other = (who + 1) % self.setting.masters if other == who else other
+                other = (who + 1) % len(self.sim.masters) if other == who else other
                 self._begin(kind, who, other, lasts_s)
                 undo.append((at_s + lasts_s, number, kind, who, other))
             else:
@@ -214,9 +220,9 @@ class Trial:
 
     def agreed(self) -> bool:
         """Whether all masters are up and have applied the same log to its end."""
-        if any(not master.up for master in self.sim.masters) or self.sim.leading() is None:
+        if any(not master.up for master in self.members()) or self.sim.leading() is None:
             return False
-        replicas = [master.replica for master in self.sim.masters]
+        replicas = [master.replica for master in self.members()]
         ends = {(r.engine.applied_index, r.journal.last_index, r.journal.last_term) for r in replicas}
         return len(ends) == 1 and replicas[0].engine.applied_index == replicas[0].journal.last_index
 
@@ -224,12 +230,13 @@ class Trial:
         """Raises HistoryError or InvariantViolation."""
         self.sim.check()
         failed = [line for line in self.sim.world.logged("process_failing") if line["kind"] == "StorageError"]
+        failed = [line for line in failed if "was removed from its cluster" not in line["text"]]
         if failed:
             raise HistoryError(f"a master gave up: {failed[0]['text']}")
         order = self._order()
         self._judge_acknowledged(order)
         final = dict.fromkeys(ROLES, INITIAL) | {command.role: command.weight_milli for command in order}
-        for master in self.sim.masters:
+        for master in self.members():
             weights = master.replica.machine.state.weights
             found = {role: weights[role].weight_milli if role in weights else INITIAL for role in ROLES}
             if found != final:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.protocol.ids import Role
+from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
-from mesos_actor.protocol.messages.raft import RequestVote, TakeOver
+from mesos_actor.protocol.messages.raft import RequestVote, TakeOver, TransferLeadership
+from mesos_actor.raft.pysyncobj_core import Timing
 from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.testing import SimCluster, cluster
+from mesos_actor.testing import NodeSettings, SimCluster, cluster
 from tests.raft.group import Lone, entry
 
 ELECTION_S = 0.7
@@ -88,3 +89,51 @@ def test_messages_behind_a_take_over_do_not_cancel_it(appends_after: int, entrie
 
     asked = [(one.origin.term, one.transfer) for _, one in lone.settle() if isinstance(one, RequestVote)]
     assert asked == [(2, True), (2, True)]
+
+
+# -- elections that do not last ---------------------------------------------------------------------------------------
+
+
+def stall_leaders(sim: SimCluster, for_s: int) -> int:
+    """Whoever leads stalls for 1.5 s again and again, as on an overloaded host. Returns the number of terms."""
+    before = max(master.replica.engine.term for master in sim.masters)
+    for _ in range(for_s // 2):
+        if (leader := sim.leading_host()) is not None:
+            leader.host.pause(1_500_000)
+        sim.run(2)
+    return max(master.replica.engine.term for master in sim.masters) - before
+
+
+def test_elections_that_do_not_last_lengthen_the_timeout_until_one_does_and_it_shrinks_again() -> None:
+    sim, _ = led(0, 0)
+    assert stall_leaders(sim, 60) <= 6
+    leader = sim.leading_host()
+    assert leader is not None and leader.replica.engine.slowdown > 1
+    leader.crash()
+    sim.until(lambda: has_successor(sim, leader), within_s=0.3)
+    leader.start()
+    sim.run(100)
+    hung = sim.leading_host()
+    assert hung is not None
+    hung.host.hang()
+    sim.until(lambda: has_successor(sim, hung), within_s=0.5 + ELECTION_S)
+
+
+def test_a_timeout_that_never_grows_makes_a_storm_of_that() -> None:
+    sim = cluster(agents=0, masters=3, registry=NodeSettings(timing=Timing(max_doublings=0)))
+    assert stall_leaders(sim, 30) > 10
+
+
+def test_crashes_and_transfers_do_not_lengthen_the_timeout() -> None:
+    sim, _ = led(0, 0)
+    for number in range(8):
+        leader = sim.leading_host()
+        assert leader is not None
+        if number % 2:
+            leader.host.post("registry", TransferLeadership(OperationId(f"{number}")))
+        else:
+            leader.crash()
+        sim.run(1)
+        leader.start()
+        sim.run(1)
+    assert max(master.replica.engine.slowdown for master in sim.masters) == 1

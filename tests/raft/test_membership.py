@@ -421,18 +421,19 @@ def test_a_disk_that_is_to_replace_nobody_is_told_so() -> None:
     assert "waits to found a new cluster, in which nothing can be replaced: start this master with --init" in told[0]
 
 
-def test_a_learner_with_another_list_ends() -> None:
+def test_a_learner_with_another_list_takes_that_of_the_log() -> None:
     """With a list of its own it would count other majorities."""
     group = founded(3)
     group.crash("c")
     names, group.names = group.names, ("a", "c", "x")
     group.files["c"] = MemoryFiles()
-    group.start("c", "replace")
+    learner = group.start("c", "replace")
     group.names = names
-    with pytest.raises(StorageError, match=r"--masters a,b,c and this master with a,c,x; .*replace again with the"):
-        group.run(5)
-    assert group.up["a"].machine.disk_of("c") != group.up["c"].members.identity.storage_id
-    assert group.up["a"].leadership.ready
+    while learner.members.names != names:
+        assert not learner.members.may_campaign
+        group.turn()
+    group.until(lambda: not learner.members.waiting)
+    assert learner.engine.others == ("a", "b")
 
 
 def test_a_founder_that_was_wiped_is_nobodys() -> None:
@@ -540,10 +541,10 @@ def begin(files: MemoryFiles, me: str = "a", members: tuple[str, ...] = ("a", "b
 
 
 @pytest.mark.parametrize("members", [("a", "b"), ("a", "b", "c", "d", "e"), ("a", "b", "x")])
-def test_a_changed_list_of_masters_is_refused(members: tuple[str, ...]) -> None:
+def test_a_changed_list_of_founders_is_refused(members: tuple[str, ...]) -> None:
     files = MemoryFiles()
     begin(files)
-    with pytest.raises(ConfigError, match=r"belongs to a of a,b,c.*export and import"):
+    with pytest.raises(ConfigError, match=r"belongs to a of a,b,c.*masters add and remove"):
         open_directory(files, "a", members, "open", SEGMENT, random.Random(1))
 
 
@@ -761,8 +762,8 @@ def test_a_restored_cluster_takes_the_key_that_it_is_founded_with(tmp_path: Path
 # -- backups ----------------------------------------------------------------------------------------------------------
 
 
-def backup(weight_milli: int = 5_000) -> Backup:
-    records = (ClusterRecord(ClusterId("old"), 3, 4), WeightRecord(Role("r"), weight_milli))
+def backup(weight_milli: int = 5_000, cluster_id: str = "old") -> Backup:
+    records = (ClusterRecord(ClusterId(cluster_id), 3, 4), WeightRecord(Role("r"), weight_milli))
     return decode_backup(encode_backup(records, 40, 7, 1_000))
 
 
@@ -820,7 +821,7 @@ def test_disks_of_before_the_restore_are_refused(tmp_path: Path) -> None:
     old = group.files["c"]
     for name in group.names:
         group.crash(name)
-    imported(group, tmp_path, dict.fromkeys(group.names, backup()))
+    imported(group, tmp_path, dict.fromkeys(group.names, backup(cluster_id="cluster")))
     for name in group.names:
         group.start(name)
     group.until(lambda: any(r.leadership.ready for r in group.up.values()))

@@ -20,6 +20,7 @@ from mesos_actor.protocol.messages.registry import (
     AppendAudit,
     AppendEvents,
     AppendToJob,
+    ChangeMembers,
     ClusterRecord,
     CollectRecords,
     Command,
@@ -58,6 +59,7 @@ S0, S1, F0 = AgentId("c-S0"), AgentId("c-S1"), FrameworkId("c-0000")
 ANY: tuple[Any, ...] = (
     FOUND,
     ReplaceMember("h1:5050", "z", 1),
+    ChangeMembers((("h1:5050", "z"),), 1),
     AdmitAgent(INFO, "r", 1),
     UpdateAgent(S0, INFO, 1),
     MarkUnreachable(S0, 1),

@@ -35,6 +35,7 @@ FOUND = FoundCluster(CLUSTER, (("a", "1" * 32),), "", 0)
 COMMANDS = (
     "FoundCluster",
     "ReplaceMember",
+    "ChangeMembers",
     "AdmitAgent",
     "UpdateAgent",
     "MarkUnreachable",
@@ -279,8 +280,9 @@ def test_a_snapshot_that_cannot_be_read_changes_nothing(image: bytes) -> None:
     assert machine.image() == before
 
 
-def test_disks_are_named_by_two_commands_only() -> None:
-    assert disks_named_in(encode_proposal(Proposal(OperationId("f"), Term(1), FOUND))) == ({"a": "1" * 32}, True)
+def test_disks_are_named_by_commands_about_members_only() -> None:
+    named = disks_named_in(encode_proposal(Proposal(OperationId("f"), Term(1), FOUND)))
+    assert named == ({"a": "1" * 32}, "founding", CLUSTER)
     assert disks_named_in(b"\x01") is None
     assert disks_named_in(weight("FoundCluster-P1", 1)) is None
 

@@ -19,7 +19,7 @@ from mesos_actor.raft.replica import Replica
 from tests.raft.group import TIMING, Group, Letter, founded
 
 STEPS = 2_500
-HASTY = Timing(election_min_ms=60, election_max_ms=120, heartbeat_ms=15, fallback_ms=120)
+HASTY = Timing(election_min_ms=60, election_max_ms=120, heartbeat_ms=15, fallback_ms=120, max_doublings=0)
 MAX_QUEUE = 400
 
 

@@ -25,7 +25,7 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> Path:
 
 def test_masters_are_read_from_every_form(monkeypatch: pytest.MonkeyPatch) -> None:
     def found(masters: str | list[str] | None) -> tuple[str, ...]:
-        return credentials(masters, insecure=True)[0]
+        return tuple(credentials(masters, insecure=True)[0])
 
     assert found(None) == found("") == found([]) == ("tcp://127.0.0.1:5050/master",)
     both = ("tcp://10.0.0.1:5050/master", "tcp://h2:1/master")

@@ -61,6 +61,7 @@ from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft import segment
 from mesos_actor.raft.log import Journal
+from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.memory_files import MemoryFiles
 from mesos_actor.raft.node import RegistryPort
 from mesos_actor.raft.operator_requests import OperatorRequests
@@ -442,3 +443,8 @@ def agents_that_are_not_ready_are_offered(patch: pytest.MonkeyPatch) -> None:
 def orders_to_kill_are_answered_at_once(patch: pytest.MonkeyPatch) -> None:
     """(As it was.) A master tells an operator that a task is killed when it has sent the order, and may die then."""
     patch.setattr(Kills, "_await_agent", Kills._answer_order)
+
+
+def masters_change_all_at_once(patch: pytest.MonkeyPatch) -> None:
+    """As in pysyncobj, whose guard never holds."""
+    patch.setattr(Membership, "is_changing", False)

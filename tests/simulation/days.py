@@ -6,11 +6,13 @@ from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, TaskSpec
-from mesos_actor.protocol.ids import Address, Role, Term
+from mesos_actor.protocol.ids import Address, OperationId, Role, Term
 from mesos_actor.protocol.messages.agents import RunTasks
+from mesos_actor.protocol.messages.raft import ChangeMasters
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import Chances, Run, SeededPlan, cluster, workload
+from tests.raft.changes import Administrator
 from tests.raft.test_election_timeout import led
 from tests.simulation.workloads import HALF_CPU, Holder, Jobs, One, Worker, worker
 
@@ -303,3 +305,15 @@ def an_agent_with_several_tasks_is_lost() -> None:
     sim.until(lambda: not sim.leader.cluster.agents, 30)
     sim.until(lambda: mine.ended, 200)
     sim.settle()
+
+
+def two_masters_are_removed() -> None:
+    """The second removal is asked for while the leader cannot commit the first."""
+    sim = cluster(agents=0, masters=3)
+    sim.until(lambda: sim.leading() is not None)
+    leader, first, second = sorted(sim.masters, key=lambda master: not master.leads)
+    Administrator(sim, [(first.member, False)])
+    sim.until(lambda: len(leader.replica.members.names) == 2)
+    sim.world.cut(leader.name, second.name)
+    leader.host.post("registry", ChangeMasters(OperationId("second"), second.member, False))
+    sim.run(1)

@@ -1,8 +1,9 @@
-"""The commands `masters` and `masters transfer`."""
+"""The commands `masters`, `masters transfer`, `masters add` and `masters remove`."""
 
 from __future__ import annotations
 
 import time
+from functools import partial
 from typing import Annotated, Any
 
 import typer
@@ -14,7 +15,7 @@ from ....runtime.progress import activity
 from ....runtime.registry_client import MasterStatus, describe, leader_of
 from ...terminal.listing import listing
 from ..exit_status import Exit
-from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
+from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, size
 
 SILENT_MS = 2_000
@@ -147,6 +148,8 @@ def _advice(row: Row) -> str:
         return f"{row['master']} has a new disk and no vote until the others, as a majority, let it in" + (
             f"; missing: {others}" if others else ""
         )
+    if row["state"] == "joining":
+        return f"{row['master']} has no vote until you add it: mesos-actor masters add {row['master']}"
     if row["state"] == "refused":
         return f"{row['master']}: {row['problem']}"
     if _is_silent(row):
@@ -172,4 +175,40 @@ def transfer(
         fail(f"{wanted} did not get the lead, {leader} did; see: mesos-actor masters")
 
 
-masters = Group(show_masters, transfer)
+def add(
+    master: Annotated[str, typer.Argument(metavar="HOST:PORT", help="The new master, as `masters` shows it.")],
+    cluster: Connection = SLOWEST_CLUSTER,
+) -> None:
+    """Add a master that was started with --join. It gets a copy of the registry, and then a vote.
+
+    \b
+    Example:
+      mesos-actor start --as master --join --masters 10.0.0.1    # on 10.0.0.4
+      mesos-actor masters add 10.0.0.4
+    """
+    _change(cluster, master, adds=True)
+
+
+def remove(
+    master: Annotated[str, typer.Argument(metavar="HOST:PORT", help="The master, as `masters` shows it.")],
+    cluster: Connection = SLOWEST_CLUSTER,
+) -> None:
+    """Remove a master for good, whether it leads, follows or is dead. Its process exits.
+
+    Refused unless a majority of the remaining masters answers.
+
+    \b
+    Example: mesos-actor masters remove 10.0.0.1
+    """
+    _change(cluster, master, adds=False)
+
+
+def _change(cluster: Connection, master: str, adds: bool) -> None:
+    name = join_host_port(*host_and_port("master", master))
+    with activity("asking the leader") as doing:
+        show = partial(setattr, doing, "text")
+        cluster.call(lambda client: registry_client.change_masters(client, name, adds, show))
+    print(f"{name} was {'added' if adds else 'removed'}")
+
+
+masters = Group(show_masters, transfer, add, remove)

@@ -74,6 +74,7 @@ START_OPTIONS = {
         "This master's disk is lost: join again under its name with an empty one, while all others run. With --as "
         "agent: its records are lost or damaged; keep them aside, end its tasks, begin as a new agent.",
     ),
+    "join": (SWITCH, "The first start of a further master of a running cluster. Then: mesos-actor masters add."),
     "moved": (
         SWITCH,
         "The work directory was brought here from another machine or disk and is not used there any more: go on as "

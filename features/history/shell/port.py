@@ -80,10 +80,10 @@ class Retention(NamedTuple):
 class _Peer:
     """Another master."""
 
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, cursor: Cursor) -> None:
         self.name = name
         self.address = Address(f"tcp://{name}/history")
-        self.cursor = Cursor()
+        self.cursor = cursor
         #: It has stored our changes up to this position.
         self.has = 0
         self.problem = ""
@@ -102,20 +102,20 @@ class _Query(Struct, eq=False):
 
 
 class HistoryPort:
-    """`own` is this master's name in `members`. `make_database` is called at the start. `on_ended`, if given, is called
-    on the writing thread with the tasks whose end an agent has newly reported to this master."""
+    """`members()` returns this master's `host:port`, and those of the others. `make_database` is called at the start.
+    `on_ended`, if given, is called on the writing thread with the tasks whose end an agent has newly reported to this
+    master."""
 
     def __init__(
         self,
-        own: str,
-        members: Sequence[str],
+        members: Callable[[], tuple[str, Sequence[str]]],
         make_database: Callable[[Outlet], Database],
         retention: Retention,
         on_ended: Callable[[Sequence[TaskHistory]], None] | None = None,
     ) -> None:
-        self._own = own
-        self._peers = {name: _Peer(name) for name in members if name != own} if len(members) > 1 else {}
-        self._needed_peers = (len(self._peers) + 1) // 2
+        self._members = members
+        self._own = ""
+        self._peers: dict[str, _Peer] = {}
         self._make_database = make_database
         self.retention = retention
         self._on_ended = on_ended
@@ -141,6 +141,7 @@ class HistoryPort:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, Refused):
             return  # our master no longer leads, or another keeps no history
+        self._follow_members()
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
         elif isinstance(message, ReadHistory):
@@ -200,6 +201,7 @@ class HistoryPort:
         if self._is_closed:
             return
         self._outlet.call_later(TICK_US, self._tick)
+        self._follow_members()
         now_us = self._outlet.now_us()
         if self.problem:
             self._report_problem(self._own, self.problem)  # again: a new term begins without conditions
@@ -267,8 +269,43 @@ class HistoryPort:
 
     # -- replication --------------------------------------------------------------------------------------------------
 
+    @property
+    def _needed_peers(self) -> int:
+        return (len(self._peers) + 1) // 2
+
+    def _follow_members(self) -> None:
+        self._own, others = self._members()
+        for name in [name for name in self._peers if name not in others]:
+            if self._peers.pop(name).problem:
+                self._report_problem(name, "")
+        for name in others:
+            if name not in self._peers:
+                self._peers[name] = _Peer(name, self.store.cursors.get(name, Cursor()) if self.store else Cursor())
+
+    def begin_copy_check(self) -> Callable[[Sequence[str]], bool]:
+        """Return a function that says whether a majority of the given masters has all rows that are confirmed by now.
+        Masters that were replaced faster than they copy would take rows with them."""
+        self._follow_members()
+        number, position = self._pulls + 1, -1
+        self._pull_all()
+
+        def is_copied(names: Sequence[str]) -> bool:
+            nonlocal position
+            self._follow_members()
+            if position < 0 and self.store is not None and self._has_caught_up(number):
+                position = self.store.position
+            copies = sum(name == self._own or self._peers[name].has >= position for name in names)
+            return position >= 0 and 2 * copies > len(names)
+
+        return is_copied
+
+    def _has_caught_up(self, number: int) -> bool:
+        """Whether we have all that a majority had when we sent the pull with this number."""
+        return sum(peer.caught_up >= number for peer in self._peers.values()) >= self._needed_peers
+
     def _confirm(self) -> None:
         """Confirm the writes that a majority has stored."""
+        self._follow_members()
         positions = sorted((peer.has for peer in self._peers.values()), reverse=True)
         for author, (position, number) in list(self.unreplicated.items()):
             if not positions or position <= positions[self._needed_peers - 1]:
@@ -355,8 +392,7 @@ class HistoryPort:
         """Start the next query for which this store has caught up, and refuse those that have waited too long."""
         now_us, ready = self._outlet.now_us(), list[_Query]()
         for key, query in list(self._queries.items()):
-            current = sum(peer.caught_up >= query.number for peer in self._peers.values())
-            if query is self._running or (self.store is not None and current >= self._needed_peers):
+            if query is self._running or (self.store is not None and self._has_caught_up(query.number)):
                 ready.append(query)
             elif now_us - query.since_us >= CATCH_UP_US:
                 why = self.problem or "it has not caught up with a majority of the masters; see `mesos-actor masters`"

@@ -29,6 +29,10 @@ from ....protocol.senders import Sender
 PORT = local("schedulers")
 MAX_PROCESSES = 100
 """Scheduler processes of one master. Further pools wait for a free place."""
+MAX_STARTING = 3
+"""Processes that start at the same time. A start costs much CPU, and a leader that gets too little is deposed."""
+START_LIMIT_US = 10 * SECOND_US
+"""A process that takes longer to start no longer holds up the others."""
 CHECK_INTERVAL_US = SECOND_US
 SILENCE_LIMIT_US = 60 * SECOND_US
 """A process that has not polled for this long is replaced."""
@@ -88,6 +92,8 @@ class SchedulerPools:
         self.pools: dict[tuple[Principal, JobKind], Pool] = {}
         self._by_token: dict[str, Pool] = {}
         self._sequence = 0
+        #: Whether a pool waits for another one's process to have started.
+        self._has_waiting = False
 
     @on_event("term_began")
     def begin(self, ctx: Context, _records: ClusterRecords) -> None:
@@ -115,6 +121,9 @@ class SchedulerPools:
     @timer("pools")
     def check(self, ctx: Context, _rest: str) -> None:
         """Start, replace and stop processes, and assign the jobs that have no scheduler."""
+        since_us = ctx.now_us - START_LIMIT_US
+        starting = sum(not pool.address and pool.polled_us > since_us for pool in self._by_token.values())
+        self._has_waiting = False
         for key, pool in list(self.pools.items()):
             if self._assign(ctx, pool):
                 self._send_assignments(ctx, pool)
@@ -126,7 +135,11 @@ class SchedulerPools:
             elif pool.token and ctx.now_us - pool.polled_us > SILENCE_LIMIT_US:
                 self._fail(ctx, pool, f"did not respond for {SILENCE_LIMIT_US // SECOND_US} s")
             elif pool.jobs and not pool.token and ctx.now_us >= pool.restart.due_us:
-                self._start(ctx, pool)
+                if starting < MAX_STARTING:
+                    self._start(ctx, pool)
+                    starting += bool(pool.token)
+                else:
+                    self._has_waiting = True
         if self.pools:
             self.timers.arm(ctx, "pools", CHECK_INTERVAL_US)
 
@@ -136,6 +149,8 @@ class SchedulerPools:
         if pool is None:
             self.replies.refuse(ctx, sender, message, "unauthorized", "This is no scheduler process of this leader")
             return
+        if self._has_waiting and not pool.address:
+            self.timers.reset(ctx, "pools", 0)
         pool.address, pool.polled_us = sender, ctx.now_us
         ended = dict(message.ended)
         for name, job in pool.jobs.items():

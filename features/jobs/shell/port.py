@@ -6,6 +6,8 @@ A process reads its settings from standard input, a socket to the master, and ex
 from __future__ import annotations
 
 import asyncio
+import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -24,6 +26,8 @@ from ....transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartSchedulers, StopSchedulers), Sender.PORT)
 REAP_INTERVAL_US = 50_000
+NICENESS = 5
+"""Added to the master's niceness. Three processes that start together then weigh as much as their master."""
 
 
 class ProcessConfig(msgspec.Struct, frozen=True):
@@ -80,6 +84,8 @@ class SchedulersPort:
         config = ProcessConfig(master, message.token, message.kind, keys, self._log_json, published)
         # The arguments are only for `ps`. -P keeps the working directory out of the module path.
         command = [sys.executable, "-P", "-m", self._program, message.kind, message.principal]
+        # nice(1) also covers Python's own start. A `preexec_fn` would need a fork of the master and its threads.
+        command = [shutil.which("nice", path=os.defpath) or "nice", "-n", str(NICENESS), *command]
         ours, theirs = socket.socketpair()
         try:
             with theirs:

@@ -10,10 +10,12 @@ from collections.abc import Callable, Mapping, Sequence
 
 from ....protocol.errors import Unavailable
 from ....protocol.ids import Address, Principal
+from ....protocol.known_masters import KnownMasters
 from ....protocol.ownership import LOCAL
 from ....runtime.logs import Log
 from ....runtime.loop import Runtime
 from ....runtime.supervisor import Supervisor
+from ....transport import master_list
 from ....transport.security import Keys
 from ....transport.transport import Deliver, LinkLost
 from ....transport.zmq import ZmqTransport
@@ -46,11 +48,14 @@ async def serve(
         given = headers.get("authorization", "").encode(errors="replace")
         return LOCAL if hmac.compare_digest(given, f"Bearer {token}".encode()) else Principal("")
 
+    masters = KnownMasters.of(masters)
+
     def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters)
 
     actor, server = PageServer(masters, page_files(), read_only), HttpServer(LOOPBACK, port, authenticate)
     runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))
+    runtime.add_port(master_list.MAILBOX, master_list.ListFollower(masters))
     runtime.add_port("http", server)
     runtime.spawn("gateway", lambda: actor, restart="permanent")
     async with runtime:

@@ -40,7 +40,7 @@ def test_bash_gets_the_names(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], words: str, offered: str
 ) -> None:
     async def pages(self: client.Client, what: str) -> AsyncIterator[list[dict[str, Any]]]:
-        if self.masters != ("tcp://127.0.0.1:7/master",):
+        if tuple(self.masters) != ("tcp://127.0.0.1:7/master",):
             raise Unavailable("no leader")
         yield ROWS[what]
 

@@ -91,6 +91,7 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "insecure": "false",
         "initialize": "false",
         "replace": "true",
+        "join": "false",
         "moved": "true",
         "resources": "cpus:4;gpus:0",
         "attributes": "rack:2",
@@ -505,7 +506,7 @@ def test_a_registry_is_not_begun_in_two_ways(file: Path) -> None:
     with pytest.raises(ConfigError) as refusal:
         load({"initialize": True}, file=file)
 
-    assert f"initialize (option --initialize) and replace ({file}): one begins a new" in str(refusal.value)
+    assert f"initialize (option --initialize) and replace ({file}): these are different first" in str(refusal.value)
     assert load({"initialize": True, "replace": False}, file=file).initialize
 
 

@@ -147,6 +147,7 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
             days.the_leader_takes_a_long_step,
             "leaders-get-their-time",
         ),
+        (bugs.masters_change_all_at_once, days.two_masters_are_removed, "masters-change-in-steps"),
         (bugs.syncs_do_nothing, days.all_lose_power, "one-history"),
         (bugs.checksums_are_not_compared, days.a_bit_rots, "one-history"),
         (bugs.ended_tasks_are_not_read_back, days.everybody_is_restarted, "ends-are-remembered"),

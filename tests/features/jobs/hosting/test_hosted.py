@@ -12,6 +12,7 @@ from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
 from mesos_actor.features.jobs.batch.order import INDEX
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
+from mesos_actor.features.jobs.hosting.pools import MAX_STARTING, SchedulerPools
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, PollJobs, ReadJob, WriteJob
@@ -241,3 +242,21 @@ def test_a_batch_of_100_000_instances_keeps_another_principal_waiting_for_one_ta
     assert outcome(sim, submit(sim, "batch", batch(), "ann")) == "finished"
     assert sim.world.now_us - began_us < 4_000_000
     assert 0 < len(sim.leader.cluster.frameworks[large].tasks) < 1_000
+
+
+def test_a_new_leader_starts_a_few_scheduler_processes_at_a_time() -> None:
+    sim = cluster(agents=1, masters=3)
+    for number in range(8):
+        submit(sim, "service", SERVICE | {"name": f"web{number}", "instances": 0}, f"user{number}")
+    old = sim.leading_host()
+    assert old is not None
+    old.crash()
+    sim.until(lambda: sim.leading() is not None)
+    pools, starting = sim.leader.led.extensions.get(SchedulerPools).pools.values(), set()
+
+    def have_all_started() -> bool:
+        starting.add(sum(bool(pool.token and not pool.address) for pool in pools))
+        return all(pool.address for pool in pools)
+
+    sim.until(have_all_started, within_s=0.5)
+    assert (len(pools), max(starting)) == (8, MAX_STARTING)

@@ -1,0 +1,57 @@
+"""The masters' addresses as an agent or a client knows them. The list follows the cluster while the process runs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import overload
+
+from .ids import Address
+
+MAX_ADDRESSES = 64
+
+
+class KnownMasters(Sequence[Address]):
+    """Mailboxes of masters, in the order in which to try them. All who search or relay in a process share one object.
+
+    The `given` addresses always stay, since a tunnel or a name may be the only way in. `on_learned` is called with the
+    addresses that are worth storing, and with those of former masters.
+    """
+
+    def __init__(
+        self,
+        given: Iterable[Address],
+        on_learned: Callable[[Sequence[Address], Sequence[Address]], None] = lambda _present, _former: None,
+    ) -> None:
+        self._all = self._given = tuple(given)
+        self._on_learned = on_learned
+        self.leader = Address("")
+        """The master that last answered as the leader; it need not be listed."""
+
+    @staticmethod
+    def of(masters: Sequence[Address]) -> KnownMasters:
+        """Return `masters` itself if it is a KnownMasters, or else a new one."""
+        return masters if isinstance(masters, KnownMasters) else KnownMasters(masters)
+
+    def extend(self, present: Iterable[Address], former: Sequence[Address]) -> None:
+        """Add `present`. Drop `former` masters, or put them last if they were given."""
+        current = [one for one in dict.fromkeys((*self._all, *present)) if one not in former]
+        self._all = (*current[-MAX_ADDRESSES:], *(one for one in self._given if one in former))
+
+    def learn(self, present: Sequence[Address], former: Sequence[Address]) -> None:
+        """Like `extend`, for a list from the cluster itself. Raises what `on_learned` raises."""
+        self.extend(present, former)
+        others = (one for one in self._all if one not in present and one not in former)
+        self._on_learned((*present, *others)[:MAX_ADDRESSES], former)
+
+    @overload
+    def __getitem__(self, at: int) -> Address: ...
+    @overload
+    def __getitem__(self, at: slice) -> Sequence[Address]: ...
+    def __getitem__(self, at: int | slice) -> Address | Sequence[Address]:
+        return self._all[at]
+
+    def __len__(self) -> int:
+        return len(self._all)
+
+    def __iter__(self) -> Iterator[Address]:
+        return iter(self._all)  # another thread may replace it meanwhile

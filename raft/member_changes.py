@@ -1,0 +1,241 @@
+"""The leader's side of adding or removing a master; membership.py says why it is safe.
+
+The operator repeats the request, and each repeat takes the change one step further. So a change that nobody asks for
+any more is never made, and the next leader goes on with one whose leader has gone.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+from msgspec import Struct
+
+from ..protocol.errors import InvalidInput
+from ..protocol.ids import OperationId, Term
+from ..protocol.messages.base import Message
+from ..protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, Origin
+from ..protocol.messages.registry import FIRST_VERSION, ChangeMembers
+from .log import ALONE, Journal
+from .membership import Membership
+from .progress import EncodedSnapshot, Progress
+from .pysyncobj_core import Engine
+from .state_machine import Proposal, RegistryStateMachine, encode_proposal
+
+PATIENCE_S = 3.0
+"""How long a change waits for a master to answer, and for the operator to ask again."""
+FRESH_S = 1.0
+"""A master counts as present if it has answered within this time."""
+MAX_JOINING = 16
+
+CopyCheck = Callable[[Sequence[str]], bool]
+"""Whether a majority of these masters have all that the masters keep beside the registry."""
+
+
+class LedReplica(Protocol):
+    """The part of Replica (replica.py) that its leader's side uses."""
+
+    journal: Journal
+    machine: RegistryStateMachine
+    members: Membership
+    engine: Engine
+    now_s: float
+    snapshot_index: int
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def now_us(self) -> int: ...
+    @property
+    def origin(self) -> Origin: ...
+    def send(self, peer: str, message: Message) -> None: ...
+    def submit(self, data: bytes) -> int: ...
+    def encoded_snapshot(self) -> EncodedSnapshot | None: ...
+
+
+class Replication(Protocol):
+    """The part of Leadership (leader.py) that a change uses."""
+
+    progress: dict[str, Progress]
+    round: int
+
+    @property
+    def ready(self) -> bool: ...
+    @property
+    def transferring(self) -> bool: ...
+    @property
+    def replacing(self) -> str: ...
+    def broadcast(self) -> None: ...
+    def transfer(self, target: str) -> str: ...
+
+
+class _Change(Struct, eq=False):
+    name: str
+    round: int
+    """Only answers to this round or a later one show that a master is there."""
+    began_s: float
+    asked_s: float
+    is_copied: CopyCheck
+    storage_id: str = ""
+    """The disk of the master to add, once it has greeted us."""
+    wanted_index: int = 0
+    """The commit index at the previous request. A new master that has it keeps up."""
+
+
+class MemberChanges:
+    """The one change that a leader prepares, and the masters that wait to be added."""
+
+    def __init__(self, replica: LedReplica, replication: Replication) -> None:
+        self._replica, self._replication = replica, replication
+        self.begin_copy_check: Callable[[], CopyCheck] = lambda: lambda _names: True
+        """Called when a change begins."""
+        self._change: _Change | None = None
+        #: new master -> (its disk, when it last greeted us)
+        self._greeted: dict[str, tuple[str, float]] = {}
+
+    @property
+    def is_pending(self) -> bool:
+        """Whether a change is being prepared."""
+        return self._change is not None
+
+    def joining(self, now_s: float) -> dict[str, str]:
+        """Name -> disk of the masters that wait to be added."""
+        return {name: disk for name, (disk, at_s) in sorted(self._greeted.items()) if now_s - at_s < PATIENCE_S}
+
+    def on_greeting(self, name: str, storage_id: str) -> None:
+        """Note the Hello, sent twice a second, of a master that was started with --join."""
+        self._greeted.pop(name, None)
+        self._greeted[name] = (storage_id, self._replica.now_s)
+        if len(self._greeted) > MAX_JOINING:
+            del self._greeted[next(iter(self._greeted))]
+
+    def on_answer(self, progress: Progress, storage_id: str, round_: int) -> Progress | None:
+        """Note a reply of the master that is being added, and return its progress; None if it is of another disk."""
+        if self._change is None or storage_id != self._change.storage_id:
+            return None
+        progress.answered_s, progress.round = self._replica.now_s, max(progress.round, round_)
+        return progress
+
+    def expire(self, now_s: float) -> None:
+        """End a change that the operator no longer asks for."""
+        if self._change is not None and now_s - self._change.asked_s > PATIENCE_S:
+            self.end()
+
+    def end(self) -> None:
+        """Forget the change that is being prepared."""
+        change, self._change = self._change, None
+        if change is not None and change.name not in self._replica.members.names:
+            self._replication.progress.pop(change.name, None)
+
+    def advance(self, name: str, adds: bool, own_name: str) -> tuple[str, str]:
+        """Take the next step of adding or removing `name`, on the leader at `own_name`. Returns CHANGING or UNCHANGED,
+        and a text for the operator. Raises InvalidInput with the reason if the change is refused."""
+        replica, replication = self._replica, self._replication
+        if not replication.ready or replication.transferring or replica.members.waiting:
+            return CHANGING, "waiting for the leader"
+        if replica.members.is_changing:
+            return CHANGING, "waiting for a majority to store the new list"
+        names = [own_name if one == ALONE else one for one in replica.members.names]
+        if (name in names) == adds:
+            if not adds:
+                return UNCHANGED, f"{name} is not a master; name one of {', '.join(names)}"
+            return UNCHANGED, f"{name} is a master already; to give its address to a new one, remove it first"
+        if self._change is None:
+            self._begin(name, [*names, name] if adds else [one for one in names if one != name])
+        change = self._change
+        assert change is not None
+        if change.name != name:
+            raise InvalidInput(f"masters change one at a time, and {change.name} is in progress; try again afterwards")
+        change.asked_s = replica.now_s
+        try:
+            return CHANGING, self._add(change, own_name) if adds else self._remove(change)
+        except InvalidInput:
+            self.end()
+            raise
+
+    def _begin(self, name: str, after: list[str]) -> None:
+        replica, replication = self._replica, self._replication
+        if not after:
+            raise InvalidInput(f"{name} is the only master; add another one first")
+        if len(after) > MAX_REPLICAS:
+            raise InvalidInput(f"a cluster has at most {MAX_REPLICAS} masters; remove one first")
+        if replication.replacing:
+            raise InvalidInput(f"the disk of {replication.replacing} is being replaced; wait for that, or stop it")
+        if not replica.members.may_read(after, FIRST_VERSION[ChangeMembers]):
+            raise InvalidInput("this needs this release on every master; upgrade them, and unset max_registry_version")
+        self._change = _Change(name, replication.round + 1, replica.now_s, replica.now_s, self.begin_copy_check())
+        replication.broadcast()
+
+    def _add(self, change: _Change, own_name: str) -> str:
+        replica, name, joining = self._replica, change.name, self.joining(self._replica.now_s)
+        if name not in joining:
+            waiting = f"name {' or '.join(joining)}, or " if joining else ""
+            remedy = f"{waiting}run there: mesos-actor start --as master --join --masters {own_name}"
+            return self._wait(change, f"waiting for {name}", f"no master at {name} asks to join; {remedy}")
+        if change.storage_id != joining[name]:
+            change.storage_id, change.began_s = joining[name], replica.now_s
+            self._replication.progress[name] = Progress(replica.journal.last_index + 1, replica.now_s, counts=False)
+            self._replication.broadcast()
+        progress = self._replication.progress[name]
+        wanted_index, change.wanted_index = change.wanted_index, replica.engine.commit_index
+        if replica.now_s - progress.answered_s > PATIENCE_S:
+            raise InvalidInput(f"{name} asks to join but takes no entries; see its log, and check its --advertise")
+        if not wanted_index or progress.match_index < wanted_index:
+            return f"copying the registry to {name}: entry {progress.match_index} of {change.wanted_index}"
+        if text := self._obstacle(change, [*replica.members.names, name], replica.members.names):
+            return text
+        if replica.name == ALONE:
+            replica.members.take_name(own_name)
+            self._replication.progress[name] = progress
+        if replica.members.unsaved:
+            return "storing the leader's address"
+        self._propose({one: replica.members.disk_of(one) for one in replica.members.names} | {name: change.storage_id})
+        progress.counts = True
+        replica.engine.matched(name, progress.match_index)
+        return "waiting for a majority to store the new list"
+
+    def _remove(self, change: _Change) -> str:
+        replica = self._replica
+        after = [one for one in replica.members.names if one != change.name]
+        if text := self._obstacle(change, after, after):
+            return text
+        if change.name == replica.name:  # pysyncobj's commit rule always counts the leader
+            progress = self._replication.progress
+            successor = max(self._present(change, after), key=lambda one: progress[one].match_index)
+            self.end()
+            return self._replication.transfer(successor) or f"giving the lead to {successor}"
+        self._propose({one: replica.members.disk_of(one) for one in after})
+        return "waiting for a majority to store the new list"
+
+    def _present(self, change: _Change, names: Sequence[str]) -> list[str]:
+        """Those of `names` that have just answered."""
+        since_s = self._replica.now_s - FRESH_S
+        progress = self._replication.progress
+        fresh = {name for name, one in progress.items() if one.round >= change.round and one.answered_s > since_s}
+        return [name for name in names if name in fresh or name == self._replica.name]
+
+    def _obstacle(self, change: _Change, after: Sequence[str], holders: Sequence[str]) -> str:
+        """What the change to the list `after` waits for, or empty. `holders` are on both lists."""
+        present, needed = self._present(change, after), len(after) // 2 + 1
+        if len(present) < needed:
+            silent = ", ".join(name for name in after if name not in present)
+            refusal = (
+                f"this would lose the majority: {needed} of the {len(after)} masters would be needed, and there is no "
+                f"answer from {silent}; start or remove what is silent first"
+            )
+            return self._wait(change, f"waiting for {silent}", refusal)
+        change.began_s = self._replica.now_s
+        return "" if change.is_copied(holders) else "copying the history to a majority of the masters"
+
+    def _wait(self, change: _Change, text: str, refusal: str) -> str:
+        if self._replica.now_s - change.began_s > PATIENCE_S:
+            raise InvalidInput(refusal)
+        return text
+
+    def _propose(self, disks: dict[str, str]) -> None:
+        replica, self._change = self._replica, None
+        command = ChangeMembers(tuple(sorted(disks.items())), replica.now_us)
+        version = FIRST_VERSION[ChangeMembers]
+        replica.submit(
+            encode_proposal(Proposal(OperationId("members"), Term(replica.engine.term), command, version=version))
+        )

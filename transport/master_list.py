@@ -1,0 +1,112 @@
+"""The mailboxes `masters`: a master's tells agents and clients who the masters are, and theirs learn it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from ..protocol.errors import MesosActorError
+from ..protocol.ids import Address, Node, Principal, address, node_of
+from ..protocol.known_masters import KnownMasters
+from ..protocol.messages.base import Message
+from ..protocol.messages.raft import MasterList, WatchMasters
+from ..protocol.messages.scheduler import Refused
+from ..protocol.ports import Outlet, TimerHandle
+from ..protocol.senders import Sender, may_send
+
+MAILBOX = "masters"
+ACCEPTS: Mapping[type[Message], Sender] = {WatchMasters: Sender.ANYBODY, MasterList: Sender.KEY_HOLDER}
+MAX_WATCHERS = 200_000
+"""Further peers get the present list only."""
+LOOK_US = 1_000_000
+
+
+class ListPublisher:
+    """A master's port. It tells each peer that has asked of every change, until their link ends."""
+
+    def __init__(self) -> None:
+        self._list = MasterList()
+        self._watchers: dict[Node, None] = {}
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def publish(self, masters: MasterList) -> None:
+        """Send a new list to all who watch."""
+        self._list = masters
+        for node in self._watchers:
+            self._outlet.send(address(node, MAILBOX), masters)
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, WatchMasters):
+            if len(self._watchers) < MAX_WATCHERS:
+                self._watchers[node_of(sender)] = None
+            self._outlet.send(sender, self._list)
+
+    def on_link_lost(self, node: Node) -> None:
+        self._watchers.pop(node, None)
+
+    def close(self) -> None:
+        """It holds nothing."""
+
+
+class ListFollower:
+    """The port of an agent or a client, which keeps `masters` up to date.
+
+    It watches the leader that its process uses, so it needs no link of its own. After losing that, it asks one master
+    after another, so that an idle client is not left behind either.
+    """
+
+    def __init__(self, masters: KnownMasters) -> None:
+        self._masters = masters
+        self._changes = self._turn = 0
+        #: the master that was asked last, and whether it has answered; the leader that was asked last
+        self._asked, self._has_answered, self._leader = Node(""), False, Address("")
+        self._timer: TimerHandle | None = None
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+        self.watch(self._masters[0])
+        self._timer = outlet.call_later(LOOK_US, self._look)
+
+    def watch(self, master: Address) -> None:
+        """Ask this master for its list, unless it was asked last."""
+        if node_of(master) != self._asked:
+            self._asked, self._has_answered = node_of(master), False
+            self._outlet.send(address(self._asked, MAILBOX), WatchMasters())
+
+    def _look(self) -> None:
+        self._timer = self._outlet.call_later(LOOK_US, self._look)
+        if self._masters.leader != self._leader:
+            self._leader = self._masters.leader
+            self.watch(self._leader)
+        elif not self._has_answered:
+            candidates = [*filter(None, [self._leader]), *self._masters]
+            self._asked, self._turn = Node(""), self._turn + 1
+            self.watch(candidates[self._turn % len(candidates)])
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, MasterList | Refused) and node_of(sender) == self._asked:
+            self._has_answered = True  # an older release refuses
+        if (
+            isinstance(message, MasterList)
+            and may_send(ACCEPTS, principal, message)
+            and message.changes > self._changes
+        ):
+            self._changes = message.changes
+            try:
+                self._masters.learn(_mailboxes(message.names), _mailboxes(message.removed))
+            except MesosActorError as error:
+                text = f"the masters are now {','.join(message.names)}, which cannot be stored: {error}"
+                self._outlet.log("masters_not_stored", "warning", text=text)
+
+    def on_link_lost(self, node: Node) -> None:
+        if node == self._asked:
+            self._has_answered = False
+
+    def close(self) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+
+
+def _mailboxes(names: Iterable[str]) -> list[Address]:
+    return [address(Node(f"tcp://{name}"), "master") for name in names]

@@ -161,6 +161,8 @@ class Listener:
         if self.part.role != "master":
             return ""
         has_others = len(config.masters) > 1 or config.join or recorded_name(config)
+        if not (config.masters or has_others):
+            return ""
         own = own_hosts(config.masters)
         host = host_and_port("masters", own_master(config, self.part, own))[0]
         is_named = host in own and not (config.bind or is_ip(host) or is_loopback(host))

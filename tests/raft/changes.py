@@ -79,6 +79,10 @@ class ChangingWild(Wild):
         super().step()
         self._renew()
 
+    def _crash(self, name: str) -> None:
+        self._renew()
+        super()._crash(name)
+
     def _renew(self) -> None:
         """A removed master comes back under its name with an empty disk."""
         for name, replica in list(self.group.up.items()):

@@ -31,7 +31,7 @@ PROBE_S = 3.0
 NAME_AGE_S = 30.0
 """An older answer is still used, while the name is looked up again."""
 DETOUR_AGE_S = 60.0
-"""After this time without use, a new link tries the direct route first again."""
+"""So long after another route was found, a new link tries the direct route first again."""
 MAX_REMEMBERED = 10_000
 
 
@@ -150,7 +150,7 @@ async def receive(connection: socket.socket, size_bytes: int) -> bytes:
     return data
 
 
-#: "PASS NODE" -> (when it was last used, a route that is not the node's first address)
+#: "PASS NODE" -> (when it was found, a route other than the one that was tried first)
 _detours: dict[str, tuple[float, Route]] = {}
 
 
@@ -163,8 +163,8 @@ class Routes:
 
     def usual(self, node: str) -> Route | None:
         """Return the route that was last found, or else the direct one; None while a name has no address."""
-        used_s, route = _detours.get(key := f"{self.word} {node}", (-DETOUR_AGE_S, None))
-        if route is not None and time.monotonic() - used_s < DETOUR_AGE_S:
+        found_s, route = _detours.get(key := f"{self.word} {node}", (-DETOUR_AGE_S, None))
+        if route is not None and time.monotonic() - found_s < DETOUR_AGE_S:
             return route
         _detours.pop(key, None)
         host, port = split(node)

@@ -140,7 +140,9 @@ class MasterAssembly:
             self._history = self._history_port(runtime)
             self._registry.begin_copy_check = self._history.begin_copy_check
             runtime.add_port("history", self._history)
-        self.relay = RelayPort(self._transport, lambda: self._registry.member_names, self._registry.leader)
+        self.relay = RelayPort(
+            self._transport, lambda: self._registry.member_names, self._registry.leader, self._part.role == "both"
+        )
         runtime.add_port("relay", self.relay)
         schedulers = SchedulersPort(f"{__package__}.schedulers", self._transport, self.config.log_json)
         runtime.add_port("schedulers", schedulers)

@@ -50,18 +50,26 @@ def test_output_input_files_and_exec_reach_an_agent_that_takes_no_connections(ba
         socket.create_connection(split(bare.rows("agents")[0]["address"].removesuffix("/agent")))
 
 
-def test_the_relay_needs_the_pass_and_leads_only_to_ports_that_check_keys(shared: Cluster) -> None:
-    word, agent = relay_pass(load_keys(shared.key_dir)), shared.rows("agents")[0]["address"].removesuffix("/agent")
+@pytest.mark.parametrize("is_one_host", [False, True])
+def test_the_relay_needs_the_pass_and_leads_only_to_ports_that_check_keys(
+    request: pytest.FixtureRequest, is_one_host: bool
+) -> None:
+    cluster: Cluster = request.getfixturevalue("bare" if is_one_host else "shared")
+    if is_one_host:
+        cluster.start("both", "--port", "0", "--work-dir", str(cluster.directory / "both"), "--isolation", "process")
+        cluster.masters = cluster.ready("both")["address"]
+    word = relay_pass(load_keys(cluster.key_dir))
+    agent = until(lambda: cluster.rows("agents"), "an agent")[0]["address"].removesuffix("/agent")
     with zmq.Context[zmq.Socket[bytes]]() as context, contextlib.ExitStack() as opened:
         plain, keyed = (opened.enter_context(context.socket(zmq.ROUTER)) for _ in range(2))
         keyed.curve_secretkey, keyed.curve_server = zmq.curve_keypair()[1], True
         ports = [one.bind_to_random_port("tcp://127.0.0.1") for one in (keyed, plain)]
         ports.append(opened.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1])
-        found = [first_byte(shared.masters, word, f"127.0.0.1:{port}") for port in ports]
+        found = [first_byte(cluster.masters, word, f"127.0.0.1:{port}") for port in ports]
 
     assert found == [b"\xff", b"", b""]
-    assert [first_byte(shared.masters, one, agent) for one in (word, "0" * 32, "")] == [b"\xff", b"", b""]
-    assert first_byte(shared.masters, word, f"127.0.0.7:{split(agent)[1]}") == b""  # no agent's host
+    assert [first_byte(cluster.masters, one, agent) for one in (word, "0" * 32, "")] == [b"\xff", b"", b""]
+    assert first_byte(cluster.masters, word, f"127.0.0.7:{split(agent)[1]}") == b""  # no agent's host
 
 
 def test_a_follower_leads_to_the_leader_and_to_its_agents(

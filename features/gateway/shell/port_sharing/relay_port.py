@@ -18,15 +18,18 @@ from .....transport.zmq import ZmqTransport
 
 
 class RelayPort:
-    """`members()` returns the masters' `host:port`, and `leader()` the leader's mailbox if that is another master."""
+    """`members()` returns the masters' `host:port`, and `leader()` the leader's mailbox if that is another master.
+    With `has_agent`, this process is a one-host cluster."""
 
     def __init__(
         self,
         transport: Callable[[], ZmqTransport],
         members: Callable[[], Collection[str]],
         leader: Callable[[], Address],
+        has_agent: bool,
     ) -> None:
         self._transport, self._members, self._leader = transport, members, leader
+        self._has_agent = has_agent
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -46,7 +49,9 @@ class RelayPort:
             return "no" if command == socks.ANSWER else "here"  # its token is not known
         if target in masters:
             return "no" if is_forwarded else self._forward(target, "is-target")
-        if command != socks.ANSWER and port and (agent := transport.connected_at(target, masters)):
+        is_own_host = self._has_agent and host == split(transport.node)[0]
+        agent = transport.node if is_own_host else transport.connected_at(target, masters)
+        if agent and port and command != socks.ANSWER:
             if command == socks.CONNECT:
                 self._outlet.send(address(agent, MAILBOX), OpenTunnel(token, port))
             return "tunnel"

@@ -50,12 +50,13 @@ class TunnelPort:
             tunnel.cancel()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if not isinstance(message, OpenTunnel) or principal not in TRUSTED or not sender.startswith("tcp://"):
+        master = node_of(sender) or self._outlet.node  # of a one-host cluster
+        if not isinstance(message, OpenTunnel) or principal not in TRUSTED or not master.startswith("tcp://"):
             self._outlet.log("not_from_master", "warning", sender=sender, principal=principal)
         elif len(self._tunnels) >= MAX_TUNNELS:
             self._outlet.log("tunnel_refused", "warning", text=f"{MAX_TUNNELS} connections are relayed to this agent")
         else:
-            self._tunnels.add(tunnel := asyncio.create_task(self._serve(node_of(sender), message)))
+            self._tunnels.add(tunnel := asyncio.create_task(self._serve(master, message)))
             tunnel.add_done_callback(self._tunnels.discard)
 
     async def _serve(self, master: str, message: OpenTunnel) -> None:

@@ -20,9 +20,8 @@ from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until, why_impossible
-
 from mesos_actor.transport.security import create_client_key, create_cluster_key
+from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until, why_impossible
 
 IDLE_QUESTIONS = 15
 CALLS = """

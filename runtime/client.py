@@ -55,6 +55,10 @@ NOT_NOW = ("deposed", "full", "unavailable")
 UPLOAD_BYTES_PER_S = 512 << 10
 """A large job gets additional time at this rate. Sending it again too early would overload the masters."""
 NO_KEY = f"this user has no key: {ASK_FOR_INVITATION}"
+NOT_ADMITTED = (
+    "it does not know our key: ask an operator for an invitation if that was revoked or never admitted (masters that "
+    "have restarted know it only once a majority runs)"
+)
 MAX_ROWS = 1_000_000
 """The maximum number of rows that one query returns."""
 
@@ -273,7 +277,7 @@ class Client:
         if self._reported == "handshakes_failed":
             return "something is there, but the handshake failed: is this its key, and are both --insecure or neither?"
         if self._reported == "refused.by-peer":
-            return "it does not know our key; if that was revoked or never admitted, ask an operator for an invitation"
+            return NOT_ADMITTED
         if self._is_nobody_there():
             return self._absent[self.masters[0]]
         return "is its host up, and does a firewall let us through?"

@@ -454,7 +454,10 @@ class ZmqTransport:
         ways = self._handshakes_for(link)
         following = next((place + 1 for place, way in enumerate(ways) if way == dialled.handshake), 0)
         dialled.failures += 1
-        if following == len(ways) and (dialled.failures == 1 or len(ways) <= 1):
+        if following == len(ways) and dialled.failures > 1 and link.may_be_agent and self.master_names():
+            dialled.close(0)  # an agent that has joined must connect by itself, and a new leader pings thousands
+            link.dialled = None
+        elif following == len(ways) and (dialled.failures == 1 or len(ways) <= 1):
             self._state.count("handshakes_failed", node=link.node)
         elif not dialled.up:
             dialled.close(0)

@@ -125,9 +125,14 @@ class Listener:
         self._unexplained.discard(node)
         level: Level = "error"
         text = self._key_advice()
-        if self.transport is not None and self.transport.keys != self.keys:
+        if self._has_joined():
+            level = "warning"
+        elif self.transport is not None and self.transport.keys != self.keys:
             level, text = "warning", "the keys have changed; if this lasts, copy the same cluster.pub to both hosts"
         self.log.event(level, "not_admitted", {"master": node, "text": text}, actor="transport")
+
+    def _has_joined(self) -> bool:
+        return self.keys is not None and self.keys.directory is not None and has_joined(self.keys.directory)
 
     def _key_advice(self) -> str:
         if self.keys is None:
@@ -135,8 +140,11 @@ class Listener:
                 "the handshake failed: this process was started with --insecure, the master without; start it with the "
                 "--key-dir that was copied from a master instead"
             )
-        if self.keys.directory is not None and has_joined(self.keys.directory):
-            return "the master does not admit this agent's key; if that lasts, join again with a new invitation"
+        if self._has_joined():
+            return (
+                "the master does not know this agent's key. That is usual until a majority of restarted masters runs; "
+                "if it lasts, the key was revoked: join again with a new invitation"
+            )
         return (
             f"the handshake failed: {self.config.key_dir or user_key_dir()} does not hold this master's key; stop this "
             "process and start it with the --key-dir that was copied from a master (is that one --insecure?)"

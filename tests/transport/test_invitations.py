@@ -99,3 +99,18 @@ def test_a_joined_agent_may_have_any_address_but_is_never_taken_for_a_master(wor
     assert [heard_as(world, one, master) for one in (moved, posing)] == ["agent:h/1", ""]
     master.send(address(moved.node, "registry"), Ping(Term(1)))
     assert heard_as(world, master, moved, "agent") == "cluster" and len(moved.delivered) == 1
+
+
+@pytest.mark.zmq
+def test_a_master_gives_up_dialling_a_joined_agent_and_keeps_its_message_for_it(world: ZmqWorld, own: Keys) -> None:
+    public, secret = zmq.curve_keypair()
+    agent = world.listening(replace(own, public=public, secret=secret, cluster_secret=None, directory=None))
+    master = world.listening(own)
+    master.transport.master_names = lambda: ["m:1"]
+    admit(master, {public: "agent:h/1"})
+
+    master.send(address(agent.node, "agent"), Ping(Term(1)))
+    world.run_until(lambda: master.transport._links[agent.node].dialled is None)
+
+    assert heard_as(world, agent, master) == "agent:h/1"
+    world.run_until(lambda: bool(agent.delivered))

@@ -8,10 +8,19 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
+from mesos_actor.protocol.messages.containers import ReadFile
+from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.transport.security import create_client_key, load_keys
 from tests.cluster.real_cluster import RESOURCES, Cluster, Ended, until
 
 UNSET = {"MESOS_ACTOR_KEY_DIR": "", "MESOS_ACTOR_MASTERS": ""}
+
+
+def is_answered(key_dir: Path, agent: str) -> bool:
+    question = ReadFile(new_id(), FrameworkId("f"), ContainerId("c"), "stdout", 0, 1)
+    to = Address(f"tcp://{agent}/agent")
+    return Connection(agent, key_dir).call(lambda one: one.ask(to, question, question.operation_id, 5)) is not None
 
 
 def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest) -> None:
@@ -63,4 +72,10 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
     assert "no master of the token's cluster" in laptop(*command, "--timeout", "0.5s").err  # it names the retired key
     cluster.ok("keys", "revoke", next(row["key_id"] for row in cluster.json("keys", "list") if row["kind"] == "agent"))
     until(lambda: not cluster.rows("agents", state="active"), "the agent is cut off")
-    assert master.is_alive() and again.is_alive()
+
+    for process in (master, again):
+        assert process.is_alive() and process.stop() == 0
+    cluster.start("alone", "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
+    shutil.copy(cluster.key_dir / "cluster.pub", bob)
+    until(lambda: is_answered(bob, cluster.ready("alone")["address"]), "the agent remembers bob")
+    assert not is_answered(ann.parent, cluster.ready("alone")["address"])

@@ -72,7 +72,7 @@ _ZERO_COPY_RECV = 10
 """An option of zmq_ctx_set(3), for which pyzmq has no name."""
 _LOCAL = Principal("local")
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
-AGENT_MAILBOXES = ("agent", "tunnels")
+AGENT_MAILBOXES = ("agent", "tunnels", "settings")
 SEARCH_PAUSES_S = (0, 1, 2)
 """The pauses before each search for another route to a peer that takes no connection."""
 _REKEY_RETRY_S = 1.0

@@ -626,10 +626,8 @@ class ZmqTransport:
             return principal in (CLUSTER, agent_at(node))
         link = self._links.get(node)
         is_taken = link is not None and link.dialled is not None and (link.dialled.up or not link.may_be_agent)
-        is_reserved = node.removeprefix("tcp://") in self.master_names() or self._authenticator.is_admitted(
-            agent_at(node)
-        )
-        return not (is_taken or is_reserved)
+        is_masters = node.removeprefix("tcp://") in self.master_names()
+        return not (is_taken or is_masters or self._authenticator.is_admitted(agent_at(node)))
 
     # -- extensions to Transport ---------------------------------------------------------------------------------------
 

@@ -143,7 +143,7 @@ def _join_as_agent(token: Token, masters: str, given: dict[str, Any], timeout_s:
     config = load_config({**given, "as": "agent"}, file=UNIT_CONFIG if has_file else None)
     if is_service:  # it does not get our variables
         given |= {name: str(getattr(config, name)) for name in ("work_dir", "key_dir") if name in config.sources}
-    if has_file and (other := sorted(given.keys() - dict(given.items() & _unit_settings().items()).keys())):
+    if has_file and (other := _not_in_unit_config(given)):
         fail(f"the service takes its settings from {UNIT_CONFIG}; write {other[0]} there instead")
     if no_start and (unused := sorted(given.keys() - {"work_dir", "key_dir", "config"})):
         fail(f"--{unused[0].replace('_', '-')} does nothing with --no-start; give it to `mesos-actor start`")
@@ -160,9 +160,9 @@ def _has_unit() -> bool:
     return os.geteuid() == 0 and Path("/run/systemd/system").is_dir() and any(map(Path.exists, UNIT_FILES))
 
 
-def _unit_settings() -> dict[str, Any]:
-    """The service's settings that an option could give too."""
-    return {name: one for name, one in tomllib.loads(UNIT_CONFIG.read_text()).items() if isinstance(one, str | int)}
+def _not_in_unit_config(given: dict[str, Any]) -> list[str]:
+    settings = tomllib.loads(UNIT_CONFIG.read_text())
+    return [name for name, value in given.items() if settings.get(name) != value]
 
 
 def _start_service(settings: dict[str, Any] | None) -> None:

@@ -192,6 +192,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "lent-resources-return",
         "no-command-twice",
         "no-volume-is-lost",
+        "invitations-are-not-overused",
         "one-scheduler-per-job",
         "only-spare-resources-are-lent",
         "orders-are-authorized-and-audited",

@@ -14,7 +14,7 @@ from msgspec import Struct
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import OperationId, Term
 from ..protocol.messages.base import Message
-from ..protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, Origin
+from ..protocol.messages.raft import CHANGING, MAX_REPLICAS, UNCHANGED, WAITING, Origin
 from ..protocol.messages.registry import FIRST_VERSION, ChangeMembers
 from .log import ALONE, Journal
 from .membership import Membership
@@ -128,13 +128,13 @@ class MemberChanges:
             self._replication.progress.pop(change.name, None)
 
     def advance(self, name: str, adds: bool, own_name: str) -> tuple[str, str]:
-        """Take the next step of adding or removing `name`, on the leader at `own_name`. Returns CHANGING or UNCHANGED,
-        and a text for the operator. Raises InvalidInput with the reason if the change is refused."""
+        """Take the next step of adding or removing `name`, on the leader at `own_name`. Returns the reason and the
+        text of the answer to ChangeMasters. Raises InvalidInput with the cause if the change is refused."""
         replica, replication = self._replica, self._replication
         if not replication.ready or replication.transferring or replica.members.waiting:
-            return CHANGING, "waiting for the leader"
+            return WAITING, "waiting for the leader"
         if replica.members.is_changing:
-            return CHANGING, "waiting for a majority to store the new list"
+            return WAITING, "waiting for a majority to store the new list"
         names = [own_name if one == ALONE else one for one in replica.members.names]
         if (name in names) == adds:
             if not adds:

@@ -19,6 +19,7 @@ from ..protocol.messages.raft import (
     CHANGING,
     MAX_BACKUP_BYTES,
     UNCHANGED,
+    WAITING,
     ChangeMasters,
     DescribeMember,
     MemberDescription,
@@ -160,15 +161,16 @@ async def change_masters(client: Client, name: str, adds: bool, show: Callable[[
         message = ChangeMasters(new_id(), name, adds)
         return await client.ask(_registry(name_of(master)), message, message.operation_id, wait_s)
 
-    step, deadline = "", math.inf
+    step, deadline, has_begun = "", math.inf, False
     while time.monotonic() < deadline:
         _, answer = await client.first_answer(ask)
         if answer is None:
             raise Unavailable(f"no leading master answered within {client.timeout_s:g} s; {client.hint()}")
-        if not isinstance(answer, OperationResult) or answer.reason != CHANGING:
-            if step and isinstance(answer, OperationResult) and answer.reason == UNCHANGED:
+        if not isinstance(answer, OperationResult) or answer.reason not in (WAITING, CHANGING):
+            if has_begun and isinstance(answer, OperationResult) and answer.reason == UNCHANGED:
                 return
             raise InvalidInput(_words(answer))
+        has_begun = has_begun or answer.reason == CHANGING
         if answer.text != step:
             step, deadline = answer.text, time.monotonic() + client.timeout_s
             show(step)

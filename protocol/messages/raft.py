@@ -19,8 +19,9 @@ DISK_CONDITION = "disk"
 """A leading replica reports a master's full or read-only disk as the condition `disk of HOST:PORT`."""
 SILENT_CONDITION = "silence"
 """A leading replica reports a follower that does not answer as the condition `silence of HOST:PORT`."""
-CHANGING, UNCHANGED = "changing", "unchanged"
-"""Reasons in the answer to ChangeMasters: the change is in progress; the committed list is as the request wants it."""
+WAITING, CHANGING, UNCHANGED = "waiting", "changing", "unchanged"
+"""Reasons in the answer to ChangeMasters: the leader cannot judge the request yet; the change is in progress; the
+committed list is as the request wants it."""
 MAX_REPLICAS = 7
 """Masters per cluster. Each stores the registry, and every write waits for a majority."""
 
@@ -199,7 +200,7 @@ class MemberDescription(Message, frozen=True):
 class ChangeMasters(Message, frozen=True):
     """Operator, to the leading replica: add or remove the master at `name` (`host:port`). Each request takes the change
     a step further, so repeat it. Answer: Refused with `not-leading`, or an OperationResult that is never `ok`, with the
-    reason CHANGING, UNCHANGED (which after CHANGING means that it is done) or `invalid`."""
+    reason WAITING, CHANGING, UNCHANGED (which after CHANGING means that it is done) or `invalid`."""
 
     operation_id: OperationId
     name: str

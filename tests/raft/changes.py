@@ -10,7 +10,7 @@ from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.raft import CHANGING, UNCHANGED, ChangeMasters
+from mesos_actor.protocol.messages.raft import CHANGING, UNCHANGED, WAITING, ChangeMasters
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.raft.log import read_identity
 from mesos_actor.raft.memory_files import MemoryFiles
@@ -58,7 +58,7 @@ class ChangingWild(Wild):
     """As Wild, while operators ask every leader, also deposed ones, for changes."""
 
     def __init__(self, seed: int, **how: Any) -> None:
-        super().__init__(seed, replace(weather(seed), wipe=False, **how))
+        super().__init__(seed, replace(weather(seed), **{"wipe": False, **how}))
         for name in "fg":
             joined(self.group, name)
         self._wish = ("f", True)
@@ -134,7 +134,11 @@ class Administrator(Actor):
             self._target, self._has_heard = message.leader, True
         elif isinstance(message, OperationResult):
             self._has_heard = True
-            if message.reason != CHANGING and message.operation_id == f"{len(self.answers)}" and self.wishes:
+            if (
+                message.reason not in (WAITING, CHANGING)
+                and message.operation_id == f"{len(self.answers)}"
+                and self.wishes
+            ):
                 self.answers.append(message)
                 del self.wishes[0]
 

@@ -204,6 +204,18 @@ def test_changes_on_links_that_keep_no_promise(seed: int) -> None:
     ChangingWild(seed).run()
 
 
+@pytest.mark.parametrize("seed", [0, *(pytest.param(n, marks=pytest.mark.thorough) for n in range(1, 100))])
+def test_disks_that_are_lost_and_replaced_between_changes_harm_nothing(seed: int) -> None:
+    """Only safety: a group of two that loses a disk stands still."""
+    wild = ChangingWild(seed, wipe=True, crash=0.01)
+    for _ in range(2_500):
+        wild.step()
+        wild.look()
+        if wild.rng.random() < 0.005:
+            wild._wiped = ""
+    wild.group.check()
+
+
 # -- the faults of pysyncobj, planted ---------------------------------------------------------------------------------
 
 

@@ -14,6 +14,7 @@ from mesos_actor.protocol.ids import Role, TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import KillByOperator, SetRoleWeight
 from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.raft.membership import removal_text
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.credentials import credentials
 from tests.cluster.failures.test_bad_places import fill_up, small_disk
@@ -414,3 +415,35 @@ def test_masters_are_shown_and_the_lead_is_given_away(masters: Masters) -> None:
     by_master = {row["master"]: row for row in masters.json("masters")}
     assert by_master[masters.names[leader - 1]]["state"] == "no answer"
     assert by_master[wanted]["leads"]
+
+
+# -- other masters ----------------------------------------------------------------------------------------------------
+
+
+def test_the_only_master_is_replaced_and_its_old_address_still_leads_there(tmp_path: Path, cluster_keys: Path) -> None:
+    masters = Masters(tmp_path / "masters", Path(shutil.copytree(cluster_keys, tmp_path / "keys")), count=2)
+    old, new = masters.names
+    masters.masters = old
+    try:
+        founder = masters.spawn_one(1, "--initialize")
+        masters.spawn_one(2, "--join")
+        agent = masters.start_agent("h1")
+        agents = masters.active_agents()
+        until(lambda: masters.state(2) == "joining", "the new master waits")
+
+        assert masters.cli("masters", "add", new).out == f"{new} was added\n"
+        assert masters.cli("masters", "remove", old).out == f"{old} was removed\n"
+
+        assert founder.ended().status == 0
+        assert masters.refused(1) == (2, f"mesos-actor: work_dir: {removal_text(old)}\n")
+        stored = list(masters.directory.glob("**/agent/masters"))
+        until(lambda: [path.read_text() for path in stored] == [f"{new}\n"], "the agent has stored the list")
+        agent.kill()
+        masters.kill(2)
+        masters.start_one(2)
+        masters.start_agent("h1")
+        assert masters.active_agents() == agents
+        listed = masters.cli("masters").out
+        assert new in listed and old not in listed
+    finally:
+        masters.end()

@@ -169,12 +169,16 @@ class Host:
     def sleep(self) -> None:
         """Close the lid: no network, and all processes stand still."""
         self.cut_from()
-        self.run("sh", "-c", "kill -STOP -1")
+        self._signal_all("STOP")
 
     def wake(self) -> None:
         """Open the lid. The network returns after the processes."""
-        self.run("sh", "-c", "kill -CONT -1")
+        self._signal_all("CONT")
         self.heal()
+
+    def _signal_all(self, name: str) -> None:
+        """Not by `run`, whose `timeout` would be stopped too. The shell reaches only the processes of this host."""
+        subprocess.run(self._inside("sh", "-c", f"kill -{name} -1"), check=True)
 
     # -- commands -----------------------------------------------------------------------------------------------------
 

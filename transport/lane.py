@@ -23,7 +23,7 @@ from ..protocol import environment
 from ..protocol.validation.network import is_loopback
 from .descriptors import reserved
 from .own_host import bracketed, every_interface, listening_at
-from .routes import Route, Routes, split
+from .routes import Bridge, Route, Routes, split
 from .zap import ZAP_ADDRESS
 from .zmq_links import is_dialable
 from .zmq_sockets import FRAMING_BYTES, MORE, NO_WAIT, Context, Monitor, Socket, is_readable, keep_alive
@@ -273,6 +273,7 @@ class _Lane:
         self._loop = asyncio.get_running_loop()
         self._via: Route | None = None
         self._reader: _Reader | None = None
+        self._bridge: Bridge | None = None
         #: The frames that wait for the first route.
         self._early: list[bytes] = []
         self._search: asyncio.Task[None] | None = None
@@ -305,10 +306,10 @@ class _Lane:
 
     def _use(self, via: Route) -> None:
         with contextlib.ExitStack() as on_error:
-            via.connect(dealer := on_error.enter_context(self._make_socket()))
+            bridge = via.connect(dealer := on_error.enter_context(self._make_socket()))
             on_error.pop_all()
-        if self._reader is not None:
-            self._reader.close()
+        self._hang_up()
+        self._bridge = bridge
         self._via, self._reader, early, self._early = via, _Reader(dealer, self._receive), self._early, []
         for frame in early:
             self._reader.send(*_split(frame))
@@ -316,8 +317,13 @@ class _Lane:
     def close(self) -> None:
         if self._search is not None:
             self._search.cancel()
+        self._hang_up()
+
+    def _hang_up(self) -> None:
         if self._reader is not None:
             self._reader.close()
+        if self._bridge is not None:
+            self._bridge.close()
 
 
 class LaneDialer:

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import hashlib
 import ipaddress
+import os
 import socket
 import threading
 import time
@@ -33,6 +35,11 @@ NAME_AGE_S = 30.0
 DETOUR_AGE_S = 60.0
 """So long after another route was found, a new link tries the direct route first again."""
 MAX_REMEMBERED = 10_000
+CHUNK_BYTES = 128 << 10
+"""The most that waits in a process for each direction of a relayed connection."""
+RETRY_S = 0.5
+_TCP_OPTIONS = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 10, "TCP_USER_TIMEOUT": 60_000}
+"""End a relayed connection whose other end has been dead for a minute. Not every system has them."""
 
 
 def split(node: str) -> tuple[str, int]:
@@ -115,14 +122,106 @@ class Route(NamedTuple):
     address: str
     request: socks.Request | None = None
 
-    def connect(self, dealer: zmq.Socket[bytes]) -> None:
-        """Connect a new ZeroMQ socket this way: a proxy cannot be taken from one again. Raises zmq.ZMQError."""
-        dealer.ipv6 = self.address.startswith("[")
-        if (asked := self.request) is None:
+    def connect(self, dealer: zmq.Socket[bytes]) -> Bridge | None:
+        """Connect a ZeroMQ socket this way. If that takes a bridge, close it after the socket. Raises zmq.ZMQError."""
+        if self.request is None:
+            dealer.ipv6 = self.address.startswith("[")
             dealer.connect(f"tcp://{self.address}")
-        else:
-            dealer.socks_proxy = self.address.encode()
-            dealer.connect(f"tcp://{asked.word}.{asked.host}:{asked.port}")
+            return None
+        try:
+            listening = socket.create_server(("127.0.0.1", 0), backlog=1)
+        except OSError as error:
+            raise zmq.ZMQError(error.errno) from error
+        with contextlib.ExitStack() as on_error:
+            dealer.connect(f"tcp://127.0.0.1:{on_error.enter_context(listening).getsockname()[1]}")
+            bridge = Bridge(listening, self)
+            on_error.pop_all()
+        return bridge
+
+
+class Bridge:
+    """Joins each connection of one ZeroMQ socket to a relay. It takes over `listening`, where that socket connects.
+
+    ZeroMQ's own SOCKS client must stay unused: libzmq 4.3.5 can abort the process when such a socket is closed. Like
+    ZeroMQ, bridges work on a thread of their own, because a user's code may hold up the owner's loop.
+    """
+
+    def __init__(self, listening: socket.socket, route: Route) -> None:
+        self.is_open = False
+        """Whether the relay has granted the present connection."""
+        self._listening, self._route = listening, route
+        self._is_closing, self._ended = False, threading.Event()
+        self._loop = _bridges_loop(os.getpid())
+        listening.setblocking(False)
+        self._loop.call_soon_threadsafe(self._start)
+
+    def _start(self) -> None:
+        self._task = self._loop.create_task(self._serve())
+        self._task.add_done_callback(self._on_done)
+
+    def _on_done(self, _task: object) -> None:
+        self._listening.close()
+        self._ended.set()
+
+    async def _serve(self) -> None:
+        while not self._is_closing:
+            try:
+                with (await self._loop.sock_accept(self._listening))[0] as inner, await self._open_outer() as outer:
+                    inner.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+                    self.is_open = True
+                    await join(inner, outer)
+            except OSError:  # no descriptor is left; ZeroMQ connects again
+                await asyncio.sleep(RETRY_S)
+            self.is_open = False
+
+    async def _open_outer(self) -> socket.socket:
+        """Try until the owner gives up. Closing ZeroMQ's connection instead would look like a failed handshake."""
+        while True:
+            with contextlib.suppress(OSError):
+                return await open_connection(*self._route)
+            await asyncio.sleep(RETRY_S)
+
+    def close(self, linger_ms: int = 0) -> None:
+        """End, after waiting up to `linger_ms` for the last bytes of the closed ZeroMQ socket to pass."""
+        self._is_closing = True
+        if self.is_open:
+            self._ended.wait(linger_ms / 1_000)
+        self._loop.call_soon_threadsafe(lambda: self._task.cancel())
+
+
+@functools.cache
+def _bridges_loop(_pid: int) -> asyncio.AbstractEventLoop:
+    """Return the loop of this process's bridges. A forked child has none of its parent's threads."""
+    loop = asyncio.new_event_loop()
+    threading.Thread(target=loop.run_forever, name="bridges", daemon=True).start()
+    return loop
+
+
+async def join(inner: socket.socket, outer: socket.socket) -> None:
+    """Copy both ways between a connection on this host and one to a relay, until either ends."""
+    outer.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    for name in filter(vars(socket).__contains__, _TCP_OPTIONS):
+        outer.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), _TCP_OPTIONS[name])
+    copies = [asyncio.create_task(_copy(*ends)) for ends in ((inner, outer), (outer, inner))]
+    try:
+        await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)  # ZeroMQ never closes one direction
+    finally:
+        for one in copies:
+            one.cancel()
+        await asyncio.wait(copies)
+
+
+async def _copy(source: socket.socket, target: socket.socket) -> None:
+    loop = asyncio.get_running_loop()
+    with contextlib.suppress(OSError):  # the source has gone, and the target learns it by the close
+        while data := await loop.sock_recv(source, CHUNK_BYTES):
+            try:
+                await loop.sock_sendall(target, data)
+            except OSError:
+                await asyncio.sleep(RETRY_S)  # the other direction may still hold the target's last words
+                return
+            if len(data) == CHUNK_BYTES:
+                await asyncio.sleep(0)  # neither call yields while the sockets are ready
 
 
 async def open_connection(address: str, request: socks.Request | None = None) -> socket.socket:

@@ -1,4 +1,4 @@
-"""The requests with which a peer asks a master's port to relay its connection: SOCKS 5 (RFC 1928), which ZeroMQ speaks.
+"""The requests with which a peer asks a master's port to relay its connection: SOCKS 5 (RFC 1928).
 
     05 01 00                              ▶   ◀  05 00
     05 COMMAND 00 03 LENGTH NAME PORT     ▶   ◀  05 00 00 01 00 00 00 00 00 00, or the connection is closed

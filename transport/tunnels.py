@@ -20,15 +20,12 @@ from ..protocol.ports import Outlet
 from ..protocol.senders import Sender
 from . import socks
 from .own_host import listening_at
-from .routes import PROBE_S, Routes, addresses_of, open_connection, receive, split
+from .routes import PROBE_S, Routes, addresses_of, join, open_connection, receive, split
 
 MAILBOX = "tunnels"
 ACCEPTS: Mapping[type[Message], Sender] = {OpenTunnel: Sender.MASTER}
 MAX_TUNNELS = 1_024
 """A further one is not opened, and its client tries again."""
-CHUNK_BYTES = 128 << 10
-"""The most that waits here for each direction of a tunnel."""
-KEEPALIVE_S, DEAD_MS = 10, 60_000
 _SIGNATURE_BYTES = 10
 _GREETING = b"\xff" + bytes(8) + b"\x7f\x03\x00" + b"CURVE".ljust(52, b"\0")
 _MECHANISM = slice(12, 32)
@@ -71,17 +68,7 @@ class TunnelPort:
             except OSError as error:
                 self._outlet.log("tunnel_failed", "debug", port=message.port, text=str(error) or "no answer")
                 return
-            outer.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            for option in (socket.TCP_KEEPIDLE, socket.TCP_KEEPINTVL):
-                outer.setsockopt(socket.IPPROTO_TCP, option, KEEPALIVE_S)
-            outer.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, DEAD_MS)
-            copies = [asyncio.create_task(_copy(*ends)) for ends in ((inner, outer), (outer, inner))]
-            try:
-                await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)  # ZeroMQ never closes one direction
-            finally:
-                for one in copies:
-                    one.cancel()
-                await asyncio.wait(copies)
+            await join(inner, outer)
 
     async def _open_inner(self, port: int) -> socket.socket:
         """Connect to the agent, or to a worker. Other programs on this host may rely on a firewall, so a port must show
@@ -100,12 +87,3 @@ class TunnelPort:
             if greeting[_MECHANISM] != _GREETING[_MECHANISM]:
                 raise ConnectionRefusedError("no worker listens there")
         return await open_connection(f"{ips[0]}:{port}")
-
-
-async def _copy(source: socket.socket, target: socket.socket) -> None:
-    loop = asyncio.get_running_loop()
-    with contextlib.suppress(OSError):  # an end has gone, and the other learns it by the close
-        while data := await loop.sock_recv(source, CHUNK_BYTES):
-            await loop.sock_sendall(target, data)
-            if len(data) == CHUNK_BYTES:
-                await asyncio.sleep(0)  # neither call yields while the sockets are ready

@@ -72,7 +72,7 @@ _ZERO_COPY_RECV = 10
 """An option of zmq_ctx_set(3), for which pyzmq has no name."""
 _LOCAL = Principal("local")
 _WILDCARDS = ("0.0.0.0", "*", "[::]")
-AGENT_MAILBOXES = ("agent", "tunnels", "settings")
+AGENT_MAILBOXES = ("agent", "tunnels", "settings", "masters")
 SEARCH_PAUSES_S = (0, 1, 2)
 """The pauses before each search for another route to a peer that takes no connection."""
 _REKEY_RETRY_S = 1.0
@@ -746,7 +746,9 @@ class ZmqTransport:
 
 def _stands(link: Link) -> bool:
     """Whether the link is up or about to be. A peer that is slow to shake hands would be no faster by another route."""
-    return link.path is not None or (link.dialled is not None and link.dialled.is_connected)
+    if link.path is not None or link.dialled is None:
+        return link.path is not None
+    return link.dialled.is_connected if link.dialled.bridge is None else link.dialled.bridge.is_open
 
 
 def _log_event(event: str, fields: Mapping[str, object]) -> None:

@@ -165,7 +165,7 @@ class Dialled:
                 context, loop, self.socket, str(epoch), lambda event, _: on_event(self, event), events
             )
             on_error.callback(self.monitor.close)
-            via.connect(self.socket)
+            self.bridge = via.connect(self.socket)
             self._descriptor = self.socket.fileno()
             self._loop.add_reader(self._descriptor, on_readable, self)
             self._loop.call_soon(on_readable, self)
@@ -178,6 +178,8 @@ class Dialled:
         self._loop.remove_reader(self._descriptor)
         self.monitor.close()
         self.socket.close(linger_ms)
+        if self.bridge is not None:
+            self.bridge.close(linger_ms)
 
 
 class Listener:

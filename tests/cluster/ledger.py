@@ -192,6 +192,14 @@ class Site:
         while (share := (time.monotonic() - began_s) / lasts_s) < 1 or self.replaced < 3:
             (self.replace_master if self.replaced < min(3, int(4 * share)) else next(faults))()
             time.sleep(pause_s)
+            self._check_alive()
+
+    def _check_alive(self) -> None:
+        """Raises ChildProcessError if a process has ended by itself."""
+        programs = dict.fromkeys(self.agents + self.masters, "mesos_actor.apps.daemon") | {self.laptop: "workload.py"}
+        for host, program in programs.items():
+            if program not in host.run("sh", "-c", "cat /proc/[0-9]*/cmdline | tr -cd [:print:]"):
+                raise ChildProcessError(f"the program on {host.name} has ended: {host.log.read_text()[-200:]}")
 
     def finish(self) -> None:
         """Let the open work end. Raises TimeoutError."""
@@ -236,10 +244,12 @@ def main() -> int:
         except (TimeoutError, ChildProcessError, KeyboardInterrupt) as error:
             troubles.append(f"the run broke off: {error or 'interrupted'}")
         counts, remarks = site.audit()
+        if not (site.laptop.disk / "effects").exists():
+            troubles.append("the actor's state was not read, so all its writes count as lost")
         print(f"\n{'':8}", *(f"{column:>12}" for column in COLUMNS))
         for kind in KINDS:
             print(f"{kind:8}", *(f"{counts[kind][column]:12}" for column in COLUMNS))
-        print("", *remarks[:20], *troubles, sep="\n")
+        print("", *sorted(remarks, key=lambda line: line.startswith("write"))[:20], *troubles, sep="\n")
         if troubles or any(row[column] for row in counts.values() for column in FAULTY):
             print(f"FAILED with seed {options.seed}; the hosts' logs are in {keep_logs(network)}")
             return 1

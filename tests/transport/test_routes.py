@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+import zmq
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -112,3 +113,24 @@ def test_a_request_is_decoded_only_when_it_is_whole(noise: bytes, cut: int) -> N
     assert socks.decode(data[:cut]) == (request if cut >= len(data) else None)
     with pytest.raises(ValueError, match="not a request"):
         socks.decode(data + noise)
+
+
+def test_a_bridge_outlasts_a_refusal_and_passes_on_the_last_words(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(routes, "RETRY_S", 0.01)
+    with socket.create_server(("127.0.0.1", 0)) as relay, zmq.Context() as context:
+        relay.settimeout(30)
+        stream = context.socket(zmq.STREAM)
+        bridge = Route("{}:{}".format(*relay.getsockname()), socks.Request(1, "pass", "h", 1)).connect(stream)
+        assert bridge is not None and not stream.socks_proxy
+        relay.accept()[0].close()
+        with relay.accept()[0] as granted, granted.makefile("rb") as received:
+            for answer in (socks.GREETED, socks.GRANTED):
+                granted.recv(300)
+                granted.sendall(answer)
+            peer, _ = stream.recv_multipart()
+            stream.send_multipart([peer, b"first"])
+            assert received.read(5) == b"first"
+            stream.send_multipart([peer, b"last"])
+            stream.close(30_000)
+            bridge.close(30_000)
+            assert received.read() == b"last"

@@ -67,6 +67,13 @@ def logs(host: Host, text: str) -> None:
     wait_until(lambda: text in host.log.read_text(), f"{host.name} logs {text!r}")
 
 
+def invite(master: Host, agent: Host) -> None:
+    logs(master, "leading")
+    invitation = shlex.split(master.cli("invite", "agent"))[1:]
+    agent.spawn("env", "-u", "MESOS_ACTOR_KEY_DIR", *MESOS_ACTOR, *invitation, *AGENT[3:])
+    logs(agent, " registered ")
+
+
 def addresses(laptop: Host) -> list[str]:
     return [row["address"] for row in json.loads(laptop.cli("agents", "--json"))]
 
@@ -76,8 +83,7 @@ def test_a_laptop_that_reaches_one_port_works_with_an_agent_behind_nat(network: 
     equip(network, cluster_keys, "10.77.0.1:5050")
     laptop.drop("output", "meta l4proto tcp ip daddr . tcp dport != { 10.77.0.1 . 5050 }")
     master.spawn(*MESOS_ACTOR, *MASTER)
-    agent.spawn(*MESOS_ACTOR, *AGENT)
-    logs(master, "agent_registered")
+    invite(master, agent)
 
     laptop.spawn(sys.executable, "program.py", ".")
     laptop.spawn(*MESOS_ACTOR, "run", "--name", "nap", "--shell", "--", "echo on $(hostname) >mine; cat mine; sleep 99")
@@ -85,6 +91,7 @@ def test_a_laptop_that_reaches_one_port_works_with_an_agent_behind_nat(network: 
     assert laptop.cli("exec", "nap", "--", "cat", "mine") == "on a1\n"
     logs(laptop, "got a1 1\n")
     assert "No problems" in laptop.cli("status")
+    assert "not-a-master" not in master.log.read_text(), "an agent's mailbox is missing from AGENT_MAILBOXES"
 
 
 def test_hosts_with_ipv6_only_work_and_follow_a_new_address(network: Network, cluster_keys: Path) -> None:
@@ -121,13 +128,10 @@ def test_two_agents_with_one_private_address_both_work(network: Network, cluster
     shutil.copytree(cluster_keys, master.disk / "keys")
     network.variables["MESOS_ACTOR_MASTERS"] = "10.77.0.1:5050"
     master.spawn(*MESOS_ACTOR, *MASTER)
-    logs(master, "leading")
     for number in (1, 2):
         agent = network.add(f"a{number}", 11, behind_nat=True)
         agent.renumber(20 + number)
-        invitation = shlex.split(master.cli("invite", "agent"))[1:]
-        agent.spawn("env", "-u", "MESOS_ACTOR_KEY_DIR", *MESOS_ACTOR, *invitation, *AGENT[3:])
-        logs(agent, " registered ")
+        invite(master, agent)
 
     assert addresses(master) == ["tcp://192.168.11.2:5052/agent", "tcp://a2:5052/agent"]
     on_each = ("--instances", "2", "--cpus", "3", "--shell", "--", "hostname; sleep 1")

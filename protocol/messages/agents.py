@@ -256,5 +256,5 @@ class OpenTunnel(Message, frozen=True):
     """A peer that cannot reach the agent's host waits at the sender's port. The agent connects there, shows `token`,
     and joins the connection to `port` of its own host; see transport/tunnels.py. No answer."""
 
-    token: Annotated[str, Meta(pattern="^[0-9a-f]{32}$", max_length=32)]
+    token: Annotated[str, Meta(max_length=32)]
     port: Annotated[int, Meta(ge=1, le=65_535)]

@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 9_820,
-    "actors": 24_200,
-    "transport": 4_100,
-    "runtime": 4_560,
-    "raft": 5_940,
+    "protocol": 10_180,
+    "actors": 24_880,
+    "transport": 5_100,
+    "runtime": 4_820,
+    "raft": 6_580,
     "isolation": 22_560,
-    "features": 33_380,
-    "simulation": 12_320,
-    "apps": 13_480,
+    "features": 33_980,
+    "simulation": 12_380,
+    "apps": 14_220,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

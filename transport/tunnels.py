@@ -65,7 +65,7 @@ class TunnelPort:
                     raise ConnectionError(f"{master} cannot be reached")
                 answer = socks.Request(socks.ANSWER, routes.word + message.token, *split(master))
                 outer = opened.enter_context(await open_connection(route.address, answer))
-            except OSError as error:
+            except (OSError, OverflowError) as error:  # the latter for a number that is no port
                 self._outlet.log("tunnel_failed", "debug", port=message.port, text=str(error) or "no answer")
                 return
             await join(inner, outer)

@@ -257,4 +257,4 @@ class OpenTunnel(Message, frozen=True):
     and joins the connection to `port` of its own host; see transport/tunnels.py. No answer."""
 
     token: Annotated[str, Meta(max_length=32)]
-    port: Annotated[int, Meta(ge=1, le=65_535)]
+    port: int

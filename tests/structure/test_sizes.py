@@ -18,8 +18,8 @@ BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc
 BUDGETS = {
     "protocol": 10_180,
     "actors": 24_880,
-    "transport": 5_100,
-    "runtime": 4_820,
+    "transport": 5_180,
+    "runtime": 4_840,
     "raft": 6_580,
     "isolation": 22_560,
     "features": 33_980,

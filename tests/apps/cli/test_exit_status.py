@@ -46,6 +46,7 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "keys revoke": ("name",),
     "kill": ("task",),
     "logs": ("task",),
+    **{f"masters {verb}": ("127.0.0.1:2",) for verb in ("add", "remove")},
     "masters transfer": (),
     "run": ("true",),
     "service apply": ("@service",),

@@ -218,9 +218,10 @@ def test_silent_connections_of_strangers_take_nothing_from_others(bare: Cluster)
             if number % 100 == 99:
                 assert bare.rows("status")[0]["leader"]
         (status,) = bare.rows("status")
-        open_now = len(list(Path(f"/proc/{master.pid}/fd").iterdir()))
+        children = Path(f"/proc/{master.pid}/task/{master.pid}/children").read_text().split()
+        open_now = max(len(list(Path(f"/proc/{pid}/fd").iterdir())) for pid in (master.pid, *children))
 
     assert status["term"] == 1
     assert 200 < open_now < 400
     assert "few_descriptors" in master.err()
-    assert "silent_connections_closed" in master.err()
+    assert "port_connections_closed" in master.err()

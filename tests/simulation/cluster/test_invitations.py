@@ -16,7 +16,7 @@ from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.raft import registry_state
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
-from mesos_actor.testing import cluster
+from mesos_actor.testing import Plan, cluster
 from tests.repetitions import thorough
 from tests.simulation.cluster.test_teams import ask, rows
 
@@ -101,6 +101,24 @@ def test_the_invariant_finds_a_registry_that_leaves_the_counting_to_the_leader(m
 
     with pytest.raises(InvariantViolation, match="invitations-are-not-overused"):
         race(2)
+
+
+@pytest.mark.parametrize("nth", range(6))
+@pytest.mark.parametrize("link", [("operator", "master"), ("master", "operator"), ("master", "agent0")])
+def test_agents_learn_of_keys_if_any_one_message_is_lost(link: tuple[str, str], nth: int) -> None:
+    sim = cluster(1, plan=Plan({(*link, nth): ()}), agent={"has_keys": True})
+    sim.run(15)
+    before = sim.agents[0].actor.keys.digest
+
+    sim.clients.ask(lambda name: Invite(name, TOKEN, "ann", 1, HOUR_MS))
+    sim.run(15)
+    assert join(sim, key(1)).ok
+    sim.run(30)
+    with_ann = sim.agents[0].actor.keys.digest
+    sim.clients.ask(lambda name: RevokeKeys(name, "ann"))
+    sim.run(30)
+
+    assert "unknown" != before == sim.agents[0].actor.keys.digest != with_ann
 
 
 def test_a_spent_or_strange_token_gets_its_reason_and_writes_nothing() -> None:

@@ -52,7 +52,7 @@ class Queues:
     def admit(self, run: JobRun) -> None:
         """Queue a new job."""
         rules = (run.group.constraints, run.spec.placement, run.gang[0].job_id if run.gang else "")
-        self._kinds[run.number] = (run.group.resources, run.spec.ports, run.spec.fixed_ports(), rules)
+        self._kinds[run.number] = (run.group.resources, run.spec.picked_ports, run.spec.fixed_ports(), rules)
         self._jobs_by_rules[rules] += 1
         if rules not in self._placements:
             self._placements[rules] = Placement(*rules[:2])

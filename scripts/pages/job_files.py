@@ -81,7 +81,7 @@ EXAMPLES = {
     "cpus": "0.5",
     "mem": '"1G"',
     "disk": '"10G"',
-    "ports": "1",
+    "ports": '["http"]',
     "limits": '{cpus = 2, mem = "2G"}',
     "rlimits": '{nofile = "1024:4096"}',
     "output": '"100M:3"',
@@ -151,7 +151,6 @@ RANGES = {
     "update.max_failures": (1, 1_000),
     "min_instances": (0, MAX_INSTANCES),
     "history": (1, MAX_HISTORY),
-    "ports": (0, 100),
     "max_agent_losses": (0, 1_000),
     "parallel": (1, MAX_INSTANCES),
 }

@@ -212,7 +212,7 @@ class Group:
 
     def task(self, task_id: TaskId, name: str, resources: Resources, index: int | None, queued: bool) -> Task:
         """Return the task of the instance `index`; with None, of a single command."""
-        command, _ = self.spec.port_command(self.command, resources)
+        command, ports = self.spec.port_command(self.command, resources)
         if index is not None:
             command.env[INDEX] = str(index)
             command = self.spec.with_item(command, index)
@@ -222,6 +222,7 @@ class Group:
             resources=resources,
             command=command,
             kill_grace_ms=self.grace_ms,
+            discovery=self.spec.discovery(ports) if ports else None,
             max_completion_ms=self.limit_ms,
             limits=self.limits,
             queued=queued,
@@ -230,7 +231,7 @@ class Group:
 
     def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:
         """Return the resources of up to `most` instances that fit in `available`, and the remainder."""
-        return fill(available, self.resources, self.spec.ports, most, self.spec.fixed_ports())
+        return fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
 
 
 class BatchOrder:

@@ -125,7 +125,7 @@ class ServicePlan:
                 self.refusals[at] = f"volume.{error}"
                 return False
             free[0] -= plan[0].consumed
-        if fits := take_from(free, version.resources, spec.ports, spec.fixed_ports(), 0):
+        if fits := take_from(free, version.resources, spec.picked_ports, spec.fixed_ports(), 0):
             self._free[at] = free[0]
         return fits
 

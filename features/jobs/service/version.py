@@ -11,7 +11,7 @@ from ....actors.constraints import first_unmet
 from ....protocol.durations import duration_ms
 from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
-from ....protocol.messages.values import Discovery, NamedPort, Offer, Task
+from ....protocol.messages.values import Offer, Task
 from ....protocol.resources.bundle import Resources
 from ..batch.order import INDEX
 from ..placement import fill
@@ -20,7 +20,7 @@ from ..specs.sidecars import MAX_GROUPS_PER_VERSION
 
 NUMBERS_BYTES = 256
 """Size allowed for a task beyond its command and resources: the numbers in its id and environment."""
-PORT_BYTES = 32
+PORT_BYTES = 128
 """Size allowed for one port in the environment and the discovery metadata."""
 
 
@@ -49,7 +49,7 @@ class Version:
         publish = self.spec.container.publish if self.spec.container is not None else ()
         plain = (self.command, self.resources, self.constraints, self.limits, self.grace_ms, self.sidecars)
         volume = self.spec.volume and (self.spec.volume.size_milli, self.spec.mounts(0))
-        return (*plain, volume, self.spec.ports, publish, self.checks, self.shutdown_delay_ms)
+        return (*plain, volume, self.spec.port_list(), publish, self.checks, self.shutdown_delay_ms)
 
     def with_service_of(self, spec: ServiceSpec) -> ServiceSpec:
         """This version's spec, with the service-level settings of `spec`."""
@@ -65,13 +65,13 @@ class Version:
         most = min(most, MAX_GROUPS_PER_VERSION) if self.sidecars else most
         if most <= 0:
             return [], available, room_bytes
-        bundles, rest = fill(available, self.resources, self.spec.ports, most, self.spec.fixed_ports())
+        bundles, rest = fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
         if not bundles:
             return [], available, room_bytes
         size = self._most_bytes(bundles)
         if size * len(bundles) > room_bytes:
             most = room_bytes // size
-            bundles, rest = fill(available, self.resources, self.spec.ports, most, self.spec.fixed_ports())
+            bundles, rest = fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
         return bundles, rest, room_bytes - size * len(bundles)
 
     def _most_bytes(self, bundles: Sequence[Resources]) -> int:
@@ -82,7 +82,7 @@ class Version:
             task_bytes(msgspec.structs.replace(plain, **self.checks))
             + NUMBERS_BYTES
             + len(self.spec.name)
-            + (self.spec.ports + len(self.spec.fixed_ports())) * PORT_BYTES
+            + (self.spec.picked_ports + len(self.spec.fixed_ports())) * PORT_BYTES
         )
         size += sum(task_bytes(one) + 2 * NUMBERS_BYTES for one in self.sidecars)
         return size + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
@@ -93,14 +93,12 @@ class Version:
         command.env[INDEX] = str(index)
         if self.spec.volume is not None:
             command = msgspec.structs.replace(command, mounts=self.spec.mounts(index))
-        fixed = self.spec.fixed_ports()
         task = Task(
             task_id=task_id,
             name=self.spec.name,
             resources=resources,
             command=command,
-            # Without fixed ports, the order of the resources is already that of PORT0, PORT1, ...
-            discovery=Discovery(ports=tuple(map(NamedPort, (*ports, *fixed)))) if fixed else None,
+            discovery=self.spec.discovery(ports),
             shutdown_delay_ms=self.shutdown_delay_ms,
             kill_grace_ms=self.grace_ms,
             limits=self.limits,

@@ -76,7 +76,8 @@ def _problems(value: Any, kind: Any, where: str, top: Any) -> Iterator[str]:
     with suppress(msgspec.ValidationError):
         msgspec.convert(value, kind)
         return
-    first = _alternatives(kind)[0]
+    shapes = (tuple, list) if isinstance(value, list) else (type(value),)
+    first = next((one for one in _alternatives(kind) if get_origin(one) in shapes), _alternatives(kind)[0])
     if get_origin(first) in (tuple, list) and isinstance(value, list):
         for index, item in enumerate(value):
             yield from _problems(item, get_args(first)[0], f"{where}[{index}]", top)

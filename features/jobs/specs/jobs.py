@@ -401,7 +401,9 @@ def service_spec(data: Any) -> ServiceSpec:
     """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
     spec = convert(data, ServiceSpec)
     if spec.volume is not None:
+        spec = msgspec.structs.replace(spec, role=data.get("role", spec.name))
+    if spec.volume is not None or spec.fixed_ports():  # a copy and its replacement cannot share either
         update = msgspec.structs.replace(spec.update, order=data.get("update", {}).get("order", STOP_FIRST))
-        spec = msgspec.structs.replace(spec, role=data.get("role", spec.name), update=update)
+        spec = msgspec.structs.replace(spec, update=update)
     spec.check()
     return spec

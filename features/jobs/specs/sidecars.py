@@ -26,7 +26,7 @@ from .task_shape import Shape
 MAX_SIDECARS = 10
 MAX_GROUPS_PER_VERSION = 300
 """Copies with sidecars of one version in one Accept, which has at most 1,000 operations."""
-_INHERITED = re.compile(r"PORT\d+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
+_INHERITED = re.compile(r"PORT\d+|PORT_[A-Z0-9_]+|MESOS_ACTOR_(INDEX|ITEM)").fullmatch
 OF_THE_MAIN_TASK = ("ports", "constraints", "placement", "max_agent_losses", "readiness_check")
 
 
@@ -46,7 +46,7 @@ class SidecarSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         """Return the sidecar of the task `main`."""
         assert main.command is not None
         inherited = {name: value for name, value in main.command.env.items() if _INHERITED(name)}
-        command = replace(self.to_command(), env=self.env | inherited)
+        command = replace(self.to_command(), env=inherited | self.env)
         return Task(
             TaskId(f"{main.task_id}:{self.name}"),
             resources,
@@ -83,7 +83,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         fixed = total(Resources.parse(f"ports:[{port}-{port}]") for port in set(self.fixed_ports()))
         constraints = tuple(map(str, self.parsed_constraints("task")))[:MAX_ASKED]
         resources = self.total_resources("task") + fixed
-        return Needs(Role(role), resources, constraints, self.ports, self.secrets[:MAX_ASKED])
+        return Needs(Role(role), resources, constraints, self.picked_ports, self.secrets[:MAX_ASKED])
 
     def total_resources(self, where: str) -> Resources:
         """Return the resources of the task and its sidecars, without ports. Raises InvalidInput."""

@@ -35,6 +35,7 @@ from ....protocol.validation.checks import RANGES, check_error
 from ....protocol.validation.container import container_error
 from ....protocol.validation.network import MAX_PORT, MAX_PORTS
 from .fields import Duration, Size, check_text
+from .ports import variable_of
 
 MAX_COPIES = 500
 """Copies of a service with a volume: one page of the query `volumes` lists them all."""
@@ -91,7 +92,7 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     shell: str = ""
     """Like `command`, as a line for `/bin/sh -c`."""
     port: int | str | None = None
-    """A number, or the variable that holds it; default: PORT0. A published variable means its container port."""
+    """A name in `ports`, a variable or a number; default: PORT0. A published port means its container port."""
     ipv6: bool = False
     """Connect to ::1 instead of 127.0.0.1, for a program that listens only on IPv6."""
     delay: Duration = "1s"
@@ -136,9 +137,9 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         if isinstance(self.port, int):
             return self.port
         name = "PORT0" if self.port is None else self.port
-        digits = command.env.get(name, "")
+        digits = command.env.get(variable_of(name)) or command.env.get(name, "")
         if not digits.isdecimal() or len(digits) > len("65535"):
-            raise InvalidInput(f"{where}.port: the task has no port {shown(name)}; raise `ports`, or give a number")
+            raise InvalidInput(f"{where}.port: the task has no port {shown(name)}; add it to `ports`")
         published = () if command.container is None else command.container.ports
         inside = {one.host_port: one.container_port for one in published if one.protocol == TCP}
         return inside.get(int(digits), int(digits))

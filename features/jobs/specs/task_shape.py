@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -9,17 +10,29 @@ import msgspec
 from ....actors.constraints import KEEPS_LIMITS, MAX_CONSTRAINTS, Constraint, parse_constraint
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
-from ....protocol.messages.values import HEALTH, NO_LIMITS, READINESS, Command, Task, TaskLimits, Uri
+from ....protocol.messages.values import (
+    HEALTH,
+    NO_LIMITS,
+    READINESS,
+    Command,
+    Discovery,
+    NamedPort,
+    Task,
+    TaskLimits,
+    Uri,
+)
 from ....protocol.resources.bundle import Resource, Resources
 from ....protocol.resources.text import SIZED_NAMES, milli_of, shown
 from ....protocol.validation.limit_text import parse_limits, parse_rlimits
 from ....protocol.validation.limits import limits_error
+from ....protocol.validation.network import MAX_PORT
 from ....protocol.validation.output_limit import parse_output
 from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import parse_uri, uri_error
 from ..placement import port_numbers
 from ..scoring import PACK, SPREAD
 from .fields import Amount, Duration, Size, check_range, check_text
+from .ports import Port, Ports, parse_ports, port_variables
 from .tables import CheckTable, ContainerTable, HealthCheckTable, parse_group_volume
 
 
@@ -57,8 +70,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The memory that each task requests. With cgroups, a task that uses more is killed; see `limits`."""
     disk: Size = 0
     """The disk space that each task requests for its sandbox."""
-    ports: int = 0
-    """How many free ports to take, up to 100. Their numbers are in the variables `PORT0`, `PORT1`, …"""
+    ports: Ports = 0
+    """The host's ports that it listens on: a count, names like `["http", "admin"]`, or fixed numbers like
+    `{ http = 80, admin = "any" }`. Their numbers are in the variables `PORT0`, `PORT1`, … and `PORT_HTTP`."""
     limits: dict[str, Amount] = {}
     """Hard limits, separate from the requests. By default memory is limited to the request, and idle cores may be used.
     Only hosts with cgroups run a task that has limits."""
@@ -122,26 +136,49 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         except InvalidInput as error:
             raise InvalidInput(f"{where}: {error}") from None
 
+    def port_list(self) -> tuple[Port, ...]:
+        """Its `ports`, in the order of PORT0, PORT1, ... Raises InvalidInput."""
+        return parse_ports(self.ports)
+
+    @property
+    def picked_ports(self) -> int:
+        """How many of its ports the cluster picks."""
+        return self.ports if isinstance(self.ports, int) else sum(not one.number for one in self.port_list())
+
     def fixed_ports(self) -> tuple[int, ...]:
-        """The host's ports that it publishes by number. Raises InvalidInput."""
-        return () if self.container is None else self.container.fixed_ports("container.publish")
+        """The host's ports that it names or publishes by number, ascending. Raises InvalidInput."""
+        published = () if self.container is None else self.container.fixed_ports("container.publish")
+        return tuple(sorted({*published, *(one.number for one in self.port_list() if one.number)}))
 
     def held_ports(self, resources: Resources) -> tuple[int, ...]:
         """The values of PORT0, PORT1, ... for a task with `resources`."""
-        return tuple(port for port in port_numbers(resources) if port not in self.fixed_ports()) if self.ports else ()
+        return self._numbered(port_numbers(resources)) if self.ports else ()
+
+    def _numbered(self, numbers: Iterable[int]) -> tuple[int, ...]:
+        fixed = self.fixed_ports()
+        picked = (number for number in numbers if number not in fixed)
+        return tuple(one.number or next(picked) for one in self.port_list())
 
     def port_command(self, command: Command, resources: Resources) -> tuple[Command, tuple[int, ...]]:
-        """For a task with `resources`, return (`command` with its published ports and PORT0, PORT1, ... set, the
-        numbers of those ports)."""
+        """For a task with `resources`, return (`command` with its published ports and the ports' variables set, the
+        values of PORT0, PORT1, ...)."""
         held = self.held_ports(resources)
-        env = {**command.env, **{f"PORT{number}": str(port) for number, port in enumerate(held)}}
-        command = msgspec.structs.replace(command, env=env)
+        command = msgspec.structs.replace(command, env=command.env | port_variables(self.port_list(), held))
         return command if self.container is None else self.container.at(command, held), held
 
+    def discovery(self, held: tuple[int, ...]) -> Discovery | None:
+        """Return the names and the order of a task's ports; None if its resources say as much."""
+        fixed = self.fixed_ports()
+        if isinstance(self.ports, int) and not fixed:
+            return None
+        named = (NamedPort(number, one.name) for one, number in zip(self.port_list(), held, strict=True))
+        return Discovery(ports=(*named, *(NamedPort(number) for number in fixed if number not in held)))
+
     def sample_command(self) -> Command:
-        """Return the command with sample numbers in PORT0, PORT1, ..."""
-        samples = {f"PORT{number}": str(0xFFFF - number) for number in range(self.ports)}
-        return msgspec.structs.replace(self.to_command(), env=self.env | samples)
+        """Return the command with sample numbers for the ports that the cluster picks."""
+        samples = port_variables(self.port_list(), self._numbered(range(MAX_PORT, 0, -1)))
+        command = self.to_command()
+        return msgspec.structs.replace(command, env=command.env | samples)
 
     def checks(self, where: str, command: Command | None = None) -> dict[str, Any]:
         """Return the checks by purpose, for a task's `command` or else for sample ports. Raises InvalidInput."""
@@ -200,8 +237,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             )
         if self.command and not self.command[0]:
             raise InvalidInput(f"{where}.command: its first word is empty; name the program to run")
-        if self.ports < 0 or self.ports > 100:
-            raise InvalidInput(f"{where}.ports: {self.ports} is not a number of ports from 0 to 100")
+        ports = parse_ports(self.ports, f"{where}.ports")
         if not self.resources(where):
             raise InvalidInput(f"{where}: a task needs some cpus, mem or disk; all are 0")
         self.task_limits(where)
@@ -213,9 +249,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 for text in getattr(self.container, field):
                     check_text(text, f"{where}.container.{field}")
             self.container.to_spec(f"{where}.container")
-            if (least := self.container.most_ports(f"{where}.container.publish")) > self.ports:
+            if (least := self.container.most_ports(f"{where}.container.publish")) > len(ports):
                 raise InvalidInput(
-                    f"{where}.container.publish: PORT{least - 1} is published, but `ports` is {self.ports}; set it to "
+                    f"{where}.container.publish: PORT{least - 1} is published, but `ports` is {len(ports)}; set it to "
                     f"{least} or more"
                 )
         check_range(self.max_agent_losses, 0, 1_000, f"{where}.max_agent_losses")

@@ -24,7 +24,7 @@ FAILING = {**WEB, "health_check": {"shell": "false", "grace": 0}}
     [
         ({}, "readiness_check: has no probe"),
         ({"http": "/", "tcp": True}, "has http and tcp; give one"),
-        ({"http": "/"}, "port: the task has no port 'PORT0'; raise `ports`"),
+        ({"http": "/"}, "port: the task has no port 'PORT0'; add it to `ports`"),
         ({"http": "up", "port": 80}, "'up' must start with '/'"),
         ({"shell": "true", "interval": "1ms"}, "interval: '1ms' is not from 100ms"),
         ({"shell": "true", "intervall": 1}, "did you mean 'interval'"),

@@ -1,0 +1,72 @@
+"""The key `ports` of a spec: a count, a list of names, or a table of names and fixed numbers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ....protocol.errors import InvalidInput
+from ....protocol.resources.text import shown
+from ....protocol.validation.network import MAX_PORT, MAX_PORTS
+
+Ports = int | tuple[str | int, ...] | dict[str, int | str]
+ANY = "any"
+MAX_COUNT = 20
+"""A larger count is more likely meant as a port's number, such as 22 or 80."""
+_NAME = re.compile(r"(?!port\d+$)[a-z][a-z0-9_-]{0,31}").fullmatch
+
+
+class Port(NamedTuple):
+    """One port of a task. `name` may be empty; `number` is 0 if the cluster picks it."""
+
+    name: str
+    number: int
+
+
+def parse_ports(ports: Ports, where: str = "ports") -> tuple[Port, ...]:
+    """Return the ports in the order of PORT0, PORT1, ... Raises InvalidInput."""
+    if isinstance(ports, int):
+        if not 0 <= ports <= MAX_PORTS:
+            raise count_error(ports, where)
+        return (Port("", 0),) * ports
+    if len(ports) > MAX_PORTS:
+        raise InvalidInput(f"{where}: {len(ports)} ports are too many; name at most {MAX_PORTS}")
+    if isinstance(ports, dict):
+        found = [_port(name, number, where) for name, number in ports.items()]
+    else:
+        found = [_port(one, ANY, where) if isinstance(one, str) else _port(None, one, where) for one in ports]
+    keys = [*(variable_of(one.name) for one in found if one.name), *(str(one.number) for one in found if one.number)]
+    if twice := [key for key in keys if keys.count(key) > 1]:
+        raise InvalidInput(f"{where}: {twice[0]} is there twice; give each port its own name and number")
+    return tuple(found)
+
+
+def _port(name: str | None, number: int | str, where: str) -> Port:
+    if name is not None and not _NAME(name):
+        raise InvalidInput(
+            f"{where}: {shown(name)} cannot name a port; write one like 'http', of at most 32 small letters, digits, "
+            "'-' and '_'"
+        )
+    if number == ANY:
+        return Port(name or "", 0)
+    if not isinstance(number, int) or not 1 <= number <= MAX_PORT:
+        raise InvalidInput(f'{where}: {shown(number)} is no port; write a number from 1 to {MAX_PORT}, or "{ANY}"')
+    return Port(name or "", number)
+
+
+def count_error(count: int, where: str) -> InvalidInput:
+    """Return the error for a count of ports that is out of range."""
+    advice = f"; for the port with that number, write ports = {{ http = {count} }}" if count > 0 else ""
+    return InvalidInput(f"{where}: {count} is not a number of ports from 0 to {MAX_COUNT}{advice}")
+
+
+def variable_of(name: str) -> str:
+    """Return the variable that holds the port of this name: `PORT_HTTP`."""
+    return f"PORT_{name.upper().replace('-', '_')}"
+
+
+def port_variables(ports: Sequence[Port], numbers: Sequence[int]) -> dict[str, str]:
+    """Return PORT0, PORT1, ... and PORT_NAME for `ports`, which were given `numbers`."""
+    named = {variable_of(port.name): str(number) for port, number in zip(ports, numbers, strict=True) if port.name}
+    return {f"PORT{index}": str(number) for index, number in enumerate(numbers)} | named

@@ -596,7 +596,7 @@ class RegistryPort:
             self._log("unauthorized", "warning", sender=sender, principal=principal, about=kind)
         if not isinstance(message, PEER_MESSAGES):
             operation_id = getattr(message, "operation_id", OperationId(""))
-            text = "The registry obeys its own process and holders of the cluster's key only"
+            text = "This takes the cluster's key; run the command on a master's host"
             self._outlet.send(sender, Refused("unauthorized", text, operation_id=operation_id, about=kind))
 
     # -- shared -------------------------------------------------------------------------------------------------------

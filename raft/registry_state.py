@@ -448,12 +448,16 @@ def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvita
 def _remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKeys) -> Applied | NotApplied:
     name = command.name
     records: list[KeyRecord | InvitationRecord] = [*state.keys.values(), *state.invitations.values()]
-    found = [one for one in records if one.key_id == name] or [one for one in records if name and one.user == name]
+    found = [one for one in records if one.key_id == name]
     if not found:
-        found = [one for one in state.keys.values() if not one.user and one.hostname == name]
-        if len(found) != 1:
-            problem = f"{len(found)} agents' keys have" if found else "No key or invitation has"
+        of_user = [one for one in records if name and one.user == name]
+        of_hosts = [one for one in state.keys.values() if not one.user and one.hostname == name]
+        # Her open invitations would let her back in, under another name.
+        made = [one for one in state.invitations.values() if one.invited_by == name != one.user]
+        if (count := len(of_hosts) + bool(of_user or made)) != 1:
+            problem = f"{count} users and agents have" if count else "No key or invitation has"
             return NotApplied("invalid", f"{problem} the name {name!r}; give an ID from: mesos-actor keys list")
+        found = [*of_user, *made, *of_hosts]
     return Applied((), tuple(sorted(map(state.drop, found))))
 
 

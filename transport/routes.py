@@ -13,6 +13,7 @@ import hashlib
 import ipaddress
 import os
 import socket
+import tempfile
 import threading
 import time
 from collections.abc import Awaitable, Sequence
@@ -38,6 +39,8 @@ MAX_REMEMBERED = 10_000
 CHUNK_BYTES = 128 << 10
 """The most that waits in a process for each direction of a relayed connection."""
 RETRY_S = 0.5
+MAX_TEMP_BYTES = 80
+"""A longer temporary directory leaves no room in the 104 bytes of a Unix socket's path."""
 _TCP_OPTIONS = {"TCP_KEEPIDLE": 10, "TCP_KEEPINTVL": 10, "TCP_USER_TIMEOUT": 60_000}
 """End a relayed connection whose other end has been dead for a minute. Not every system has them."""
 
@@ -128,28 +131,34 @@ class Route(NamedTuple):
             dealer.ipv6 = self.address.startswith("[")
             dealer.connect(f"tcp://{self.address}")
             return None
-        try:
-            listening = socket.create_server(("127.0.0.1", 0), backlog=1)
-        except OSError as error:
-            raise zmq.ZMQError(error.errno) from error
-        with contextlib.ExitStack() as on_error:
-            dealer.connect(f"tcp://127.0.0.1:{on_error.enter_context(listening).getsockname()[1]}")
-            bridge = Bridge(listening, self)
-            on_error.pop_all()
-        return bridge
+        with contextlib.ExitStack() as held:
+            try:
+                # Not TCP: a firewall may cover loopback, and other users of this host could connect.
+                is_short = len(os.fsencode(tempfile.gettempdir())) <= MAX_TEMP_BYTES
+                folder = held.enter_context(
+                    tempfile.TemporaryDirectory(prefix="relay-", dir=None if is_short else "/tmp")
+                )
+                listening = held.enter_context(socket.socket(socket.AF_UNIX))
+                listening.bind(f"{folder}/socket")
+                listening.listen(1)
+            except OSError as error:
+                raise zmq.ZMQError(error.errno) from error
+            dealer.connect(f"ipc://{folder}/socket")
+            return Bridge(listening, self, held.pop_all())
 
 
 class Bridge:
-    """Joins each connection of one ZeroMQ socket to a relay. It takes over `listening`, where that socket connects.
+    """Joins each connection of one ZeroMQ socket to a relay. It takes over `listening`, where that socket connects,
+    and closes `held` at its end.
 
     ZeroMQ's own SOCKS client must stay unused: libzmq 4.3.5 can abort the process when such a socket is closed. Like
     ZeroMQ, bridges work on a thread of their own, because a user's code may hold up the owner's loop.
     """
 
-    def __init__(self, listening: socket.socket, route: Route) -> None:
+    def __init__(self, listening: socket.socket, route: Route, held: contextlib.ExitStack) -> None:
         self.is_open = False
         """Whether the relay has granted the present connection."""
-        self._listening, self._route = listening, route
+        self._listening, self._route, self._held = listening, route, held
         self._is_closing, self._ended = False, threading.Event()
         self._loop = _bridges_loop(os.getpid())
         listening.setblocking(False)
@@ -160,14 +169,13 @@ class Bridge:
         self._task.add_done_callback(self._on_done)
 
     def _on_done(self, _task: object) -> None:
-        self._listening.close()
+        self._held.close()
         self._ended.set()
 
     async def _serve(self) -> None:
         while not self._is_closing:
             try:
                 with (await self._loop.sock_accept(self._listening))[0] as inner, await self._open_outer() as outer:
-                    inner.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                     self.is_open = True
                     await join(inner, outer)
             except OSError:  # no descriptor is left; ZeroMQ connects again

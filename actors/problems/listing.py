@@ -160,7 +160,7 @@ def of_agents(view: View) -> Iterator[Problem]:
             severity="critical",
             title="The cluster has no hosts",
             text="No task can run.",
-            remedy="Start an agent on a host that has the cluster's key.",
+            remedy="Add a host with: mesos-actor invite agent",
             command=start_agent_command(view),
         )
 

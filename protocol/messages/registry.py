@@ -429,8 +429,8 @@ class RedeemInvitation(Message, frozen=True):
 
 
 class RemoveKeys(Message, frozen=True):
-    """Deletes the key or invitation with the id `name`; or else all of the user `name`; or else the key of the one
-    agent with that hostname."""
+    """Deletes the key or invitation with the id `name`; or else all of the user `name` with the invitations that she
+    made, or the key of the agent with that hostname. Refused if the name means several of them."""
 
     name: str
 

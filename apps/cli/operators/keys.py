@@ -183,11 +183,16 @@ def revoke(
                 print(f"{own / changed} is deleted; delete it wherever it was copied")
         print("if that host has also joined by invitation, run this again")
         return
-    named = [row for row in cluster.query("keys") if name in (row["name"], row["key_id"])]
+    known = cluster.query("keys")
+    named = [row for row in known if name in (row["name"], row["key_id"])]
     files = [row for row in named if row["source"] == "file"]
     if not files or files != named:
         cluster.order(RevokeKeys(new_id(), name))
         print(f"{name} is revoked. Jobs and tasks go on until you cancel them")
+        if guests := sorted(
+            {row["name"] for row in known if row.get("invited_by") == name and row["source"] == "joined"}
+        ):
+            print(f"{name} has invited these, whose keys stay valid: {', '.join(guests)}")
     if files:
         file = f"authorized/{files[0]['name']}{'.pub' if files[0]['kind'] == 'user' else AGENT_SUFFIX}"
         fail(f"a file admits {name}; delete {file} on every master, and wherever else it was copied")

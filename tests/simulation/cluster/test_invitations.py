@@ -10,13 +10,14 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.protocol.ids import Address, OperationId
 from mesos_actor.protocol.keys import key_id
-from mesos_actor.protocol.messages.access import Invite, Join, RevokeKeys
+from mesos_actor.protocol.messages.access import ChangeAccess, Invite, Join, RevokeKeys
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.raft import registry_state
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
+from tests.protocol.test_access import rule
 from tests.repetitions import thorough
 from tests.simulation.cluster.test_teams import ask, rows
 
@@ -164,9 +165,27 @@ def test_revoking_a_user_takes_her_invitations_too_and_a_late_copy_of_her_join_b
     assert [join(sim, key(2)).reason, revoke(sim, "ann").reason] == ["invalid", "invalid"]
 
 
+def test_a_revoked_operator_cannot_come_back_by_an_invitation_that_she_made() -> None:
+    sim = invited("olga")
+    assert join(sim, key(1)).ok
+    assert ask(sim, "cluster", ChangeAccess(OperationId("a"), (rule("olga", rights="all"),))).ok
+    assert ask(sim, "olga", Invite(OperationId("i"), key(9), "boss", 1, HOUR_MS)).ok
+
+    assert revoke(sim, "olga").ok
+    assert join(sim, key(2), principal=f"invited:{key_id(key(9))}").reason == "invalid"
+
+
+def test_a_name_of_both_a_user_and_an_agent_revokes_neither() -> None:
+    sim = invited("")
+    assert join(sim, key(1), "ann").ok and ask(sim, "cluster", Invite(OperationId("i"), key(9), "ann", 1, HOUR_MS)).ok
+
+    assert "give an ID" in revoke(sim, "ann").text
+    assert len(sim.masters[0].replica.machine.state.principals) == 3
+
+
 def test_a_hostname_revokes_only_if_it_is_one_agents() -> None:
     sim = invited("", uses=3)
     assert all(join(sim, key(number), name).ok for number, name in enumerate(("twin", "twin", "h\x1b/1")))
 
-    assert "2 agents' keys" in revoke(sim, "twin").text and revoke(sim, "").reason == "invalid"
+    assert "2 users and agents" in revoke(sim, "twin").text and revoke(sim, "").reason == "invalid"
     assert revoke(sim, "h__1").ok and [row["name"] for row in rows(sim, "cluster", "keys")] == ["twin", "twin"]

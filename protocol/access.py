@@ -237,6 +237,8 @@ class Access:
         if problem or not self.enforced or self.has(owner, "all"):
             return problem
         problem = team_limits_error(task, pids_limit)
+        if unlisted := task.unlisted_ports:
+            problem = f"port {unlisted[0]} is not among its resources; ask the operator to add it to the hosts' ports"
         return problem and f"Principal '{owner}' needs the right 'all' for this task: {problem}"
 
     def user_error(self, principal: str, user: str) -> str | None:

@@ -35,8 +35,9 @@ def volume_refusal(task: Task, principal: Principal, grants: Collection[str]) ->
 
 CONTAINERIZER = local("containerizer")
 
-CONTAINER_NAME_BYTES = 64
-"""Limit on the task or executor name within a container id, which is used as a directory name."""
+CONTAINER_NAME_BYTES = 8
+"""Limit on the task or executor name within a container id, which names the sandbox. The path of a Unix socket
+in there may have only 107 bytes."""
 
 BATCH_TASKS = 100
 BATCH_BYTES = 1 << 20
@@ -97,7 +98,7 @@ class TaskOutcome(msgspec.Struct, frozen=True, gc=False):
 
 
 def run_id(name: str, bits: int) -> ContainerId:
-    """`<sanitized name, cut to 64 bytes>.<12 hex digits>` from 48 random bits."""
+    """`<sanitized name, cut to 8 bytes>.<12 hex digits>` from 48 random bits."""
     return ContainerId(f"{plain_name(name[:CONTAINER_NAME_BYTES], 'task')}.{bits:012x}")
 
 
@@ -269,7 +270,7 @@ def failure_outcome(failed: ContainerFailed, killed: bool) -> TaskOutcome:
         return TaskOutcome(TaskState.KILLED, Reason.TASK_KILLED_DURING_LAUNCH, failed.text)
     reason = _FAILURES.get(failed.reason, Reason.CONTAINER_LAUNCH_FAILED)
     # Not the task's fault, so another agent can run it. (If the task itself fills the disk: `fetch-full`.)
-    state = TaskState.DROPPED if failed.reason in ("host", "full") else TaskState.FAILED
+    state = TaskState.DROPPED if failed.reason in ("host", "full", "port") else TaskState.FAILED
     return TaskOutcome(state, reason, failed.text)
 
 

@@ -21,6 +21,7 @@ from ...protocol.messages.containers import (
 from ...protocol.messages.executors import KillExecutorTask
 from ...protocol.messages.values import NO_LIMITS, CheckState, Task
 from ...protocol.ownership import TRUSTED
+from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
@@ -127,7 +128,7 @@ class Tasks:
             elif framework.leaving:
                 text = "The framework was removed and what it ran is being ended"
                 self._reports.drop_once(ctx, master, key, Reason.FRAMEWORK_REMOVED, text)
-            elif why := self._capacity_error(framework):
+            elif why := self._capacity_error(framework) or self._ports_error(task):
                 self._reports.drop(ctx, key, Reason.AGENT_FULL, why)
             elif self._settings.isolation == "process" and _has_limits(task):
                 self._reports.drop(ctx, key, Reason.TASK_INVALID, NO_LIMITS_HERE)
@@ -157,6 +158,16 @@ class Tasks:
                 f"The agent holds {MAX_TASK_BYTES >> 20} MiB of tasks' commands and files, also of unacknowledged ends"
             )
         return ""
+
+    def _ports_error(self, task: Task) -> str:
+        """Why the task cannot have its ports outside its resources, which no offer has promised; empty if it can."""
+        if not (wanted := set(task.unlisted_ports)):
+            return ""
+        runs = (one for one in self._workload.containers.values() if isinstance(one, TaskRun))
+        taken = {port for run in runs for port in run.task.unlisted_ports}
+        listed = self._settings.resources.ranges("ports")
+        refused = [port for port in wanted if port in taken or contains(listed, ((port, port),))]
+        return f"The agent keeps port {min(refused)} for another task" if refused else ""
 
     def _update_framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
         """The framework, with its newest info."""

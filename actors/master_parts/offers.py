@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
+from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
 from ...protocol.messages.values import DEFAULT_REFUSE_MS, Offer
 from ...protocol.resources.bundle import Resources, total
@@ -196,7 +197,10 @@ class Offers(TermPart):
                 continue
             executors = tuple(agent.executors.get(allocation.framework_id, ()))
             shared = NOTHING if agent.ledger is None else agent.ledger.shared.for_role(allocation.role)
-            offer = self.outstanding.issue(allocation, agent.info, executors, ctx.now_us, agent.unavailability, shared)
+            ports = agent.unlisted_ports()[:MAX_FEW] if self._may_fix_ports(allocation.framework_id) else ()
+            offer = self.outstanding.issue(
+                allocation, agent.info, executors, ctx.now_us, agent.unavailability, shared, unlisted_ports=ports
+            )
             new.setdefault(allocation.framework_id, []).append(offer)
         for framework_id, offers in new.items():
             where = self.cluster.frameworks[framework_id].address
@@ -217,6 +221,12 @@ class Offers(TermPart):
                 self.schedule_allocation(ctx)
         if (expiry_us := self.allocator.next_expiry_us()) is not None:  # no message announces the end of a filter
             self.timers.advance(ctx, "filters", max(MIN_FILTER_WAIT_US, expiry_us - ctx.now_us))
+
+    def _may_fix_ports(self, framework_id: FrameworkId) -> bool:
+        """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
+        info, access = self.cluster.frameworks[framework_id].info, self.cluster.access
+        is_job = info.labels.get("mesos-actor/kind") in ("batch", "service", "commands")
+        return is_job and (not access.enforced or access.has(info.principal, "all"))
 
     def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""

@@ -48,6 +48,7 @@ class Fit:
         lost = (one for one in cluster.inactive_agents.values() if one.state == "unreachable")
         self._hosts: list[Host] = [*cluster.agents.values(), *lost]
         self._work_left = MAX_WORK
+        self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
 
     def obstacle(self, needs: Needs, of_volume: bool = False) -> Obstacle | None:
         """Return why no host can take the task; None if one can, or there is none. With `of_volume`, the constraints
@@ -69,7 +70,10 @@ class Fit:
             ports = offer.resources.ranges("ports")
             sizes.append(size := offer.resources.scalars() | {"ports": ranges.size(ports) * MILLI})
             is_large = all(size.get(name, 0) >= milli for name, milli in wanted.items())
-            if is_large and ranges.contains(ports, needs.resources.ranges("ports")):
+            fixed = needs.resources.ranges("ports")
+            if self._has_unlisted_ports:
+                fixed = ranges.intersect(fixed, host.info.resources.ranges("ports"))
+            if is_large and ranges.contains(ports, fixed):
                 if isinstance(host, AgentEntry) and host.connected and host.ready:
                     return self._of_limit(needs.role, wanted)
                 closed.append(host)

@@ -31,7 +31,7 @@ def endpoints(
     watch: Annotated[
         bool, typer.Option("--watch", "-w", help="Print all addresses on one line, and again after each change.")
     ] = False,
-    port: Annotated[str, typer.Option(metavar="NAME", help="Use this port, such as port1, not the first.")] = "",
+    port: Annotated[str, typer.Option(metavar="NAME", help="Use this port, such as http, not the first.")] = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
@@ -72,7 +72,8 @@ def dns(
 ) -> None:
     """Serve the endpoints of all services by DNS, in the foreground.
 
-    SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports.
+    SERVICE.mesos has A and AAAA records, and _SERVICE._tcp.mesos has SRV records with the ports. 0.SERVICE.mesos
+    is one copy, and all.SERVICE.mesos every copy, ready or not.
     """
     from ...features.dns.shell.endpoints import EndpointCache
     from ...features.dns.shell.server import Zone, serving

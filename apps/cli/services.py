@@ -70,6 +70,7 @@ def apply(
     data = source.data
     with source.located():
         spec = service_spec(data)
+        spec.check_ports("service")
         check_record_size(len(msgspec.msgpack.encode(spec)))
     advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
     found = _services(cluster, spec.name)

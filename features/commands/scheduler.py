@@ -26,6 +26,7 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 from ..jobs.batch.order import Group
 from ..jobs.batch.state import MAX_LOSSES, is_lost
+from ..jobs.placement import HostPorts
 from . import reads, runs
 from .queues import WAITS, Queues, Waits
 from .reads import Cursor, Reads
@@ -99,6 +100,7 @@ class CommandScheduler(Framework):
         #: Called with the framework's id at each registration.
         self.tell_id: Callable[[FrameworkId], object] = lambda _framework_id: None
         self._queues = Queues()
+        self._host_ports = HostPorts()
         self._reads = Reads(self)
         self._waits = Waits(self, self._queues, tell)
         self._launched: dict[TaskId, JobRun] = {}
@@ -227,6 +229,7 @@ class CommandScheduler(Framework):
         self._needs_revive = False
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
+        offers = self._host_ports.usable(offers, self.now_s)
         if self._queues.has_gang():
             self._launch_gang(offers)
             return
@@ -280,6 +283,7 @@ class CommandScheduler(Framework):
     # -- updates ----------------------------------------------------------------------------------------------------
 
     def on_update(self, status: Status) -> None:
+        self._host_ports.note(status, self.now_s)
         run = self._launched.get(status.task_id)
         if run is None or run.attempt is None:
             if status.agent_id and must_be_killed(status.state):  # its agent was lost, and has returned

@@ -4,7 +4,59 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
+from ...protocol.ids import AgentId
+from ...protocol.messages.values import Offer, Status
+from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.validation.network import taken_port
+
+UNLISTED = "unlisted_ports"
+"""The name under which `HostPorts` adds `Offer.unlisted_ports` to an offer's resources. Only fixed ports use them."""
+AVOID_S = 30
+MAX_AVOIDED = 1_000
+
+
+class HostPorts:
+    """Which ports of offers a scheduler can use. It avoids for a while those that agents have found in use."""
+
+    def __init__(self) -> None:
+        self._until_s: dict[tuple[AgentId, int], float] = {}
+
+    def note(self, status: Status, now_s: float) -> None:
+        """Learn from an update."""
+        if port := taken_port(status):
+            self._until_s[status.agent_id, port] = now_s + AVOID_S
+            if len(self._until_s) > MAX_AVOIDED:
+                del self._until_s[next(iter(self._until_s))]
+
+    def usable(self, offers: Sequence[Offer], now_s: float, unlisted: bool = True) -> Sequence[Offer]:
+        """Return the offers without the ports in use and, if asked, with their unlisted ports as a resource. Pass each
+        task's part of these resources through `listed`."""
+        self._until_s = {key: until_s for key, until_s in self._until_s.items() if until_s > now_s}
+        if not (unlisted or self._until_s):
+            return offers
+        taken: dict[AgentId, list[tuple[int, int]]] = {}
+        for agent_id, port in self._until_s:
+            taken.setdefault(agent_id, []).append((port, port))
+        return [_without_ports(offer, ranges.canonical(taken.get(offer.agent_id, ()))) for offer in offers]
+
+
+def _without_ports(offer: Offer, taken: ranges.Ranges) -> Offer:
+    resources = offer.resources
+    if taken:
+        ports = (replace(one, ranges=taken) for one in resources.entries if one.name == "ports")
+        resources = resources.without(Resources(tuple(ports)))
+    if free := ranges.subtract(offer.unlisted_ports, taken):
+        resources += Resources((Resource(UNLISTED, ranges=free),))
+    return replace(offer, resources=resources)
+
+
+def listed(resources: Resources) -> Resources:
+    """Return `resources` without the unlisted ports, which the master does not know as a resource."""
+    kept = tuple(one for one in resources.entries if one.name != UNLISTED)
+    return resources if len(kept) == len(resources.entries) else Resources(kept)
 
 
 def fill(
@@ -55,12 +107,12 @@ def times(scalars: Resources, count: int) -> Resources:
 def named_ports(available: Resources, numbers: Sequence[int]) -> Resources | None:
     """These port numbers, with their roles, or None when one of them is not on offer."""
     chosen: list[Resource] = []
-    ports = [entry for entry in available.entries if entry.name == "ports"]
+    ports = [entry for entry in available.entries if entry.name in ("ports", UNLISTED)]
     for number in numbers:
         holder = next((one for one in ports if any(first <= number <= last for first, last in one.ranges)), None)
         if holder is None:
             return None
-        chosen.append(Resource(name="ports", ranges=((number, number),), role=holder.role, details=holder.details))
+        chosen.append(replace(holder, ranges=((number, number),)))
     return Resources(tuple(chosen)).normalized()
 
 

@@ -187,8 +187,9 @@ class NetworkProber:
         self._sockets = TaskSockets(order, targets)
         self._address = ("::1" if check.ipv6 else "127.0.0.1", check.port)
         host = f"{'[::1]' if check.ipv6 else '127.0.0.1'}:{check.port}"
-        headers = f"Host: {host}\r\nUser-Agent: mesos-actor-check\r\nAccept: */*\r\nConnection: close"
-        self._request = f"GET {check.path} HTTP/1.1\r\n{headers}\r\n\r\n".encode()
+        own = (("Host", host), ("User-Agent", "mesos-actor-check"), ("Accept", "*/*"), ("Connection", "close"))
+        headers = {name.lower(): f"{name}: {value}\r\n" for name, value in (*own, *check.headers)}
+        self._request = f"GET {check.path} HTTP/1.1\r\n{''.join(headers.values())}\r\n".encode()
 
     def probe(self) -> Probe:
         kind, port = self._check.kind, self._check.port

@@ -45,6 +45,7 @@ from ..pipeline.exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitRe
 from ..pipeline.fetch import DEFAULT_SOURCES, Sources
 from ..pipeline.isolator import IsolatorError
 from ..pipeline.paths import make_sandbox, make_sandboxes, sandbox_of
+from ..pipeline.ports import taken_port_error
 from ..pipeline.threads import Threads
 from ..pipeline.usage import Measurements
 from .container_thread import ContainerThread, WatchOptions
@@ -259,6 +260,8 @@ class DockerContainerizer:
                 self._reporter.send(known.exit)
         elif len(self._containers) >= MAX_CONTAINERS:
             self._fail(container_id, "spawn", f"this agent holds {len(self._containers)} Docker containers, its bound")
+        elif problem := taken_port_error(message.command.ports):
+            self._fail(container_id, "port", problem)
         else:
             self._launch(message)
 

@@ -195,7 +195,7 @@ def _check_network(launch: LaunchContainer, spec: ContainerSpec) -> None:
         )
     if launch.command.group_volumes or (launch.group_container and spec.network == "bridge"):
         raise CommandError("container: Docker Engine shares no network or volume in a task group; use the type 'linux'")
-    if problem := published_error(spec, launch.resources):
+    if problem := published_error(launch.command, launch.resources):
         raise CommandError(f"container: {problem}")
 
 
@@ -247,6 +247,8 @@ def create_parameters(
         for port, mapping in zip(inside, spec.ports, strict=True):
             bindings[port].append({"HostIp": "", "HostPort": str(mapping.host_port)})
         host["PortBindings"] = bindings
+    if command.stop_signal:
+        body["StopSignal"] = f"SIG{command.stop_signal}"
     if spec.hostname:
         body["Hostname"] = spec.hostname
     if command.cwd:

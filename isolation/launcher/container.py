@@ -2,8 +2,8 @@
 
 Each record is an array that starts with its kind and, except for `boot`, the container id:
 `boot` id · `intent` cwd [cgroup] [fed] · `fed` · `started` pid first_ticks last_ticks · `kill` grace_ms · `main` code ·
-`relays` · `exited` code killed text · `forget`. `intent` is written before the spawn, so a launcher crash cannot leave
-an unrecorded process. Standard library only: the launcher imports this.
+`relays` · `stops` signal · `exited` code killed text · `forget`. `intent` is written before the spawn, so a launcher
+crash cannot leave an unrecorded process. Standard library only: the launcher imports this.
 
 The launcher owns the pipe to a command's standard input because it outlives the agent: the command sees no EOF when the
 agent restarts, and the sender resumes at the counted offset. Nothing is buffered; the sender resends what did not fit.
@@ -27,6 +27,7 @@ from typing import Any
 from . import process_tree as tree
 from .exit_log import records_of
 from .spawn import SpawnError
+from .stopping import is_any_alive
 from .wire import LOG_NAME
 
 PIPE_BYTES = 256 << 10
@@ -172,6 +173,10 @@ class Container:
         self.pidfd = -1
         #: Whether only the main process gets TERM, because it relays the container's own stop signal to the command.
         self.relays = False
+        #: The signal that a kill sends to the command alone (stopping.py); 0: TERM to all processes.
+        self.stop_signal = 0
+        #: The processes that got it. The others have no reason to end, so they are not given the grace period.
+        self.stopping: dict[int, tree.Stat] = {}
         #: Whether a kill was requested.
         self.killed = False
         #: Monotonic time at which the remaining processes get KILL; None if no kill is scheduled.
@@ -193,8 +198,10 @@ class Container:
         return max(0, self.pid) if self.report < 0 and self.failure is None else 0
 
     def is_due(self) -> bool:
-        """Whether to kill the remaining processes now: the grace period has expired, or there is none."""
-        return self.deadline is None or self.deadline <= time.monotonic()
+        """Whether to kill the remaining processes now: the grace period has expired, or nobody needs one."""
+        if self.deadline is None or self.deadline <= time.monotonic():
+            return True
+        return bool(self.stopping) and not is_any_alive(self.stopping)
 
     def described(self) -> dict[str, Any]:
         """The container's entry in a `listed` message."""
@@ -226,6 +233,8 @@ class Container:
         yield ["started", self.id, self.pid, *self.times]
         if self.relays:
             yield ["relays", self.id]
+        if self.stop_signal:
+            yield ["stops", self.id, self.stop_signal]
         if self.killed:
             left_s = max(0.0, (self.deadline or 0.0) - time.monotonic())
             yield ["kill", self.id, int(left_s * 1000)]
@@ -269,6 +278,8 @@ def _apply(container: Container, kind: str, rest: list[Any]) -> None:
         container.deadline = time.monotonic() + rest[0] / 1000
     elif kind == "relays":
         container.relays = True
+    elif kind == "stops":
+        container.stop_signal = rest[0]
     elif kind == "fed":
         container.fed = False
     elif kind == "main":

@@ -41,7 +41,8 @@ class Stat:
         return self.state not in (b"Z", b"X", b"x")
 
 
-def _read(path: str, limit: int = 65536) -> bytes:
+def read(path: str, limit: int = 65536) -> bytes:
+    """Return the start of a file. Raises OSError."""
     descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
     try:
         parts = []
@@ -57,7 +58,7 @@ def _read(path: str, limit: int = 65536) -> bytes:
 def stat_of(pid: int) -> Stat | None:
     """Read /proc/<pid>/stat; None if there is no such process."""
     try:
-        return Stat(_read(f"/proc/{pid}/stat", 4096))
+        return Stat(read(f"/proc/{pid}/stat", 4096))
     except (OSError, ValueError, IndexError):
         return None
 
@@ -71,7 +72,7 @@ def children_of(pid: int) -> list[int]:
     found: list[int] = []
     with contextlib.suppress(OSError):  # it exited and its children were reparented; the caller's next round finds them
         for thread in os.listdir(f"/proc/{pid}/task"):
-            found += map(int, _read(f"/proc/{pid}/task/{thread}/children").split())
+            found += map(int, read(f"/proc/{pid}/task/{thread}/children").split())
     return found
 
 
@@ -124,7 +125,7 @@ class OwnChildren:
 def marker_of(pid: int) -> str | None:
     """The container id in the process's initial environment, if any."""
     try:
-        environment = _read(f"/proc/{pid}/environ", _ENVIRON_BYTES)
+        environment = read(f"/proc/{pid}/environ", _ENVIRON_BYTES)
     except OSError:
         return None
     for entry in environment.split(b"\0"):
@@ -144,7 +145,7 @@ def places_of(pid: int) -> list[str]:
 
 def boot_id() -> str:
     """The kernel's name for this boot."""
-    return _read("/proc/sys/kernel/random/boot_id").decode().strip()
+    return read("/proc/sys/kernel/random/boot_id").decode().strip()
 
 
 def boot_ticks() -> int:

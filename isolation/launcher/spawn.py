@@ -83,6 +83,7 @@ class Program:
         self.input = bool(fields.get("input"))
         self.is_of_a_team = str(fields.get("team", "")).startswith("@")
         self.output_files: list[dict[str, Any]] = fields.get("output_files") or []
+        self.stop_signal = int(fields.get("stop_signal", 0))
         self.stdin = -1
 
     @property

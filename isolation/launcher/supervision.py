@@ -11,7 +11,7 @@ The rules:
    that cgroup belong to it and are killed by cgroup.kill.
 3. A container has exited when its main process is reaped and it has no strays or, with a cgroup, the kernel reports the
    cgroup empty. Processes that outlive the main one are killed immediately, or at the end of a grace period that is
-   still running.
+   still running for a process that got the stop signal.
 4. A status is reported only after it is written to the log. A dead launcher's containers are adopted (adoption.py).
 
 `Starts` has the children that have not executed their programs yet. A task can delay its child for any time: by a low
@@ -35,6 +35,7 @@ from .adoption import Adoption
 from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
 from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
 from .spawn import Program, SpawnError, read_report, spawn
+from .stopping import helpers_and_command, receivers
 from .wire import MAX_CONTAINERS
 
 PATIENCE_S = 0.02
@@ -159,6 +160,9 @@ class Watcher:
         self._mains[pid] = container
         self.running += 1
         self._log.add(["started", container_id, pid, *container.times])
+        if program.stop_signal:
+            container.stop_signal = program.stop_signal
+            self._log.add(["stops", container_id, program.stop_signal])
         if program.confine.get("stop_signal"):
             container.relays = True
             self._log.add(["relays", container_id])
@@ -377,7 +381,7 @@ class Watcher:
                 tree.signal_if_same(pid, stat, signal.SIGKILL)
 
     def kill(self, container: Container, grace_s: float) -> None:
-        """Send TERM to all processes now and KILL after the grace period. A repeated call can only shorten it."""
+        """Send the stop signal now and KILL to all after the grace period. A repeated call can only shorten it."""
         if container.ended:
             self.events.append(container.exit_event())
             return
@@ -394,7 +398,21 @@ class Watcher:
             if grace_s > 0:
                 self._find_strays()
                 self._signal_family(container, signal.SIGCONT)  # a stopped process cannot handle TERM
-                self._signal_family(container, signal.SIGTERM)
+                if container.stop_signal:
+                    self._stop_command(container)
+                else:
+                    self._signal_family(container, signal.SIGTERM)
+
+    def _stop_command(self, container: Container) -> None:
+        if container.main_gone or not container.command_pid:
+            return  # what is left has been killed
+        helpers, command = helpers_and_command(container.pid)
+        container.stopping = receivers(command, container.stop_signal)
+        if len(container.stopping) > 1:  # tells the init of a pid namespace to outlast the shell
+            for pid, stat in helpers.items():
+                signal_one(container, pid, stat, signal.SIGTERM, self._say)
+        for pid, stat in container.stopping.items():
+            signal_one(container, pid, stat, container.stop_signal, self._say)
 
     def on_time(self) -> None:
         """Send the KILL signals that are due, and run other scheduled work."""

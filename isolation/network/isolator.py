@@ -162,7 +162,7 @@ class NetworkIsolator(BaseIsolator):
         spec = launch.command.container
         if spec is None or not _is_ours(launch):
             return Contribution()
-        if problem := ports_error(spec) or published_error(spec, launch.resources):
+        if problem := ports_error(spec) or published_error(launch.command, launch.resources):
             raise IsolatorError("spawn", f"container: {problem}")
         if missing := self._host.missing():
             raise IsolatorError("spawn", described(missing))

@@ -39,6 +39,7 @@ from .exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter
 from .fetch import DEFAULT_SOURCES, Sources
 from .isolator import BaseIsolator, Contribution, Isolation, IsolatorError, Limitation
 from .paths import make_sandboxes
+from .ports import taken_port_error
 from .preparation import Preparation, Sandbox, queue_of
 from .threads import Threads
 from .usage import Measurements
@@ -141,6 +142,8 @@ class ProcessContainerizer:
                 self._reporter.send(known.exit)
         elif len(self._containers) >= MAX_CONTAINERS:
             self._table.fail(container_id, "spawn", f"this agent holds {MAX_CONTAINERS} containers, its bound")
+        elif problem := taken_port_error(message.command.ports):
+            self._table.fail(container_id, "port", problem)
         else:
             self._table.add(message)
             self._prepare(message)

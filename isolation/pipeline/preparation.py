@@ -11,6 +11,7 @@ import contextlib
 import errno
 import functools
 import os
+import signal
 import threading
 from collections.abc import Callable
 from pathlib import Path
@@ -159,6 +160,11 @@ class Preparation:
         if launch.command.cwd and "confine" not in added.fields:
             fields["chdir"] = directory_of(launch.command, sandbox.path)
         fields |= added.fields
+        if (name := launch.command.stop_signal) is not None:
+            confine = dict(fields.get("confine", {}))
+            if of_image := confine.pop("stop_signal", 0):
+                fields["confine"] = confine
+            fields["stop_signal"] = int(signal.Signals[f"SIG{name}"] if name else of_image or signal.SIGTERM)
         if launch.command.terminal:
             fields["confine"] = {**fields.get("confine", {}), "terminal": True}
             fields["env"].setdefault("TERM", "xterm")

@@ -99,7 +99,7 @@ class UpdateContainer(Message, frozen=True):
 
 
 class KillContainer(Message, frozen=True):
-    """Send TERM to all processes of the container, and KILL after the grace period. A repeat can only shorten it."""
+    """Send `Command.stop_signal`, and KILL to all processes after the grace period. A repeat can only shorten it."""
 
     container_id: ContainerId
     grace_ms: int
@@ -153,7 +153,7 @@ class ContainerStarted(Message, frozen=True):
 class ContainerFailed(Message, frozen=True):
     """The command never ran. `reason`: `fetch` (a URI), `sandbox` (directory, file), `spawn` (exec failed, or a limit
     cannot be enforced), `full` (disk full), `fetch-full` (disk full while fetching), `processors` (too few left to pin,
-    or none left to share), `host` (the host cannot launch anything now)."""
+    or none left to share), `host` (the host cannot launch anything now), `port` (one of its ports is in use)."""
 
     container_id: ContainerId
     reason: str

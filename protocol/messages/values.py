@@ -25,6 +25,7 @@ from ..ids import (
 from ..ownership import PREEMPTION
 from ..resources.bundle import Attributes, Resources
 from ..resources.operations import ResourceOperation
+from ..resources.ranges import contains
 from ..task_state import Reason, Source, TaskState
 from .base import Value
 from .bounds import Few, Id, Many, Strings, Tasks, Text, Variables
@@ -90,6 +91,8 @@ class Check(Value, frozen=True):
     """A health check that has never passed may fail for this long after the task's start."""
     consecutive_failures: int = 3
     """After this many failed probes, a health check kills the task and a readiness check reports it as not ready."""
+    headers: Few[tuple[Text, Text]] = ()
+    """Names and values of headers for `http` and `https`. They replace the probe's own, such as `Host`."""
 
     def passes(self, code: int | None) -> bool:
         """Return whether a probe with this `CheckStatus.code` has passed."""
@@ -154,7 +157,7 @@ class PortMapping(Value, frozen=True):
     """A host port that is forwarded to a container. (Mesos: NetworkInfo.PortMapping)"""
 
     host_port: int
-    """Must be among the `ports` resources that the task or its executor took from the offer."""
+    """Must be among the `ports` resources of the task or its executor, or among `Command.ports`."""
     container_port: int
     """Where the container listens, on its own address."""
     protocol: str = "tcp"
@@ -304,6 +307,12 @@ class Command(Value, frozen=True):
     secret_uses: Few[SecretUse] = ()
     output_files: Few[OutputFile] = ()
     """Has no effect with `terminal`."""
+    ports: Few[int] = ()
+    """The host's ports that a task's command needs. The task is dropped if one is in use. Each is among the task's
+    resources, or among `Offer.unlisted_ports`."""
+    stop_signal: Id[str] | None = None
+    """The signal, such as `QUIT`, that a kill sends to the main process and to the commands of a shell. Empty: the
+    image's, or TERM. None: TERM to all processes, as in Mesos, unless the image has a stop signal."""
 
     @property
     def image(self) -> str:
@@ -444,6 +453,14 @@ class Task(Value, frozen=True):
         """The mounts of a command task."""
         return () if self.command is None else self.command.mounts
 
+    @property
+    def unlisted_ports(self) -> tuple[int, ...]:
+        """The ports of a command task that are not among its resources."""
+        if self.command is None or not self.command.ports:
+            return ()
+        listed = self.resources.ranges("ports")
+        return tuple(port for port in self.command.ports if not contains(listed, ((port, port),)))
+
     def checks(self) -> dict[str, Check]:
         """Return the task's checks by their purpose."""
         return {purpose: check for purpose in PURPOSES if (check := getattr(self, purpose)) is not None}
@@ -493,6 +510,8 @@ class Offer(Value, frozen=True):
     """The agent's shared volumes that the role may use, even if they are in use. See `Command.mounts`."""
     max_queued: int = 0
     """How many tasks may be queued behind one task (`Task.queued`)."""
+    unlisted_ports: Many[tuple[int, int]] = ()
+    """For batches and services: the ranges of ports that are neither resources of the agent nor taken by its tasks."""
 
 
 class Launch(Value, frozen=True):
@@ -649,6 +668,7 @@ class TaskReport(Value, frozen=True):
     discovery: Discovery | None = None
     sidecar: bool = False
     mounts: Few[VolumeMount] = ()
+    unlisted_ports: Few[int] = ()
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):
@@ -659,10 +679,11 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
     discovery: Discovery | None = None
     sidecar: bool = False
     mounts: tuple[VolumeMount, ...] = ()
+    unlisted_ports: tuple[int, ...] = ()
 
     @classmethod
     def of(cls, task: Task | TaskReport) -> TaskSummary:
-        return cls(task.name, task.labels, task.discovery, task.sidecar, task.mounts)
+        return cls(task.name, task.labels, task.discovery, task.sidecar, task.mounts, task.unlisted_ports)
 
 
 class ExecutorReport(Value, frozen=True):

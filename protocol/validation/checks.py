@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 
 from ..messages.bounds import MAX_FEW, MAX_PATH_CHARS, MAX_TEXT_CHARS
-from ..messages.values import COMMAND, KINDS, Check, ContainerSpec, Task
+from ..messages.values import COMMAND, HTTP, HTTPS, KINDS, Check, ContainerSpec, Task
 from ..resources.text import shown
 
 MIN_INTERVAL_MS = 100
+MAX_HEADER_CHARS = 1_000
 MAX_CHECK_MS = 365 * 24 * 3_600 * 1_000
 MAX_FAILURES = (1 << 32) - 1
 """Mesos' frameworks use a huge number for a health check that never kills."""
@@ -38,6 +39,8 @@ def check_error(check: Check, container: ContainerSpec | None) -> str | None:
     for field, (least, most) in RANGES.items():
         if not least <= (value := getattr(check, field)) <= most:
             return f"'{field}' must be from {least} to {most}, not {value}"
+    if check.headers and (problem := _headers_error(check)):
+        return problem
     if check.kind == COMMAND:
         return _command_error(check)
     if check.argv or check.env:
@@ -51,6 +54,17 @@ def check_error(check: Check, container: ContainerSpec | None) -> str | None:
         )
     if container is not None and container.network == "none":
         return "the container's network is 'none'; use a command check, or the network 'own'"
+    return None
+
+
+def _headers_error(check: Check) -> str | None:
+    if check.kind not in (HTTP, HTTPS):
+        return f"'headers' are for the kinds 'http' and 'https', not '{check.kind}'; leave them out"
+    if sum(len(name) + len(value) for name, value in check.headers) > MAX_HEADER_CHARS:
+        return f"'headers' have more than {MAX_HEADER_CHARS} characters; give fewer"
+    for name, value in check.headers:
+        if not re.fullmatch(r"[A-Za-z0-9_.-]+", name) or not re.fullmatch(r"[ -~]*", value):
+            return f"'headers': {shown(name)} needs a name like 'X-Token', and a value of printable ASCII characters"
     return None
 
 

@@ -6,10 +6,12 @@ Mesos: src/slave/containerizer/mesos/isolators/network (cni, port_mapping); Cont
 from __future__ import annotations
 
 import ipaddress
+import re
 from collections.abc import Iterable
 
-from ..messages.values import ContainerSpec, PortMapping
+from ..messages.values import Command, ContainerSpec, PortMapping, Status
 from ..resources.bundle import Resources
+from ..task_state import TaskState
 
 BRIDGE = "bridge"
 MAX_SEGMENT = 15
@@ -65,14 +67,26 @@ def ports_error(spec: ContainerSpec) -> str | None:
     return None
 
 
-def published_error(spec: ContainerSpec | None, resources: Resources) -> str | None:
-    """Check that `resources` include every published host port. Returns the error, or None."""
+def port_taken_text(port: int) -> str:
+    """Return the message of a task that is dropped because of this port."""
+    return f"Port {port} is in use by another program on its host; stop that program, or choose another port"
+
+
+def taken_port(status: Status) -> int:
+    """Return the port that has kept the task from starting, or 0."""
+    found = re.match(r"Port ([0-9]{1,5}) is in use", status.message) if status.state is TaskState.DROPPED else None
+    return int(found[1]) if found else 0
+
+
+def published_error(command: Command, resources: Resources) -> str | None:
+    """Check that `resources` or the command's own ports include every published one. Returns the error, or None."""
+    spec = command.container
     if spec is None or not spec.ports:
         return None
     ranges = resources.ranges("ports")
     for mapping in spec.ports:
         number = mapping.host_port
-        if not any(first <= number <= last for first, last in ranges):
+        if number not in command.ports and not any(first <= number <= last for first, last in ranges):
             held = ", ".join(f"{first}-{last}" for first, last in ranges[:MAX_PORTS]) or "none"
             return (
                 f"port: 'host_port' {number} is not among the 'ports' resources, which are {held}: "

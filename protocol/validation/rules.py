@@ -48,7 +48,7 @@ from .container import container_error
 from .discovery import discovery_error, shutdown_delay_error
 from .limits import executor_task_error, limits_error
 from .mounts import mounts_error
-from .network import published_error
+from .network import MAX_PORT, MAX_PORTS, published_error
 from .output_limit import output_error
 from .rlimits import rlimits_error
 from .secrets import secret_uses_error, secrets_error
@@ -189,7 +189,7 @@ def _launched_error(command: Command, resources: Resources, whose: str) -> str |
         return problem
     if (command.mounts or resources.has_details) and (problem := mounts_error(command, resources)):
         return f"{whose} cannot have its persistent volumes: {problem}"
-    if problem := published_error(command.container, resources):
+    if problem := published_error(command, resources):
         return f"{whose} has an invalid container: {problem}"
     return None
 
@@ -270,6 +270,17 @@ def command_error(command: Command, whose: str) -> str | None:
         return f"{whose} has invalid 'rlimits': {problem}"
     if problem := output_error(command.output):
         return f"{whose} has an invalid 'output': {problem}"
+    return _signal_or_ports_error(command, whose)
+
+
+STOP_SIGNALS = ("TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "ALRM", "ABRT", "PWR", "KILL")
+
+
+def _signal_or_ports_error(command: Command, whose: str) -> str | None:
+    if command.stop_signal and command.stop_signal not in STOP_SIGNALS:
+        return f"{whose} has the 'stop_signal' {shown(command.stop_signal)}; write one of {', '.join(STOP_SIGNALS)}"
+    if command.ports and (len(command.ports) > 2 * MAX_PORTS or not all(0 < one <= MAX_PORT for one in command.ports)):
+        return f"{whose} has invalid 'ports'; give at most {2 * MAX_PORTS} numbers from 1 to {MAX_PORT}"
     return None
 
 

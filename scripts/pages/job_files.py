@@ -95,6 +95,8 @@ EXAMPLES = {
     "constraints": '["rack==r1"]',
     "placement": '"pack"',
     "kill_grace": '"30s"',
+    "stop_signal": '"QUIT"',
+    "headers": '{Host = "example.com"}',
     "max_agent_losses": "1",
     "health_check": '{http = "/health"}',
     "readiness_check": "{tcp = true}",

@@ -274,7 +274,7 @@ class FakeContainerizer:
         run = self._runs(message)
         if fate is Fate.FAIL:
             run = Run(fails="spawn", text="failed by the plan")
-        elif problem := published_error(message.command.container, message.resources):
+        elif problem := published_error(message.command, message.resources):
             run = Run(fails="spawn", text=f"container: {problem}")
         if run.fails:
             failed = self._ends.remember(ContainerFailed(container_id, run.fails, run.text))

@@ -687,7 +687,7 @@ def test_an_impossible_task_is_an_error(bench: Bench, task: Task) -> None:
 
 
 def test_a_long_name_is_cut_in_the_containers_name(bench: Bench) -> None:
-    assert len(launch(bench, command("x" * 255))) == 64 + 13
+    assert len(launch(bench, command("x" * 255))) == 8 + 13
     assert launch(bench, command("\U0001f600" * 60)).startswith("task.")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -13,10 +14,12 @@ from mesos_actor.apps.cli.submission.one_command import _of_image, _program
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.protocol import ids
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, MasterId, OfferId, Role
 from mesos_actor.protocol.messages.values import Offer
+from mesos_actor.protocol.ownership import id_token
 from mesos_actor.protocol.resources.bundle import Resources
 
 WORDS = st.one_of(st.text(max_size=80), st.text("ab-.;$'=/ ~@!#*", max_size=12))
@@ -83,3 +86,11 @@ def test_a_plain_name_stays_as_it_is() -> None:
     assert run_id("count.0", 10) == ContainerId("count.0.00000000000a")
     assert _program("/usr/bin/python3 -c x") == "python3"
     assert _program("hostname; true") == "hostname"
+
+
+@given(WORDS)
+def test_a_unix_socket_fits_into_the_sandbox_whatever_the_task_is_called(name: str) -> None:
+    framework = ids.framework_id(ids.ClusterId("0" * 16), 9_999, id_token(b"", 0))
+    sandbox = sandbox_of(Path("/var/lib/mesos-actor/agent"), framework, run_id(name * 64, 0))
+
+    assert len(f"{sandbox}/.s.PGSQL.31000") <= 107

@@ -57,6 +57,7 @@ OWN_NAMES_ONLY = {
     "launcher/exit_log",
     "launcher/launcher",
     "launcher/process_tree",
+    "launcher/stopping",
     "network/commands",
     "network/isolator",
     "network/plan",

@@ -1,9 +1,10 @@
 """The `endpoints` query: the addresses of a service's ready tasks, derived from the master's tables.
 
 A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that name in any other framework,
-as in Mesos-DNS), or by a framework id. Among teams, a name may be followed by `.ROLE`. The first row has the kind
-`service`, the others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list
-starts again with a `service` row.
+as in Mesos-DNS), or by a framework id. Among teams, a name may be followed by `.ROLE`. `N.NAME` is one copy of a
+service, and `all.NAME` every copy; both list copies that are not ready yet. The first row has the kind `service`, the
+others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list starts again with a
+`service` row.
 
 A leader that has lost nearly all agents at once is more likely cut off than they are dead, so it still lists their
 tasks.
@@ -25,6 +26,7 @@ from ...access.visibility import Viewer
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import FrameworkEntry, TaskEntry
 
+ALL = "all"
 MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""
 MAX_ENDING_CHARS = 1 + 2 * MAX_ROLE_CHARS
@@ -60,10 +62,36 @@ def candidates(
         for task in chain(framework.tasks.values(), framework.unreachable.values() if lost else ())
         if task.number > last
     ]
+    # While a copy is replaced, its name stays with the task that is ready.
+    of_copies = (framework for framework, name in sources if name and _is_service(framework))
+    ready = {_copy_of(task) for framework in of_copies for task in framework.tasks.values() if is_ready(cluster, task)}
     for task, name in sorted(tasks, key=lambda pair: pair[0].number):
-        is_usable = _was_ready(task) if task.agent_id in lost else is_ready(cluster, task)
-        listed = is_usable and (dns_name(_name_of(task)) == name if name else not is_sidecar(task.task_id))
+        listed = _was_ready(task) if task.agent_id in lost else is_ready(cluster, task)
+        if not name:
+            listed = listed and not is_sidecar(task.task_id)
+        elif _is_service(cluster.frameworks[task.framework_id]):
+            copy = _copy_of(task)
+            is_wanted = name == ALL or copy not in ready
+            listed = bool(copy) and name in (ALL, copy) and (listed or (is_wanted and _is_starting(cluster, task)))
+        else:
+            listed = listed and dns_name(_name_of(task)) == name
         yield f"{term}.{task.number}", partial(_endpoint_row, cluster, task) if listed else None, 1
+
+
+def _is_service(framework: FrameworkEntry) -> bool:
+    return framework.info.labels.get("mesos-actor/kind") == "service"
+
+
+def _copy_of(task: TaskEntry) -> str:
+    """The number in a service's task id `NAME.COPY.GENERATION`; empty for a sidecar."""
+    return "" if is_sidecar(task.task_id) else task.task_id.rpartition(".")[0].rpartition(".")[2]
+
+
+def _is_starting(cluster: ClusterState, task: TaskEntry) -> bool:
+    """Whether the task runs or is about to, and is not being killed."""
+    if not task.is_live or task.state is TaskState.KILLING:
+        return False
+    return (task.framework_id, task.task_id) not in cluster.agents[task.agent_id].kills
 
 
 def _lost_at_once(cluster: ClusterState, now_us: int) -> dict[AgentId, None]:
@@ -105,7 +133,13 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
     found = (_qualified if cluster.access.enforced else _named)(viewer, cluster, dns_name(service))
-    found.sort(key=lambda source: (not _is_registered(*source), id_number(source[0].framework_id)))
+    found.sort(
+        key=lambda source: (
+            not _is_registered(source[0]),
+            _is_service(source[0]) and bool(source[1]),
+            id_number(source[0].framework_id),
+        )
+    )
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
     return [source for source in owned if source[0].info.name == service] or owned
 
@@ -122,10 +156,12 @@ def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     ids = chain.from_iterable(map(cluster.framework_index.named, names))
     frameworks = filter(None, map(cluster.frameworks.get, ids)) if viewer.sees_all else viewer.frameworks()
     found: list[Source] = []
+    copy, _, rest = wanted.partition(".")
     for framework in frameworks:
         name = dns_name(framework.info.name)
-        if framework.info.labels.get("mesos-actor/kind") == "service":
+        if _is_service(framework):
             found += [(framework, "")] if name == wanted else []
+            found += [(framework, copy)] if name == rest and (copy == ALL or copy.isdecimal()) else []
         elif wanted.endswith(f".{name}"):
             found.append((framework, wanted.removesuffix(f".{name}")))
     return found
@@ -164,8 +200,8 @@ def _qualified(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sourc
     return list(filter(is_operators, found)) or own
 
 
-def _is_registered(framework: FrameworkEntry, task_name: str) -> bool:
-    return not task_name and framework.job is not None and framework.job.kind == "service"
+def _is_registered(framework: FrameworkEntry) -> bool:
+    return framework.job is not None and framework.job.kind == "service"
 
 
 def _name_of(task: TaskEntry) -> str:

@@ -308,6 +308,8 @@ class ClusterState:
         framework.last_resources = task.resources
         framework.tasks[task.task_id] = task
         agent.tasks[task] = None
+        if task.summary.unlisted_ports:
+            agent.port_holders[task] = None
         self.changes.note(task)
         if framework.usage is not None:
             framework.usage.tasks += 1
@@ -358,6 +360,7 @@ class ClusterState:
         agent = self.agents.get(task.agent_id)
         if agent is not None:
             agent.tasks.pop(task, None)
+            agent.port_holders.pop(task, None)
             if agent.kills:
                 agent.kills.pop((task.framework_id, task.task_id), None)
         waiting, task.waiting = task.waiting, []

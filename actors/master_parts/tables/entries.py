@@ -44,7 +44,9 @@ from ....protocol.messages.values import (
 )
 from ....protocol.ownership import EVICTORS, may_act_for
 from ....protocol.resources.bundle import Resources
+from ....protocol.resources.ranges import Ranges, canonical, subtract
 from ....protocol.task_state import TERMINAL, TaskState
+from ....protocol.validation.network import MAX_PORT
 from ...access.key_table import KeyTable
 from ...actor import Context
 from ...reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
@@ -77,7 +79,8 @@ class PrincipalUsage(msgspec.Struct, eq=False):
     def measure(self, task: TaskEntry) -> None:
         """Update the `size_bytes` of a live task."""
         summary = task.summary
-        size_bytes = decoded_bytes(summary) if summary.labels or summary.mounts or summary.discovery else 0
+        is_large = summary.labels or summary.mounts or summary.discovery or summary.unlisted_ports
+        size_bytes = decoded_bytes(summary) if is_large else 0
         size_bytes += sum([2 * OBJECT_BYTES * (len(one.ranges) + len(one.items)) for one in task.resources.entries])
         size_bytes += sum([text_bytes(change[3]) for change in task.history])
         self.task_bytes += size_bytes - task.size_bytes
@@ -218,6 +221,8 @@ class AgentEntry(msgspec.Struct, eq=False):
     #: it was unreachable: frameworks must be notified of each task that is back
     returns: bool = False
     tasks: dict[TaskEntry, None] = {}
+    #: those of `tasks` that have ports outside their resources
+    port_holders: dict[TaskEntry, None] = {}
     executors: dict[FrameworkId, dict[ExecutorId, ExecutorEntry]] = {}
     #: (framework, role) -> what its tasks and executors hold here
     used: dict[tuple[FrameworkId, Role], Resources] = {}
@@ -252,6 +257,11 @@ class AgentEntry(msgspec.Struct, eq=False):
     ledger: Ledger | None = None
     #: the `attempt` of the registration that the ledger is based on
     attempt: int = 0
+
+    def unlisted_ports(self) -> Ranges:
+        """Return the ports that are neither among its resources nor taken by a live task."""
+        taken = ((port, port) for task in self.port_holders if task.is_live for port in task.summary.unlisted_ports)
+        return subtract(((1, MAX_PORT),), canonical((*self.info.resources.ranges("ports"), *taken)))
 
     @property
     def total(self) -> Resources:

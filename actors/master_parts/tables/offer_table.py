@@ -71,6 +71,7 @@ class OfferTable:
         unavailability: Unavailability | None = None,
         shared_volumes: Resources = Resources(),  # noqa: B008 - frozen
         is_accepted: bool = False,
+        unlisted_ports: tuple[tuple[int, int], ...] = (),
     ) -> Offer:
         """Create an offer from an allocation."""
         number = self._number
@@ -89,6 +90,7 @@ class OfferTable:
             unavailability,
             shared_volumes=shared_volumes,
             max_queued=MAX_QUEUED,
+            unlisted_ports=unlisted_ports,
         )
         self._all[new.offer_id] = Outstanding(new, allocation.framework_id, now_us + self.timeout_us, is_accepted)
         self._of_framework.setdefault(allocation.framework_id, {})[new.offer_id] = None

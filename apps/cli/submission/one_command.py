@@ -182,7 +182,7 @@ def one_command(
             help="Kept of its stdout and of its stderr: 100MiB:3; without it, as the agent does.",
         ),
     ] = "",
-    ports: Annotated[int, number_option("Ports for each task; their numbers are in PORT0, PORT1, …", 0, 100)] = 0,
+    ports: Annotated[int, number_option("Ports for each task; their numbers are in PORT0, PORT1, …", 0, 20)] = 0,
     name: Annotated[
         str, typer.Option(help="Of the job, and the start of its tasks' ids; by default the program's.")
     ] = "",

@@ -17,7 +17,7 @@ from ....protocol.ids import AgentId, FrameworkId, Role, TaskId
 from ....protocol.messages.values import Command, Demand, Offer, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
-from ..placement import fill
+from ..placement import fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec, TaskSpec
@@ -219,7 +219,7 @@ class Group:
         task = Task(
             task_id=task_id,
             name=name,
-            resources=resources,
+            resources=listed(resources),
             command=command,
             kill_grace_ms=self.grace_ms,
             discovery=self.spec.discovery(ports) if ports else None,

@@ -17,6 +17,7 @@ from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.task_state import must_be_killed
+from ..placement import HostPorts
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from .state import BatchState
@@ -47,6 +48,8 @@ class Batch(Framework):
         #: The groups in the last declared demand, and the value of `state.returned` at that time.
         self.declared: tuple[tuple[str, ...], int] = ((), 0)
         self.suppressed = False
+        self.host_ports = HostPorts()
+        self.has_fixed_ports = any(group.fixed_ports() for group in spec.task)
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -108,6 +111,7 @@ class Batch(Framework):
             self._proceed()
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
+        offers = self.host_ports.usable(offers, self.now_s, self.has_fixed_ports)
         if any(self.state.groups[name].spec.gang for name in self.state.waiting()):
             self._launch_gang(offers)
         else:
@@ -149,6 +153,7 @@ class Batch(Framework):
                 self.decline(offer, why=self.state.refusal(offer))
 
     def on_update(self, status: Status) -> None:
+        self.host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
         known = self.state.note(status, self.now_s)

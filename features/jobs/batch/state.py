@@ -20,6 +20,7 @@ from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Reason, TaskState, is_terminal
+from ....protocol.validation.network import taken_port
 from ....protocol.validation.task_queue import is_queue_drop
 from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
@@ -246,7 +247,9 @@ class BatchState(BatchOrder):
             self._ended(status.task_id, instance, Kept("cancelled", record.attempt, record.failures))
         elif (self.outcome or group.given_up) and (is_lost(status) or is_terminal(status.state)):
             self._ended(status.task_id, instance, Kept("skipped", record.attempt, record.failures))
-        elif status.state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED):
+        elif status.state is TaskState.DROPPED and (
+            was_queued or status.reason is Reason.TASK_UNAUTHORIZED or taken_port(status)
+        ):
             self._ended(status.task_id, instance, record)  # not a loss; its principal may have too many tasks
             self._again(instance)
         elif group.spec.gang and status.state is TaskState.KILLED and not (status.killed_by or status.healthy is False):

@@ -26,7 +26,7 @@ from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Offer, Status, Task
 from ....protocol.task_state import Source, TaskState, must_be_killed
-from ..placement import take_from
+from ..placement import HostPorts, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, Sites, has_zone
 from ..specs.jobs import ServiceSpec, service_spec
 from ..specs.sidecars import launches
@@ -184,6 +184,7 @@ class Service(Framework):
         #: Why the master refused the latest launch; empty after any other update.
         self.refusal = ""
         self.sites = Sites({})
+        self.host_ports = HostPorts()
         self.spread_wait = SpreadWait()
         self.volumes = ServiceVolumes(self.state, {}, self.persist)
 
@@ -220,6 +221,7 @@ class Service(Framework):
         self.volumes.note(result)
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
+        offers = self.host_ports.usable(offers, self.now_s)
         now_us = self._now_us()
         max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
         has_volume = self.state.spec.volume is not None
@@ -249,6 +251,7 @@ class Service(Framework):
         return [*self.state.launched(), *((TaskId(""), home) for home in self.volumes.homes.values())]
 
     def on_update(self, status: Status) -> None:
+        self.host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
         known = self.state.note(status, self._now_us())

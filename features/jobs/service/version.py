@@ -14,7 +14,7 @@ from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.values import Offer, Task
 from ....protocol.resources.bundle import Resources
 from ..batch.order import INDEX
-from ..placement import fill
+from ..placement import fill, listed
 from ..specs.jobs import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION
 
@@ -96,7 +96,7 @@ class Version:
         task = Task(
             task_id=task_id,
             name=self.spec.name,
-            resources=resources,
+            resources=listed(resources),
             command=command,
             discovery=self.spec.discovery(ports),
             shutdown_delay_ms=self.shutdown_delay_ms,

@@ -207,11 +207,12 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         self.order()
 
     def check_names(self) -> None:
-        """Raise InvalidInput for a group name that would need quotes in a shell, or an output file that two groups
-        share. Only for new batches: a running batch keeps its names."""
+        """Raise InvalidInput for a group name that would need quotes in a shell, doubtful ports, or an output file that
+        two groups share. Only for new batches: a running batch keeps its names."""
         writers: dict[str, str] = {}
         for number, group in enumerate(self.task):
             check_plain(group.name, f"task[{number}]")
+            group.check_ports(f"task[{number}] ({group.name})")
             for field, pattern in (("stdout", group.stdout), ("stderr", group.stderr)):
                 if not pattern or group.indexes is not None or not is_shared(pattern, OF_EACH_GROUP):
                     continue  # groups with `indexes` may divide one range of files
@@ -320,6 +321,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """How long the copies keep running without the scheduler. A change takes effect at the scheduler's next start."""
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
+    kill_grace: Duration = "10s"
+    """The time from the stop signal to SIGKILL, which goes to all processes."""
     shutdown_delay: Duration | None = None
     """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
     min_instances: int | None = None

@@ -20,7 +20,7 @@ from ....protocol.messages.values import Command, Launch, Task
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
-from .fields import Amount
+from .fields import Amount, Duration
 from .task_shape import Shape
 
 MAX_SIDECARS = 10
@@ -41,6 +41,8 @@ class SidecarSpec(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """Unique among the task's sidecars. Its task id is `MAIN_TASK:NAME`."""
     cpus: Amount = 0.1
     """The cores that the sidecar requests, in addition to the main task's."""
+    kill_grace: Duration = "10s"
+    """The time from the stop signal to SIGKILL, which goes to all processes."""
 
     def task(self, main: Task, resources: Resources) -> Task:
         """Return the sidecar of the task `main`."""
@@ -123,6 +125,11 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             self._check_sidecar(one, f"{where}.sidecar[{number}]")
         if problem := sharing_error([one.to_command() for one in (self, *self.sidecar)]):
             raise InvalidInput(f"{where}.sidecar: {problem}")
+
+    def check_ports(self, where: str) -> None:
+        Shape.check_ports(self, where)
+        for number, one in enumerate(self.sidecar):
+            replace(one, ports=self.ports).check_ports(f"{where}.sidecar[{number}]")
 
     def _check_sidecar(self, one: SidecarSpec, where: str) -> None:
         if not re.fullmatch(SIDECAR_NAME, one.name) or sum(other.name == one.name for other in self.sidecar) > 1:

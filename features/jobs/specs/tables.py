@@ -93,6 +93,8 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     """Like `command`, as a line for `/bin/sh -c`."""
     port: int | str | None = None
     """A name in `ports`, a variable or a number; default: PORT0. A published port means its container port."""
+    headers: dict[str, str] = {}
+    """Headers of the request of `http` and `https`. They replace the probe's own, such as `Host`."""
     ipv6: bool = False
     """Connect to ::1 instead of 127.0.0.1, for a program that listens only on IPv6."""
     delay: Duration = "1s"
@@ -116,6 +118,7 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             argv,
             port=0 if argv and self.port is None else self._port(command, where),
             path=self.http or self.https or "/",
+            headers=tuple(self.headers.items()),
             ipv6=self.ipv6,
             delay_ms=self._time_ms("delay", where),
             interval_ms=self._time_ms("interval", where),

@@ -27,12 +27,12 @@ from ....protocol.validation.limit_text import parse_limits, parse_rlimits
 from ....protocol.validation.limits import limits_error
 from ....protocol.validation.network import MAX_PORT
 from ....protocol.validation.output_limit import parse_output
-from ....protocol.validation.rules import command_error
+from ....protocol.validation.rules import STOP_SIGNALS, command_error
 from ....protocol.validation.uris import parse_uri, uri_error
 from ..placement import port_numbers
 from ..scoring import PACK, SPREAD
 from .fields import Amount, Duration, Size, check_range, check_text
-from .ports import Port, Ports, parse_ports, port_variables
+from .ports import MAX_COUNT, Port, Ports, count_error, parse_ports, port_variables
 from .tables import CheckTable, ContainerTable, HealthCheckTable, parse_group_volume
 
 
@@ -104,7 +104,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     placement: str = SPREAD
     """`spread`: over as many zones and hosts as possible. `pack`: on as few hosts as possible."""
     kill_grace: Duration = 3
-    """The time from SIGTERM to SIGKILL when the task is killed."""
+    """The time from the stop signal to SIGKILL, which goes to all processes."""
+    stop_signal: str = ""
+    """The signal that asks the main process to end, such as `QUIT` or `INT`. By default the image's, or `TERM`."""
     max_agent_losses: int = MAX_AGENT_LOSSES
     """An instance is not started again after this many hosts in a row were lost while running it, because it may have
     crashed them. A host that returns with the task does not count. 0: no limit."""
@@ -163,7 +165,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """For a task with `resources`, return (`command` with its published ports and the ports' variables set, the
         values of PORT0, PORT1, ...)."""
         held = self.held_ports(resources)
-        command = msgspec.structs.replace(command, env=command.env | port_variables(self.port_list(), held))
+        env = command.env | port_variables(self.port_list(), held)
+        command = msgspec.structs.replace(command, env=env, ports=tuple(sorted({*held, *self.fixed_ports()})))
         return command if self.container is None else self.container.at(command, held), held
 
     def discovery(self, held: tuple[int, ...]) -> Discovery | None:
@@ -214,6 +217,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             rlimits=parse_rlimits(self.rlimits),
             output=parse_output(self.output),
             group_volumes=tuple(map(parse_group_volume, self.group_volumes)),
+            stop_signal=self.stop_signal.upper().removeprefix("SIG"),
         )
 
     def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:
@@ -257,12 +261,28 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         check_range(self.max_agent_losses, 0, 1_000, f"{where}.max_agent_losses")
         if self.placement not in (SPREAD, PACK):
             raise InvalidInput(f"{where}.placement: {shown(self.placement)} is not one of {SPREAD}, {PACK}")
+        if self.stop_signal and self.stop_signal.upper().removeprefix("SIG") not in STOP_SIGNALS:
+            raise InvalidInput(
+                f"{where}.stop_signal: {shown(self.stop_signal)} is not one of {', '.join(STOP_SIGNALS)}"
+            )
         for text in self.group_volumes:
             parse_group_volume(text, f"{where}.group_volumes")
         self._check_texts(where)
         self.checks(where)
         self.parsed_constraints(where)
         duration_ms(self.kill_grace, f"{where}.kill_grace")
+
+    def check_ports(self, where: str) -> None:
+        """Refuse ports that would silently mean something else. Not part of `check`: a stored job keeps running."""
+        if isinstance(self.ports, int) and self.ports > MAX_COUNT:
+            raise count_error(self.ports, f"{where}.ports")
+        own = self._numbered(range(MAX_PORT, 0, -1))
+        for purpose, check in self.checks(where).items():
+            if check.port and check.port not in own and self.to_command().is_on_host_network:
+                raise InvalidInput(
+                    f"{where}.{purpose}.port: {check.port} is not one of its `ports`, so another program on the host "
+                    f'could answer; write ports = {{ http = {check.port} }}, and port = "http" in the check'
+                )
 
     def _check_texts(self, where: str) -> None:
         """Refuse texts that could not be sent, or with which no agent could start the task."""

@@ -15,6 +15,7 @@ from mesos_actor.features.commands import instances
 from mesos_actor.features.commands.instances import INTERRUPT, MAX_FOLLOWED
 from mesos_actor.features.jobs.batch.order import INDEX
 from mesos_actor.features.jobs.specs.jobs import ITEM, batch_spec
+from mesos_actor.protocol.environment import TASK_ID
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -63,7 +64,7 @@ def index_of(launch: LaunchContainer) -> int:
 
 
 def attempt_of(launch: LaunchContainer) -> int:
-    _, _, *attempt, _ = launch.container_id.split(".")
+    _, _, *attempt = launch.env[TASK_ID].split(".")
     return int([*attempt, "0"][0])
 
 

@@ -120,7 +120,7 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
     volumes = (Volume("/a", "/b", True), Volume("/c", "/d"))
     expected = ContainerSpec("host/python:3", "linux", volumes, "own", "never", True)
     assert specs[0].name == "python"
-    assert specs[0].task[0].to_command() == Command((), container=expected)
+    assert specs[0].task[0].to_command() == Command((), container=expected, stop_signal="")
     assert specs[1].task[0].to_command() == Command(("x",))
     others = [spec.task[0].to_command().container for spec in specs[2:]]
     assert others == [ContainerSpec("host/python:3", entrypoint=given) for given in ((), ("/app",))]
@@ -200,7 +200,7 @@ WRONG = [
     (["run", "--name", "a/b", "--", "true"], "name: 'a/b' contains invalid characters"),
     (["run", "--time-limit", "soon", "--", "true"], "--time-limit"),
     (["run", "--shell", "--", "echo", "two words"], "as one word, in quotes"),
-    (["run", "--ports", "-1", "--", "true"], "'-1' is not a whole number from 0 to 100"),
+    (["run", "--ports", "-1", "--", "true"], "'-1' is not a whole number from 0 to 20"),
     (["run", "--cpus", "1;mem:5", "--", "true"], "--cpus: '1;mem:5' is not a number"),
     (["run", "--cpus", "9" * 30, "--", "true"], "run: resources: Resource 'cpus' is above"),
     (

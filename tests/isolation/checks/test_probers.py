@@ -184,3 +184,11 @@ def test_a_command_that_stops_its_supervisor_leaves_no_process(real: RealBench, 
     real.do(port.close)
 
     until(lambda: not any(process.is_running() for process in processes), "all processes have ended")
+
+
+def test_a_probes_headers_replace_its_own() -> None:
+    check = Check("http", port=1, headers=(("host", "example.com"), ("X-Token", "a b")))
+    request = NetworkProber(Mock(check=check), Mock())._request
+
+    assert request.lower().count(b"host:") == 1
+    assert b"\r\nhost: example.com\r\n" in request and request.endswith(b"\r\nX-Token: a b\r\n\r\n")

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -19,6 +20,7 @@ from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import (
     STDIN,
     ContainerExited,
+    ContainerFailed,
     ContainersRecovered,
     ContainerStarted,
     FileData,
@@ -30,6 +32,7 @@ from mesos_actor.protocol.messages.containers import (
     WriteFile,
 )
 from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.validation.network import port_taken_text
 from tests.isolation.benches import orphans_end_is_told
 
 if TYPE_CHECKING:
@@ -389,3 +392,44 @@ def test_task_gets_a_clean_process(real: RealBench, make_launch: Launch, monkeyp
         A,
     )
     assert set(told) <= {"MINE", "BOTH", "MESOS_SANDBOX", "MESOS_CONTAINER_ID", "PATH", "HOME", "LANG", "LC_CTYPE"}
+
+
+POOL = """
+import os, signal, time
+signal.signal(signal.SIGUSR1, lambda *_: None)
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGUSR1])
+if not (worker := os.fork()):
+    time.sleep(100)
+open("pids", "w").write(f"{worker}\\n")
+signal.sigwait([signal.SIGUSR1])
+time.sleep(0.1)  # longer than its shell lives
+pending = open(f"/proc/{worker}/status").read().partition("ShdPnd:")[2].split()[0]
+open("pending", "w").write(str(int(pending, 16)))
+"""
+
+
+@pytest.mark.parametrize("terminal", [False, True])
+@pytest.mark.parametrize("line", ["", "exec {}", "{}; sleep 100", "({}; true) | cat", "sh script"])
+def test_the_stop_signal_reaches_the_command_alone_and_its_workers_end_with_it(
+    real: RealBench, make_launch: Launch, tmp_path: Path, line: str, terminal: bool
+) -> None:
+    (tmp_path / "pool.py").write_text(f"import signal; signal.signal(signal.SIGHUP, signal.SIG_IGN){POOL}")
+    argv = (sys.executable, "-S", str(tmp_path / "pool.py"))
+    (tmp_path / "script").write_text(f"{' '.join(argv)}; sleep 100")
+    line = line.format(" ".join(argv)).replace("sh script", f"sh {tmp_path}/script")
+    command = Command((line,) if line else argv, shell=bool(line), terminal=terminal, stop_signal="USR1")
+    real.send(make_launch(A, command))
+    (worker,) = pids_in(real, "pids")
+    real.send(KillContainer(A, grace_ms=600_000))
+
+    assert real.expect(ContainerExited, A).killed
+    assert (real.sandbox(A) / "pending").read_text() == "0"
+    assert not is_alive(worker)
+
+
+def test_a_port_that_another_program_holds_fails_the_launch(real: RealBench, make_launch: Launch) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as stranger:
+        port = stranger.getsockname()[1]
+        real.send(make_launch(A, Command(("true",), ports=(port,))))
+
+        assert real.expect(ContainerFailed, A) == ContainerFailed(A, "port", port_taken_text(port))

@@ -56,7 +56,7 @@ def test_host_ports_are_those_of_the_task() -> None:
         assert f"Executor's command {text}" in str(executor_error(executor))
     held_by_roles = Resources.parse("cpus:1;ports:[31000-31000];ports(web):[31005-31005]")
     assert task_error(Task(TaskId("t"), held_by_roles, command), (), ()) is None
-    assert published_error(None, Resources()) is None
+    assert published_error(Command(("x",)), Resources()) is None
 
 
 @pytest.mark.parametrize("text", ["10.0.0.0/16", "172.30.0.0/29", "192.168.0.0/24"])

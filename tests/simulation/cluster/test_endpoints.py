@@ -192,3 +192,15 @@ def test_an_older_framework_does_not_take_the_name_of_a_service() -> None:
     for name, job in jobs.items():
         assert rows(sim, name) == rows(sim, job)
     assert "one name in DNS" in ask(sim, submission(sim, "service", service_spec(WEB | {"name": "WEB"})), "eve").text
+
+
+def test_single_copies_and_unready_peers_have_names() -> None:
+    sim = serving()
+    check = {"readiness_check": {"tcp": True, "delay": "1h"}, "sidecar": [{"name": "s", "shell": "sleep 1000000"}]}
+    sim.add_framework(lambda: Service(service_spec(WEB | check | {"name": "db"})))
+    sim.until(lambda: running(sim) == 6)
+
+    assert (listed(sim, "db"), listed(sim, "1.db"), listed(sim, "2.db")) == ([], ["db.1.1"], [])
+    assert listed(sim, "all.db") == ["db.0.1", "db.1.1"]
+    kill_first(sim)
+    assert (listed(sim, "0.web"), listed(sim, "all.web")) == ([], BOTH[1:])

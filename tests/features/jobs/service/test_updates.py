@@ -164,7 +164,7 @@ def test_a_correction_of_what_ran_well_once_and_now_fails_runs_at_once() -> None
         {"labels": {"owner": "me"}},
         {"update": {"parallel": 2}},
         {"backoff": 7, "backoff_max": 9, "failover_timeout": 5, "max_agent_losses": 7},
-        {"mem": "0MiB", "cpus": "1.0", "kill_grace": "3s"},
+        {"mem": "0MiB", "cpus": "1.0", "kill_grace": "10000ms"},
     ],
     ids=str,
 )

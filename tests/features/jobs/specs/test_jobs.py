@@ -174,7 +174,9 @@ def test_a_container_is_read() -> None:
     expected = ContainerSpec("app:1", "linux", volumes, "none", "never", True)
 
     assert batch_spec(_batch(container=table)).task[0].to_command().container == expected
-    assert service_spec({"name": "web", "container": table}).to_command() == Command((), container=expected)
+    assert service_spec({"name": "web", "container": table}).to_command() == Command(
+        (), container=expected, stop_signal=""
+    )
     assert batch_spec(_batch()).task[0].to_command().container is None
 
 

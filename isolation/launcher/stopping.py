@@ -1,0 +1,62 @@
+"""Finds the processes that get a container's stop signal. Standard library only: the launcher imports this.
+
+A server ends its workers itself, so only its main process is signalled. A shell passes no signal on, so the commands
+that it runs are signalled with it, unless it runs a script that handles the signal.
+"""
+
+from __future__ import annotations
+
+import os
+
+from . import process_tree as tree
+
+SHELLS = (b"sh", b"ash", b"bash", b"dash")
+MAX_HELPERS = 3
+"""A terminal's relay, and the waiter and init of a pid namespace."""
+MAX_RECEIVERS = 1_000
+
+
+def receivers(pid: int, number: int) -> dict[int, tree.Stat]:
+    """Return the processes to signal in the container whose first process is `pid`, parents first."""
+    found: dict[int, tree.Stat] = {}
+    waiting = [pid]
+    while waiting and len(found) < MAX_RECEIVERS:
+        pid = waiting.pop()
+        if (stat := tree.stat_of(pid)) is not None and stat.alive:
+            found[pid] = stat
+            if _is_plain_shell(pid, number):
+                waiting += tree.children_of(pid)
+    return found
+
+
+def helpers_and_command(pid: int) -> tuple[dict[int, tree.Stat], int]:
+    """Return the forks of the launcher that stand between a container's first process and its command, and that."""
+    helpers: dict[int, tree.Stat] = {}
+    while len(helpers) < MAX_HELPERS and (stat := tree.stat_of(pid)) is not None and not stat.has_executed:
+        if not (children := tree.children_of(pid)):
+            break
+        helpers[pid], pid = stat, children[0]  # the later ones are orphans that init has adopted
+    return helpers, pid
+
+
+def is_any_alive(processes: dict[int, tree.Stat]) -> bool:
+    """Return whether one of these processes still runs."""
+    return any(
+        (now := tree.stat_of(pid)) is not None and now.alive and now.start_ticks == stat.start_ticks
+        for pid, stat in processes.items()
+    )
+
+
+def _is_plain_shell(pid: int, number: int) -> bool:
+    """Whether the process is a shell that runs a line, or a script without a trap for the signal."""
+    try:
+        program, *arguments = tree.read(f"/proc/{pid}/cmdline", 256).split(b"\0")
+        if os.path.basename(program) not in SHELLS:  # noqa: PTH119
+            return False
+        if any(word.startswith(b"-") and word.endswith(b"c") for word in arguments[:2]):
+            return True
+        status = tree.read(f"/proc/{pid}/status")
+        masks = (int(status.partition(key)[2].split()[0], 16) for key in (b"\nSigCgt:", b"\nSigIgn:"))
+        return not any(mask >> number - 1 & 1 for mask in masks)
+    except (OSError, IndexError):
+        return False  # it has just exited

@@ -1,0 +1,24 @@
+"""Looks whether a task's ports are free on the host. A program that listens on one would answer the task's probes."""
+
+from __future__ import annotations
+
+import errno
+import socket
+from collections.abc import Iterable
+
+from ...protocol.validation.network import port_taken_text
+
+
+def taken_port_error(ports: Iterable[int]) -> str | None:
+    """Return a text that names the first TCP port that is in use on an address of this host, or None."""
+    for port in ports:
+        for family in (socket.AF_INET, socket.AF_INET6):
+            try:
+                with socket.socket(family) as attempt:
+                    attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # closed connections do not count
+                    attempt.bind(("", port))
+            except OSError as error:
+                # Any other error says nothing about the port: the host has no IPv6, or only root may bind it.
+                if error.errno == errno.EADDRINUSE:
+                    return port_taken_text(port)
+    return None

@@ -121,7 +121,7 @@ def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytes
     expected = ContainerSpec("host/python:3", "linux", volumes, "own", "never", True)
     assert specs[0].name == "python"
     assert specs[0].task[0].to_command() == Command((), container=expected, stop_signal="")
-    assert specs[1].task[0].to_command() == Command(("x",))
+    assert specs[1].task[0].to_command() == Command(("x",), stop_signal="")
     others = [spec.task[0].to_command().container for spec in specs[2:]]
     assert others == [ContainerSpec("host/python:3", entrypoint=given) for given in ((), ("/app",))]
 

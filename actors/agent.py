@@ -44,6 +44,7 @@ from .access.exec_audit import ExecAudit
 from .actor import Actor, Context, anybody, handles
 from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
+from .agent_parts.configuration import Configuration
 from .agent_parts.disk_pressure import DiskPressure
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
@@ -83,6 +84,7 @@ PARTS = (
     ExecSessions,
     ExecAudit,
     Checks,
+    Configuration,
     AgentAccess,
     AgentKeys,
     Oversubscription,
@@ -119,6 +121,9 @@ class Agent(Actor):
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
+        self.configuration = Configuration(
+            settings.hostname, self.registration, self.reports, self.tasks, self.sessions, self.workload
+        )
         self.access = AgentAccess(self.workload.access, self.sessions.follow_access)
         self.keys = AgentKeys(settings.has_keys)
         self.oversubscription = Oversubscription(settings, self.workload, self.requests, kills, self._report_conditions)

@@ -29,6 +29,17 @@ class Endpoint(msgspec.Struct, frozen=True):
             return None if port_name else self.host
         return f"[{self.host}]:{port.number}" if ":" in self.host else f"{self.host}:{port.number}"
 
+    @property
+    def place(self) -> str:
+        """The host and all ports, as a text to compare."""
+        return " ".join((self.host, *(str(port.number) for port in self.ports)))
+
+    def facts(self) -> dict[str, Any]:
+        """What variables and templates see of it."""
+        ports = {port.name: port.number for port in self.ports}
+        first = {"port": self.ports[0].number} if self.ports else {}
+        return {"host": self.host, "address": self.address(), "ports": ports, "task": self.task_id, **first}
+
 
 class EndpointList(msgspec.Struct, frozen=True):
     """The endpoints of one service."""

@@ -9,7 +9,10 @@ ROOT = Path(__file__).resolve().parents[1]
 PAGES = ["*.md", "benchmarks/README.md", "docs/**.md", "examples/*/README.md"]
 SECTIONS = {
     "Start": ("docs/start", "install tutorial concepts comparison from-mesos *"),
-    "Run work": ("docs/work", "commands batches services cron terminal page resources placement containers *"),
+    "Run work": (
+        "docs/work",
+        "commands batches services configuration cron terminal page resources placement containers *",
+    ),
     "Python": ("docs/python", "calls commands actors schedulers simulator *"),
     "Integrations": ("docs/python/integrations", "*"),
     "Examples": ("examples", "*/README"),

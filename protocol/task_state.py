@@ -113,3 +113,7 @@ def must_be_killed(state: TaskState) -> bool:
     an unreachable task only returns UNREACHABLE, which would cause an endless retry loop. Such a task is killed when it
     comes back.)"""
     return state not in TERMINAL and state not in (TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.KILLING)
+
+
+NEVER_RAN = (Reason.CONTAINER_LAUNCH_FAILED, Reason.FETCH_FAILED)
+"""A task that ends for one of these reasons has no output to look at."""

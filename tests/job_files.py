@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 import tomllib
 from typing import Any
+from unittest.mock import patch
 
+from mesos_actor.apps.cli.submission import configuration
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
@@ -20,6 +22,8 @@ _SMALLEST: dict[str, dict[str, Any]] = {
     "task": {**_SERVICE, "instances": 20},
     "service": _SERVICE,
     "sidecar": _TASK,
+    "init": _TASK,
+    "template": {"path": "a", "text": "a"},
     "update": {},
     "volume": {"name": "data", "size": 1},
     "container": {"image": "x", "network": "bridge"},
@@ -45,18 +49,30 @@ def example(key: Key) -> Any:
 def file_with(key: Key, value: Any) -> dict[str, Any]:
     """A parsed file whose last key is `key`, and in which nothing else is wrong."""
     name = TABLES[key.of]
-    rivals = ("command", "shell", "tcp") if key.name in ("command", "shell", "http", "https") else ()
+    rivals: tuple[str, ...] = ("command", "shell", "tcp") if key.name in ("command", "shell", "http", "https") else ()
+    rivals += ("text",) * (key.name == "source")
     table = {one: it for one, it in _SMALLEST[name].items() if one not in (key.name, *rivals)}
     table |= ({} if name == "sidecar" else _NEEDS.get(key.name, {})) | {key.name: value}
     if name == "task":
         return {"name": "b", "task": [{**_TASK, "name": "first" if key.name == "name" else "map"}, table]}
-    if name == "sidecar":
+    if name in ("sidecar", "init", "template"):
         return {**_SERVICE, "group_volumes": ["shared"] * (key.name == "group_volumes"), name: [table]}
     return table if name in ("batch", "cron", "service") else {**_SERVICE, name: table}
 
 
+def as_read(table: Any) -> Any:
+    """The table after the command line has read its `env_file` and the sources of its templates."""
+    if not isinstance(table, dict):
+        return table
+    with patch.object(configuration, "_read", lambda *_: "A=1"):
+        done = configuration.with_configuration(table)
+    inner = (key for key in ("task", "init", "sidecar") if isinstance(done.get(key), list))
+    return done | {key: list(map(as_read, done[key])) for key in inner}
+
+
 def parse(data: dict[str, Any]) -> None:
     """Validate as the command for this kind of file does. Raises InvalidInput."""
+    data = as_read(data)
     if "schedule" in data:
         spec = cron_spec(data)
         CronSchedule(spec.schedule, spec.time_zone)

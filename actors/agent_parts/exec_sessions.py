@@ -35,7 +35,7 @@ from ...protocol.messages.exec_sessions import (
 )
 from ...protocol.messages.scheduler import Refused
 from ...protocol.messages.values import Command
-from ...protocol.ownership import EXECUTOR_PRINCIPAL, may_act_for
+from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import DOCKER
@@ -223,16 +223,21 @@ class ExecSessions:
     def signal(self, ctx: Context, principal: Principal, source: str, request: SignalContainer, then: OnResult) -> None:
         """Signal a container's command, and call `then` with the outcome. Raises ExecRefused."""
         entry = self._entered(ctx, principal, source, request)
-        launch = self.launch_of(entry)
         _check_signal(request.signal)
         senders = (one for one, _ in self.signals.values())
         if self._workload.access.is_full_for(principal, len(self.signals), MAX_PENDING_SIGNALS, senders):
             raise ExecRefused("full", f"{len(self.signals)} signals are being sent already; try again")
-        operation_id = self._next_id()
-        self.signals[operation_id] = (principal, then)
         self.audit.note(ctx, principal, source, request)
         ctx.log("signal", principal=principal, container=request.container_id, signal=request.signal)
-        ctx.send(EXEC, SendSignal(operation_id, launch, entry.pid, request.signal))
+        self.send_signal(ctx, entry, request.signal, then, principal)
+
+    def send_signal(
+        self, ctx: Context, entry: TaskRun | Executor, number: int, then: OnResult, principal: Principal = LOCAL
+    ) -> None:
+        """Like `signal`, without checks."""
+        operation_id = self._next_id()
+        self.signals[operation_id] = (principal, then)
+        ctx.send(EXEC, SendSignal(operation_id, self.launch_of(entry), entry.pid, number))
 
     def _entered(
         self, ctx: Context, principal: Principal, source: str, request: StartExec | AttachContainer | SignalContainer

@@ -109,6 +109,8 @@ def task_error(task: Task) -> str | None:
         problem = "Task should have exactly one of command and executor"
     if problem is None and task.executor is not None:
         problem = id_error(task.executor.executor_id)
+        if task.executor.command.expands or task.executor.command.templates:
+            problem = "An executor's command cannot have 'expands' or 'templates'"
     return problem
 
 

@@ -183,6 +183,7 @@ class Recovery:
             grace_ms = run.stream.kill_grace_ms
             self._tasks.kills.kill(ctx, run, max(0, run.task.kill_grace_ms) if grace_ms is None else grace_ms)
         self._tasks.report_running(ctx, run)
+        self._tasks.configuration.resume(ctx, run)
         if run.stream.running_since_us:
             self._tasks.start_time_limit(ctx, run)
 

@@ -101,6 +101,10 @@ class StatusUpdates:
         """Send a reliable RUNNING update, because the check with this purpose has a new result."""
         self._send_outcome(ctx, run, TaskOutcome(TaskState.RUNNING, Reason.NONE, message), purpose)
 
+    def send_outdated(self, ctx: Context, run: TaskRun, message: str) -> None:
+        """Send a reliable RUNNING update that asks for the task's replacement."""
+        self._send_outcome(ctx, run, TaskOutcome(TaskState.RUNNING, Reason.NONE, message), outdated=True)
+
     def send_health(self, ctx: Context, run: TaskRun, state: CheckState) -> None:
         """Tell only the master of a change in health, by resending a pending update with `latest_healthy`."""
         stream, healthy = run.stream, is_healthy(run.task, state, self._uses_mesos_api(run))
@@ -112,7 +116,9 @@ class StatusUpdates:
     def _uses_mesos_api(self, run: TaskRun) -> bool:
         return self._workload.frameworks[run.framework_id].info.capabilities is not None
 
-    def _send_outcome(self, ctx: Context, run: TaskRun, outcome: TaskOutcome, changed_check: str = "") -> None:
+    def _send_outcome(
+        self, ctx: Context, run: TaskRun, outcome: TaskOutcome, changed_check: str = "", outdated: bool = False
+    ) -> None:
         stream = run.stream
         status = Status(
             stream.task_id,
@@ -129,6 +135,7 @@ class StatusUpdates:
             signal=outcome.signal,
             statistics=outcome.statistics,
             group_executor=run.task.group_executor,
+            outdated=outdated,
         )
         if stream.checks is not None:
             status = replace(status, changed_check=changed_check)

@@ -44,6 +44,9 @@ def sidecar_failure(run: TaskRun, outcome: TaskOutcome) -> str:
     why = "" if run.stream.checks is None else run.stream.checks.fatal_failure
     if outcome.state is TaskState.FAILED and outcome.reason is not Reason.EXIT_STATUS_UNKNOWN:
         why = outcome.message
+    if why and run.task.init:
+        see = f"; see: mesos-actor logs {run.task.task_id}" if run.pid else ""
+        return f"Its init step {run.task.name} has failed: {why}{see}"
     return f"Its sidecar {run.task.task_id} has failed: {why}" if why and run.task.sidecar else ""
 
 

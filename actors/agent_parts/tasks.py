@@ -5,7 +5,8 @@ Source: Mesos src/slave/slave.cpp `runTask`; src/launcher/executor.cpp.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from typing import Protocol
 
 from msgspec.structs import replace
 
@@ -17,6 +18,7 @@ from ...protocol.messages.containers import (
     ContainerStarted,
     ForgetContainer,
     KillContainer,
+    LaunchContainer,
 )
 from ...protocol.messages.executors import KillExecutorTask
 from ...protocol.messages.values import NO_LIMITS, CheckState, Task
@@ -62,8 +64,18 @@ MAX_TASK_BYTES = 512 << 20
 """Limit on `Workload.task_bytes`. A task is kept until its end is acknowledged, which a framework may never do."""
 
 
+class Configures(Protocol):
+    """What `Tasks` needs of configuration.py."""
+
+    def hold(self, ctx: Context, run: TaskRun, launch: LaunchContainer, group: Sequence[Task]) -> None: ...
+    def resume(self, ctx: Context, run: TaskRun) -> None: ...
+    def on_ended(self, ctx: Context, run: TaskRun, has_finished: bool) -> None: ...
+
+
 class Tasks:
     """The tasks of this agent."""
+
+    configuration: Configures
 
     def __init__(
         self,
@@ -204,7 +216,7 @@ class Tasks:
         launch = command_container(framework_id, task, command, name, agent_id)
         if self._resources.volumes:
             launch = self._resources.bind(launch)
-        if task.group or command.uris or command.container:
+        if task.group or command.uris or command.container or command.templates:
             launch = replace(launch, group_container=run.group_container, principal=framework.info.principal)
         if (endpoint := self._settings.http_endpoint) and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, endpoint, task.task_id, role, task.kill_grace_ms)
@@ -213,7 +225,10 @@ class Tasks:
             launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
             launch = replace(launch, principal=owner)
             launch = with_access(launch, self._workload.access, owner, order.secrets)
-        (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
+        if command.expands or command.templates or (task.group and any(one.init for one in order.tasks)):
+            self.configuration.hold(ctx, run, launch, order.tasks if task.group else ())
+        else:
+            (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
 
     def _add_to_executor(
         self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task
@@ -338,9 +353,11 @@ class Tasks:
         """Persist the task's end, then let the containerizer delete its own record of it."""
         if run.stream.sidecar_failure and outcome.state is TaskState.KILLED:
             text = run.stream.sidecar_failure
-            outcome = TaskOutcome(TaskState.FAILED, Reason.COMMAND_FAILED, text, statistics=outcome.statistics)
+            reason = Reason.COMMAND_FAILED if run.pid else Reason.CONTAINER_LAUNCH_FAILED
+            outcome = TaskOutcome(TaskState.FAILED, reason, text, statistics=outcome.statistics)
         self._reports.end(ctx, run, outcome)
         self._reports.forget_container(ctx, run)
+        self.configuration.on_ended(ctx, run, outcome.state is TaskState.FINISHED)
         if run.task.group:
             has_failed = outcome.state is not TaskState.FINISHED
             self.kills.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))

@@ -2,7 +2,12 @@
 
 from __future__ import annotations
 
+from itertools import islice
+
+import msgspec
+
 from ...protocol.ids import Address, FrameworkId, OperationId
+from ...protocol.messages.agents import AskEndpoints, ServiceEndpoints
 from ...protocol.messages.clients import Instruct, Query, SetRoleWeight
 from ...protocol.messages.containers import ReportCondition
 from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
@@ -14,11 +19,11 @@ from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..conditions import Conditions
 from ..sharing.principal_limits import frameworks_of_team
-from .inspection import explanations, queries
+from .inspection import endpoints, explanations, queries
 from .membership.agent_failures import AgentFailures
 from .offers import Offers
 from .registry_client import Operation, RegistryClient, request_of
-from .tables.entries import FrameworkEntry
+from .tables.entries import AgentEntry, FrameworkEntry
 from .tables.term_tables import TermPart, TermTables
 
 MAX_INSTRUCTIONS = 1_000
@@ -145,6 +150,16 @@ class Operators(TermPart):
             self.replies.refuse(ctx, sender, message, "invalid", result)
         else:
             ctx.send(sender, result)
+
+    @handles(AskEndpoints, sender=Sender.AGENT)
+    def on_ask_endpoints(self, ctx: Context, agent: AgentEntry, message: AskEndpoints) -> None:
+        """Answer with the rights of the framework's owner, and only to an agent that runs something of it."""
+        framework = self.cluster.frameworks.get(message.framework_id)
+        if framework is not None and any(name == message.framework_id for name, _ in agent.used):
+            viewer, match = Viewer(self.cluster, framework.info.principal), {"service": message.service}
+            found = endpoints.candidates(viewer, self.cluster, self.term.number, match, (-1, -1), ctx.now_us)
+            rows = list(islice((build() for _, build, _ in found if build is not None), endpoints.MAX_FOR_AGENTS))
+            ctx.send(agent.address, ServiceEndpoints(message.framework_id, message.service, msgspec.json.encode(rows)))
 
     @handles(ReportCondition, sender=Sender.PORT)
     def on_report_condition(self, ctx: Context, _sender: Address, message: ReportCondition) -> None:

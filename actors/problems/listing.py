@@ -15,6 +15,7 @@ from ...protocol.messages.clients import Needs
 from ...protocol.messages.jobs import Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
+from ...protocol.task_state import NEVER_RAN
 from ..actor import SECOND_US
 from ..conditions import lasting
 from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place, status_row
@@ -371,7 +372,10 @@ def _failed_check(framework: FrameworkEntry, task_id: str) -> str:
 
 
 def _refusal(framework: FrameworkEntry, task_id: str) -> str:
-    """Why the master refused to launch this task, which then has no output; empty if it did not."""
+    """Why this task could not be launched, so that it has no output; empty if it was."""
+    ended = next((task for task in reversed(framework.completed) if task.task_id == task_id), None)
+    if ended is not None and ended.history[-1][2] in NEVER_RAN:
+        return quoted(ended.history[-1][3])
     return next((quoted(text) for _, _, refused, text in reversed(framework.refusals) if refused == task_id), "")
 
 

@@ -26,6 +26,7 @@ from ...isolation.launcher.container import running_in
 from ...isolation.launcher.process_tree import boot_id
 from ...isolation.output.watch import BoundedOutput, OutputWatch
 from ...isolation.pipeline.fetch import Downloads, Hidden, Sources
+from ...isolation.pipeline.template_port import TemplatesPort
 from ...isolation.privacy.secret_files import PrivacyCleanup
 from ...isolation.sandbox import FileSandbox
 from ...isolation.selection import Choice, choose, unenforced
@@ -159,6 +160,7 @@ class AgentAssembly:
         runtime.add_port("volumes", VolumesPort(work_dir))
         checks = checks_port(work_dir, has_cgroups=choice.name == "cgroups")
         runtime.add_port("checks", checks)
+        runtime.add_port("templates", TemplatesPort(work_dir))
 
         lacking = unenforced(work_dir, detected.resources, choice.name, config.containerizers)
 

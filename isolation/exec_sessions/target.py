@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import SpawnExec
@@ -22,6 +24,7 @@ from ..launcher.process_tree import children_of, marker_of, stat_of
 from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of
 from ..pipeline.paths import directory_name, sandbox_of
 from ..pipeline.records import ExecContext, ExecContexts
+from ..privacy.secret_files import SecretFiles
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}
 """Kinds of namespaces that have another name in /proc."""
@@ -124,9 +127,11 @@ class Targets:
         if spawn.nested_id:
             sandbox = f"{sandbox}/containers/{directory_name('container_id', spawn.nested_id)}"
         owner = None if "user" in context.confine else owner_of(command.user)
+        names = {use.name for use in command.secret_uses if use.variable}
+        secrets = SecretFiles(self._work_dir).read(spawn.launch.container_id, names) if names else ()
         return {
             "argv": argv_of(command),
-            "env": environment_of(spawn.launch, sandbox, context.env, context.defaults),
+            "env": environment_of(replace(spawn.launch, secrets=secrets), sandbox, context.env, context.defaults),
             "cwd": context.confine.get("cwd") or directory_of(command, sandbox) or sandbox,
             "nested_sandbox": sandbox if spawn.nested_id else "",
             "cgroup": target.cgroup and f"{target.cgroup}/cgroup.procs",

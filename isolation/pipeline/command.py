@@ -130,8 +130,9 @@ def _can_be_set(variables: Mapping[str, str]) -> bool:
 
 
 def secret_variables(launch: LaunchContainer) -> dict[str, str]:
-    """The variables that hold secrets. Raises CommandError for a secret that is not text."""
-    values = {one.name: one.data for one in launch.secrets}
+    """The variables that hold secrets, without the newline that `echo` and editors add. Raises CommandError for a
+    secret that is not text."""
+    values = {one.name: one.data.removesuffix(b"\n") for one in launch.secrets}
     try:
         return {use.variable: values[use.name].decode() for use in launch.command.secret_uses if use.variable}
     except KeyError as error:

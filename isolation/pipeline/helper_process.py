@@ -52,8 +52,8 @@ def run_in_helper(
 
     Raises FetchError, OSError if the process cannot start, and any error from reading `source`.
     """
-    # Locate the packages without importing them: most agents never need the last one.
-    specs = [importlib.util.find_spec(name) for name in ("mesos_actor", "msgspec", "zstandard")]
+    # Locate the packages without importing them: most agents never need the last three.
+    specs = [importlib.util.find_spec(name) for name in ("mesos_actor", "msgspec", "zstandard", "jinja2", "markupsafe")]
     paths = dict.fromkeys(str(Path(spec.origin).parents[1]) for spec in specs if spec is not None and spec.origin)
     process = subprocess.Popen(
         [sys.executable, "-I", "-S", "-X", "utf8", "-c", f"import sys; sys.path += {list(paths)!r}; {program}"],
@@ -117,11 +117,16 @@ def order_of() -> Any:
     return json.loads(os.environ["ORDER"])
 
 
-def answer(work: Callable[[IO[bytes]], Any], max_memory_bytes: int, user: tuple[int, int, list[int]] | None) -> None:
+def answer(
+    work: Callable[[IO[bytes]], Any],
+    max_memory_bytes: int,
+    user: tuple[int, int, list[int]] | None,
+    niceness: int = NICENESS,
+) -> None:
     """Confine this process, call `work` with standard input, and reply with its result. `user` is the (uid, gid,
     groups) to switch to. Import all needed modules first, because that user may be unable to read them."""
     "".encode("cp437")  # preload the codec for zip file names
-    os.nice(NICENESS)
+    os.nice(niceness)
     for kind, most in (
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_DATA, max_memory_bytes),

@@ -31,6 +31,9 @@ def make_group_volumes(launch: LaunchContainer, sandbox: str) -> None:
     """Create the missing directories, and the links in `sandbox`. Raises InvalidInput or OSError."""
     for volume in launch.command.group_volumes:
         source = source_of(volume, launch, sandbox)
+        with contextlib.suppress(FileExistsError):  # an init step comes before the first task
+            source.parent.mkdir(0o700)
+            os.chown(source.parent, *sandbox_owner(sandbox) or (-1, -1))
         with contextlib.suppress(FileExistsError), contextlib.ExitStack() as stack:
             stack.callback(os.close, first := os.open(source.parent, _DIRECTORY))
             os.mkdir(source.name, dir_fd=first)

@@ -19,13 +19,13 @@ from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, Principal
-from ...protocol.messages.access import SecretValue
+from ...protocol.messages.access import MAX_SECRET_BYTES, SecretValue
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
 from ..containerizer import Containerizer
-from ..inside import remove_all
+from ..inside import closed_after, open_inside, remove_all
 from ..pipeline.fetch import MEMORY_DIRECTORY
 from ..pipeline.paths import directory_name
 from ..pipeline.records import ExecContexts
@@ -83,6 +83,17 @@ class SecretFiles:
             path.write_bytes(secret.data)
             path.chmod(0o444)
         return inner
+
+    def read(self, container_id: ContainerId, names: Iterable[str]) -> tuple[SecretValue, ...]:
+        """Return secrets of a container. Its user may have replaced the files, so only its own are read."""
+        found = []
+        with closed_after(os.open(self.directory() / directory_name("container_id", container_id), os.O_PATH)) as own:
+            for name in names:
+                with os.fdopen(open_inside(own, name, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+                    if os.fstat(file.fileno()).st_uid != os.fstat(own).st_uid:
+                        raise PermissionError(f"the file of the secret {name!r} is not the task's")
+                    found.append(SecretValue(name, file.read(MAX_SECRET_BYTES) or b""))
+        return tuple(found)
 
     def remove(self, container_id: ContainerId) -> None:
         """Remove a container's secrets, if it has any."""

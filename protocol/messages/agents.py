@@ -258,3 +258,20 @@ class OpenTunnel(Message, frozen=True):
 
     token: Annotated[str, Meta(max_length=32)]
     port: int
+
+
+class AskEndpoints(Message, frozen=True):
+    """Agent: asks for a service's endpoints, as the owner of a framework with a task on this agent may see them.
+    Answer: ServiceEndpoints."""
+
+    framework_id: Id[FrameworkId]
+    service: Id[str]
+
+
+class ServiceEndpoints(Message, frozen=True):
+    """The leader's answer to AskEndpoints."""
+
+    framework_id: Id[FrameworkId]
+    service: Id[str]
+    rows: Data
+    """The rows of the query `endpoints`, as a JSON list."""

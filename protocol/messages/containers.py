@@ -399,3 +399,24 @@ class SandboxSizes(Message, frozen=True):
     """The disk usage of the requested sandboxes. Those that no longer exist are omitted."""
 
     sizes: tuple[SandboxSize, ...]
+
+
+# -- between an agent and the port `templates` ----------------------------------------------------------------------
+
+
+class RenderTemplates(Message, frozen=True):
+    """Tells the port to render the templates of a command. Answer: TemplatesRendered."""
+
+    launch: LaunchContainer
+    facts: bytes
+    """What the templates see, as a JSON object."""
+    is_running: bool = False
+    """Also replace the files in the sandbox whose text has changed, unless their template has `restarts`."""
+
+
+class TemplatesRendered(Message, frozen=True):
+    """The text of each template, or an `error`."""
+
+    container_id: ContainerId
+    texts: tuple[str, ...] = ()
+    error: str = ""

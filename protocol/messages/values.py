@@ -5,6 +5,7 @@ Names and meanings follow Mesos' include/mesos/v1/mesos.proto unless noted. A na
 
 from __future__ import annotations
 
+import hashlib
 from typing import Literal
 
 import msgspec
@@ -275,6 +276,25 @@ class OutputFile(Value, frozen=True):
     """The name of an empty file that is created in the marker if the output is redirected."""
 
 
+class Template(Value, frozen=True):
+    """A file in the sandbox that is rendered before the task starts, and again when the services that it names change.
+    (Nomad: template)"""
+
+    path: Id[str]
+    text: Text
+    """In Jinja's syntax; see docs/work/configuration.md."""
+    signal: int = 0
+    """What the command gets after the file has changed; 0: nothing."""
+    restarts: bool = False
+    """True: the file stays as it is, and the agent reports `Status.outdated`."""
+    sha256: Id[str] = ""
+    """Set by the agent: the digest of the file."""
+
+    def with_digest_of(self, rendered: str) -> Template:
+        """Return the template whose file has the text `rendered`."""
+        return msgspec.structs.replace(self, sha256=hashlib.sha256(rendered.encode()).hexdigest())
+
+
 class Command(Value, frozen=True):
     """What to execute: an argument vector, or one string for `/bin/sh -c` when `shell` was asked for."""
 
@@ -313,6 +333,12 @@ class Command(Value, frozen=True):
     stop_signal: Id[str] | None = None
     """The signal, such as `QUIT`, that a kill sends to the main process and to the commands of a shell. Empty: the
     image's, or TERM. None: TERM to all processes, as in Mesos, unless the image has a stop signal."""
+    expands: bool = False
+    """The agent replaces variables such as `{{ host.ip }}` in `argv`, `env` and the commands of the task's checks. Like
+    `templates`, only for a command task."""
+    templates: Few[Template] = ()
+    given_endpoints: Few[tuple[Id[str], Text]] = ()
+    """Set by the agent: each service that the variables have named, with the host and ports that they got."""
 
     @property
     def image(self) -> str:
@@ -442,6 +468,9 @@ class Task(Value, frozen=True):
     queued: bool = False
     """Run after the previous task of its Launch has finished, on that task's resources; DROPPED if that takes more than
     a second. See `Offer.max_queued`. (Mesos: none)"""
+    init: bool = False
+    """The sidecar is an init step: the steps of a group run in order, and its other tasks start when the last has
+    finished. (Kubernetes: initContainers)"""
 
     @property
     def has_checks(self) -> bool:
@@ -578,6 +607,8 @@ class Status(Value, frozen=True):
     """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
     group_executor: Id[ExecutorId] = ExecutorId("")
     """As in Task; set by the agent."""
+    outdated: bool = False
+    """With RUNNING: the endpoints in the task's variables or templates have changed, so it should be replaced."""
 
     @property
     def is_preempted(self) -> bool:

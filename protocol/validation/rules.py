@@ -52,6 +52,7 @@ from .network import MAX_PORT, MAX_PORTS, published_error
 from .output_limit import output_error
 from .rlimits import rlimits_error
 from .secrets import secret_uses_error, secrets_error
+from .templates import templates_error
 from .uris import uri_error
 
 MAX_DEMAND_PARTS = 10_000
@@ -254,6 +255,8 @@ def command_error(command: Command, whose: str) -> str | None:
         problem := secrets_error(command.secrets) or secret_uses_error(command)
     ):
         return f"{whose} has invalid 'secrets': {problem}"
+    if command.templates and (problem := templates_error(command.templates)):
+        return f"{whose} has an invalid template: {problem}"
     if problem := _cwd_error(command.cwd):
         return f"{whose} has an invalid working directory: {problem}"
     if len(command.uris) > MAX_URIS:

@@ -27,6 +27,8 @@ def group_error(
         return TOO_LARGE
     if all(task.sidecar for task in tasks):
         return "All tasks of the group have 'sidecar' set; add the task that they serve"
+    if any(task.init and not task.sidecar for task in tasks):
+        return "An init step serves the other tasks of its group; set 'sidecar' too"
     if any(task.queued for task in tasks):
         return "The tasks of a group start together; unset 'queued'"
     seen = set()

@@ -16,8 +16,9 @@ from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronSpec
 from mesos_actor.features.jobs.specs.fields import MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, ServiceSpec, TaskSpec, UpdateSpec
-from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, SidecarSpec
+from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
 from mesos_actor.features.jobs.specs.tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
+from mesos_actor.features.jobs.specs.templates import TemplateTable
 from mesos_actor.protocol.priorities import MAX_PRIORITY
 from mesos_actor.protocol.validation.limit_text import NAMES as LIMIT_NAMES
 
@@ -30,6 +31,8 @@ TABLES: dict[Struct, str] = {
     CronSpec: "cron",
     TaskSpec: "task",
     SidecarSpec: "sidecar",
+    InitSpec: "init",
+    TemplateTable: "template",
     UpdateSpec: "update",
     VolumeTable: "volume",
     ContainerTable: "container",
@@ -86,6 +89,15 @@ EXAMPLES = {
     "rlimits": '{nofile = "1024:4096"}',
     "output": '"100M:3"',
     "env": '{MODE = "fast"}',
+    "env_file": '"app.env"',
+    "secret_env": '{PGPASSWORD = "db-password"}',
+    "template": '[{path = "id", text = "{{ copy }}"}]',
+    "template.path": '"nginx.conf"',
+    "text": '"listen {{ port.0 }};"',
+    "source": '"nginx.conf.j2"',
+    "on_change": '"HUP"',
+    "init": '[{name = "migrate", shell = "./migrate"}]',
+    "init.name": '"migrate"',
     "secrets": '["db-password"]',
     "uris": '["/srv/model.bin"]',
     "cwd": '"/srv/app"',
@@ -285,7 +297,7 @@ def page() -> str:
         return [f"## {title}", "", how, "", f"```toml\n{FILES[kind]}\n```", ""]
 
     shared = "the [keys of every task](#keys-of-every-task)"
-    not_for_sidecars = ", ".join(f"`{name}`" for name in (*OF_THE_MAIN_TASK, "sidecar"))
+    not_for_sidecars = ", ".join(f"`{name}`" for name in (*OF_THE_MAIN_TASK, "sidecar", "init"))
     lines = [NOTE, INTRODUCTION]
     lines += [
         *job("Batches", BatchSpec, "A batch runs its tasks to their end: `mesos-actor submit FILE`."),
@@ -326,7 +338,8 @@ def page() -> str:
         "",
         f"Each `[[task.sidecar]]`, or `[[sidecar]]` in a service, has these keys, and {shared}",
     ]
-    lines += [f"except {not_for_sidecars}.", "", *_keys(SidecarSpec, GroupShape), UNITS]
+    lines += [f"except {not_for_sidecars}.", "", *_keys(SidecarSpec, GroupShape)]
+    lines += ["### init", "", *_keys(InitSpec), "### template", "", *_keys(TemplateTable), UNITS]
     return "\n".join(lines)
 
 

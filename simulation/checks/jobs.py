@@ -138,6 +138,26 @@ class SignalledAfterTheDelay(ClusterInvariant):
             self.fail(f"{run.task.task_id} is signalled {early_us} us before the end of its shutdown delay")
 
 
+class InitStepsComeFirst(ClusterInvariant):
+    """A task of a group is launched only when the init steps before it have finished."""
+
+    name = "init-steps-come-first"
+    looks_at = (LaunchContainer,)
+
+    def look(self, event: Event) -> None:
+        message, agent = event.message, self.agent_on(event.host)
+        if not isinstance(message, LaunchContainer) or not message.group_container or agent is None or not agent.up:
+            return
+        run = agent.actor.workload.containers.get(message.container_id)
+        if not isinstance(run, TaskRun):
+            return
+        for other in agent.actor.workload.frameworks[run.framework_id].groups.get(run.task.group, {}).values():
+            if other is run and run.task.init:
+                break
+            if other.task.init and other.stream.state is not TaskState.FINISHED:
+                self.fail(f"{run.task.task_id} is launched while {other.task.task_id} is {other.stream.state.value}")
+
+
 class CopiesKeepTheirDistance(ClusterInvariant):
     """No attribute value has more copies of a service's current version than UNIQUE or MAX_PER allows. The check uses
     its own record of the agents, which outlives the scheduler."""

@@ -20,7 +20,7 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.operations import VolumeDirectory
 from ...protocol.messages.records import Location
 from ...protocol.messages.values import Task
-from ..world.agent_ports import FakeDisk, FakeExec, FakeProber, FakeVolumes, Probes, passes_by_default
+from ..world.agent_ports import FakeDisk, FakeExec, FakeProber, FakeTemplates, FakeVolumes, Probes, passes_by_default
 from ..world.containers import FakeContainerizer, FakeSandbox, Fate, Run, Survivors
 from ..world.faults import ISOLATION
 from ..world.host import Host
@@ -115,6 +115,9 @@ class SimAgent:
         self.volumes: dict[VolumeDirectory, int] = {}
         """The directories of persistent volumes, with the bytes in each."""
         self.host.add_port("volumes", lambda: FakeVolumes(self.volumes))
+        self.rendered: dict[ContainerId, tuple[str, ...]] = {}
+        """The latest texts of each container's templates."""
+        self.host.add_port("templates", lambda: FakeTemplates(self.rendered))
         self.probes: Probes = passes_by_default
         """Decides the results of checks. A test may replace it at any time."""
         self.host.add_port("checks", lambda: ChecksPort(lambda order: FakeProber(order, lambda one: self.probes(one))))

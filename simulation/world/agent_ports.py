@@ -1,5 +1,5 @@
-"""An agent's simulated ports `disk`, `volumes`, `checks` and `exec`. Free space depends on the fault plan and on what
-containers have written; the directories of volumes survive every crash."""
+"""An agent's simulated ports `disk`, `volumes`, `checks`, `templates` and `exec`. Free space depends on the fault
+plan and on what containers have written; the directories of volumes survive every crash."""
 
 from __future__ import annotations
 
@@ -9,10 +9,19 @@ import msgspec
 
 from ...isolation.checks.port import Probe
 from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
+from ...isolation.pipeline.helper_process import FetchError
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.checks import StartCheck
-from ...protocol.messages.containers import DiskSpace, LookAtDisk, MeasureSandboxes, SandboxSize, SandboxSizes
+from ...protocol.messages.containers import (
+    DiskSpace,
+    LookAtDisk,
+    MeasureSandboxes,
+    RenderTemplates,
+    SandboxSize,
+    SandboxSizes,
+    TemplatesRendered,
+)
 from ...protocol.messages.exec_sessions import (
     CloseExec,
     ControlExec,
@@ -139,6 +148,26 @@ class FakeVolumes(AnsweringPort):
             elif message.action == "delete":
                 self._directories.pop(message.directory, None)
             yield VolumeTended(message, used_bytes=self._directories.get(message.directory, 0))
+
+
+class FakeTemplates(AnsweringPort):
+    """Renders in this process. `files` gets the latest texts of each container."""
+
+    def __init__(self, files: dict[ContainerId, tuple[str, ...]]) -> None:
+        self._files = files
+
+    def answers(self, message: Message) -> Iterator[Message]:
+        from ...isolation.pipeline.template_process import render
+
+        if isinstance(message, RenderTemplates):
+            name, templates = message.launch.container_id, message.launch.command.templates
+            try:
+                texts = render([(one.path, one.text) for one in templates], msgspec.json.decode(message.facts))
+            except FetchError as error:
+                yield TemplatesRendered(name, error=f"template: {error}")
+            else:
+                self._files[name] = tuple(texts)
+                yield TemplatesRendered(name, tuple(texts))
 
 
 class FakeDisk:

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from tests.job_files import as_read
 from tests.structure.sources import ROOT
 
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
@@ -82,4 +83,4 @@ def test_the_job_files_are_valid() -> None:
 
     assert len(files) >= 10
     for data in files:
-        (cron_spec if "schedule" in data else batch_spec if "task" in data else service_spec)(data)
+        (cron_spec if "schedule" in data else batch_spec if "task" in data else service_spec)(as_read(data))

@@ -21,6 +21,7 @@ CALLERS = {
     "launcher/output_files.py": {"open_inside"},
     "confinement/entry.py": {"open_inside"},  # the working directory
     "privacy/hiding.py": {"make_inside", "open_inside"},  # the temporary directories in a sandbox
+    "privacy/secret_files.py": {"open_inside"},  # the secrets of an exec session's variables
     "pipeline/volumes.py": {"open_inside"},
     "disk/isolator.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
@@ -70,6 +71,7 @@ JOINS = {
     "launcher/output_files.redirect": "only the text of a notice",
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",
     "privacy/secret_files.write_for_engine": "a `directory_name`, in a directory that only the agent can write",
+    "privacy/secret_files.read": "a `directory_name` in the agent's own directory",
     "privacy/plan.secret_mounts": "a validated name of a secret, and a target within the container's root",
     "privacy/secret_files.remove": "a `directory_name` in the agent's own directory; `remove_all` follows no link",
     "exec_sessions/target.open_network": "a number in /proc",

@@ -29,6 +29,8 @@ from ..tables.entries import FrameworkEntry, TaskEntry
 ALL = "all"
 MAX_PORTS = 100
 """Limit on the ports that are listed for a task without discovery metadata."""
+MAX_FOR_AGENTS = 2_001
+"""The rows that an agent gets for its tasks' variables and templates."""
 MAX_ENDING_CHARS = 1 + 2 * MAX_ROLE_CHARS
 """A dot and the longest `dns_name` of a role or a framework. Lower case can double a name's length."""
 AT_ONCE_US = 60_000_000

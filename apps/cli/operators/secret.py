@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 
+from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role
 from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
 from ....runtime.connection import Connection, new_id
@@ -37,10 +38,44 @@ def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUST
     print(f"secret {name} of role {role}: set; running tasks keep their old value")
 
 
-def remove(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUSTER) -> None:
-    """Delete a secret. Running tasks keep their copies."""
+def remove(
+    name: Name,
+    role: OfRole = "*",
+    force: Annotated[bool, typer.Option("--force", help="Also if a job names it.")] = False,
+    cluster: SecureConnection = CLUSTER,
+) -> None:
+    """Delete a secret, unless a job names it. Running tasks keep their copies."""
+    if not force and (users := _users_of(cluster, name, role)):
+        fail(
+            f"secret {name} of role {role} is used by {', '.join(users)}, whose tasks could no longer start; "
+            "change or remove that first, or add --force"
+        )
     cluster.order(RemoveSecret(new_id(), Role(role), name))
     print(f"secret {name} of role {role}: removed")
+
+
+def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
+    """The jobs whose tasks get this secret: those of its role, and of roles below that have none of its name."""
+    from ....features.jobs.specs.definition import secrets_of
+    from ..submission import jobs
+
+    holders = [row["role"] for row in cluster.query("secrets") if row["name"] == name]
+    users = []
+    for row in cluster.query("frameworks"):
+        kind = row.get("job", {}).get("kind")
+        above = (one for one in holders if f"{row['roles'][0]}/".startswith(f"{one}/"))
+        if (
+            kind in ("batch", "service", "cron")
+            and row["state"] != "removed"
+            and max(above, key=len, default="") == role
+        ):
+            try:
+                shown = {} if kind == "batch" else jobs.describe(cluster, [row])[0]
+                if name in secrets_of(kind, shown.get("spec") or jobs.read(cluster, row["framework_id"])[0].spec):
+                    users.append(f"the {kind} job {row['name']}")
+            except InvalidInput:
+                users.append(f"perhaps the {kind} job {row['name']} (you may not read it)")
+    return users
 
 
 @listing
@@ -50,4 +85,4 @@ def list_secrets(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None
     print_rows(cluster.query("secrets"), SECRETS, as_json, "there are no secrets")
 
 
-secret = Group("Store secrets that tasks get as files in memory.", set_secret, remove, list_secrets)
+secret = Group("Store secrets that tasks get as files or variables.", set_secret, remove, list_secrets)

@@ -226,7 +226,9 @@ def run_attended(spec: BatchSpec, cluster: Connection, failover_timeout_s: float
     log = Log(level="error")
     watchdog = Watchdog(cluster, log)
     batch.failover_timeout_s, batch.tell_id = failover_timeout_s, watchdog.guard_framework
-    if text := advice.obstacle(cluster, spec.role, [replace(batch.spec, secrets=())]):  # a launch names a missing one
+    if text := advice.obstacle(
+        cluster, spec.role, [replace(batch.spec, secrets=(), secret_env={})]
+    ):  # a launch names a missing one
         batch.wait_because(text)
     if batch.count > 1:
         if own_input.waits():

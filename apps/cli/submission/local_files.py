@@ -24,6 +24,7 @@ from typing import Any
 from ....features.jobs.specs.fields import check_text
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
+from .configuration import with_configuration
 
 
 def with_local_files(spec: Any, where: str = "") -> Any:
@@ -32,8 +33,11 @@ def with_local_files(spec: Any, where: str = "") -> Any:
     its text begins with the whole key."""
     if not isinstance(spec, Mapping):
         return spec
-    done = dict(spec)
-    for key in ("task", "sidecar"):
+    try:
+        done = with_configuration(dict(spec))
+    except InvalidInput as error:
+        raise InvalidInput(f"{where[1:]}{error}") from None
+    for key in ("task", "init", "sidecar"):
         if isinstance(tables := done.get(key), list):
             done[key] = [
                 with_local_files(table, where and f"{where}{key}[{number}].") for number, table in enumerate(tables)

@@ -150,7 +150,7 @@ class Group:
         #: How it ended: `finished`, `failed` or `skipped`; empty before.
         self.result = ""
         #: None if its tasks are never queued: their number or their places matter, or they listen on ports.
-        is_bound = spec.gang or spec.max_running or spec.sidecar or spec.ports or self.placement.relations
+        is_bound = spec.gang or spec.max_running or spec.members() or spec.ports or self.placement.relations
         self.queues = None if is_bound or spec.fixed_ports() else QueueSizer()
 
     @property

@@ -25,7 +25,7 @@ from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Offer, Status, Task
-from ....protocol.task_state import Source, TaskState, must_be_killed
+from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ..placement import HostPorts, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, Sites, has_zone
 from ..specs.jobs import ServiceSpec, service_spec
@@ -181,7 +181,7 @@ class Service(Framework):
         self.declared: list[tuple[int, int]] | None = None
         #: The deadline of the wake-up timer; 0 if it is not set.
         self.wake_us = 0
-        #: Why the master refused the latest launch; empty after any other update.
+        #: Why the latest task could not be started; empty after any other update.
         self.refusal = ""
         self.sites = Sites({})
         self.host_ports = HostPorts()
@@ -252,17 +252,27 @@ class Service(Framework):
 
     def on_update(self, status: Status) -> None:
         self.host_ports.note(status, self.now_s)
+        if status.outdated:
+            self._replace_outdated(status)
         if is_sidecar(status.task_id):
             return
         known = self.state.note(status, self._now_us())
         self._keep()
         if known:
-            self.refusal = status.message if status.source is Source.MASTER and status.state is TaskState.ERROR else ""
+            self.refusal = status.message if status.state is TaskState.ERROR or status.reason in NEVER_RAN else ""
             self.on_progress(status)
         elif status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
         # Scanning thousands of copies is slow, so it is not done for each update.
         self._wake_by(self._now_us() + (TOGETHER_US if is_over(status) else self.state.healthy_us))
+
+    def _replace_outdated(self, status: Status) -> None:
+        """Restart the service, unless an update is under way. The agent repeats its report."""
+        is_current = status.task_id.partition(":")[0] in self.state.by_task
+        if is_current and not self.state.removing and not self.state.progress(self._now_us())["behind"]:
+            self.state.restart()
+            self.declared = None
+            self._wake_by(self._now_us())
 
     def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
         self.state.draining = {offer.agent_id: offer.overdue for offer in offers if offer.draining}

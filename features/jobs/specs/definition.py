@@ -20,6 +20,14 @@ def definition_text(kind: str, spec: Any) -> str:
     return msgspec.toml.encode(_written(parsed)).decode()
 
 
+def secrets_of(kind: str, spec: Any) -> set[str]:
+    """Return the secrets that a job of this kind and spec names. Raises InvalidInput."""
+    if kind == "service":
+        return set(service_spec(spec).secret_names())
+    batch = batch_spec(cron_spec(spec).batch({}) if kind == "cron" else spec)
+    return {name for group in batch.task for name in group.secret_names()}
+
+
 def _written(value: Any) -> Any:
     if isinstance(value, msgspec.Struct):
         fields = sorted(msgspec.structs.fields(value), key=lambda field: field.name != "name")

@@ -23,6 +23,7 @@ from ....protocol.resources.text import shown
 from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
+from ....protocol.variables import ESCAPE
 from ..batch.output_names import DISCARD, OF_EACH_GROUP, is_shared, pattern_error
 from .conversion import convert
 from .dependencies import SAME_INDEX, Dependency, parse_dependency
@@ -39,6 +40,7 @@ from .fields import (
 )
 from .sidecars import GroupShape
 from .tables import VolumeTable
+from .templates import RESTART
 
 ITEM = "MESOS_ACTOR_ITEM"
 """The environment variable that holds an instance's item of `each`."""
@@ -101,8 +103,10 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             check_text(pattern := getattr(self, field), f"{where}.{field}")
             if pattern and (problem := pattern_error(pattern, self.instances)):
                 raise InvalidInput(f"{where}.{field}: {problem}")
-        if self.revocable and self.sidecar:
+        if self.revocable and self.members():
             raise InvalidInput(f"{where}.revocable: a task with sidecars cannot be revocable; leave out one of them")
+        if any(one.on_change == RESTART for shape in (self, *self.sidecar) for one in shape.template):
+            raise InvalidInput(f"{where}.template: only a service has on_change = '{RESTART}'; give a signal, or none")
         if self.gang:
             self._check_gang(where)
         elif self.start_timeout != TaskSpec(name="").start_timeout:
@@ -111,7 +115,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     def _check_gang(self, where: str) -> None:
         if not duration_ms(self.start_timeout, f"{where}.start_timeout"):
             raise InvalidInput(f"{where}.start_timeout: 0 is too short; write a time such as 5m")
-        if (tasks := self.instances * (1 + len(self.sidecar))) > MAX_GANG_TASKS:
+        if (tasks := self.instances * (1 + len(self.members()))) > MAX_GANG_TASKS:
             raise InvalidInput(f"{where}.instances: a gang has at most {MAX_GANG_TASKS} tasks, this one {tasks}")
         if self.max_running or self.max_failures or any(text.endswith(f":{SAME_INDEX}") for text in self.after):
             raise InvalidInput(
@@ -140,6 +144,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         if not self.each:
             return command
         item, argv = self.each[index], command.argv
+        item = item.replace("{{", ESCAPE) if command.expands else item
         if self.command:  # never in a shell line, where the item could be split into several words
             has_place = any("{}" in word for word in argv)
             argv = tuple(word.replace("{}", item) for word in argv) if has_place else (*argv, item)
@@ -369,6 +374,11 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             duration_ms(getattr(self, field), f"{where}.{field}")
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
+        if any(self.name in one.restarts_with() for one in (self, *self.sidecar)):
+            raise InvalidInput(
+                f"{where}: it would be restarted whenever its own copies change; name {self.name} only in a template "
+                "whose on_change is a signal or 'nothing'"
+            )
         check_range(self.min_instances or 0, 0, MAX_INSTANCES, f"{where}.min_instances")
         if self.volume is not None:
             self.volume.check(self.name, self.instances)

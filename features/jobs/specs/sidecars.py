@@ -9,6 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
+import msgspec
 from msgspec.structs import asdict, replace
 
 from ....actors.constraints import KEEPS_LIMITS, Constraint
@@ -20,8 +21,10 @@ from ....protocol.messages.values import Command, Launch, Task
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
-from .fields import Amount, Duration
+from .fields import Amount, Duration, Size
+from .tables import ContainerTable
 from .task_shape import Shape
+from .templates import NOTHING
 
 MAX_SIDECARS = 10
 MAX_GROUPS_PER_VERSION = 300
@@ -74,22 +77,84 @@ class TaskWithSidecars(Task, frozen=True):
     sidecars: tuple[Task, ...] = ()
 
 
+class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """One init step. It has the variables, secrets, files, user and container of its task."""
+
+    name: str
+    """Unique among the task's steps and sidecars. Its task id is `MAIN_TASK:NAME`."""
+    command: tuple[str, ...] = ()
+    """The program and its arguments. Give this or `shell`, or only an `image`."""
+    shell: str = ""
+    """A line that `/bin/sh -c` runs."""
+    image: str = ""
+    """Another image than the task's."""
+    env: dict[str, str] = {}
+    """Further environment variables."""
+    cpus: Amount = 0.1
+    """The cores that the step requests, in addition to the task's."""
+    mem: Size = 128
+    """The memory that the step requests, in addition to the task's."""
+    time_limit: Duration = 0
+    """A step that runs longer fails; 0: no limit."""
+
+    def as_sidecar(self, main: Shape) -> SidecarSpec:
+        """Return the step of `main`, with all that it inherits."""
+        container = main.container and replace(main.container, publish=())
+        if self.image:
+            container = replace(container or ContainerTable(), image=self.image)
+        if container is not None and (self.image or self.shell):
+            container = replace(container, entrypoint=None)
+        inherited = ("secrets", "uris", "files", "user", "disk", "group_volumes", "kill_grace")
+        return _InitStep(
+            name=self.name,
+            command=self.command,
+            shell=self.shell,
+            cpus=self.cpus,
+            mem=self.mem,
+            time_limit=self.time_limit,
+            env=main.env | self.env,
+            secret_env={name: secret for name, secret in main.secret_env.items() if name not in self.env},
+            template=tuple(replace(one, on_change=NOTHING) for one in main.template),
+            container=container,
+            cwd="" if self.image else main.cwd,
+            **{name: getattr(main, name) for name in inherited},
+        )
+
+
+class _InitStep(SidecarSpec, frozen=True, kw_only=True):
+    time_limit: Duration = 0
+
+    def task(self, main: Task, resources: Resources) -> Task:
+        limit_ms = duration_ms(self.time_limit, "time_limit")
+        return replace(SidecarSpec.task(self, main, resources), init=True, max_completion_ms=limit_ms)
+
+
 class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """A task that may have sidecars."""
 
     sidecar: tuple[SidecarSpec, ...] = ()
     """Up to 10 further commands that start and end with each task, on its host. If one fails, the task fails."""
+    init: tuple[InitSpec, ...] = ()
+    """Up to 10 commands that run in order before each task and its sidecars. If one fails, the task fails."""
+
+    def members(self) -> tuple[SidecarSpec, ...]:
+        """Return the other tasks of its group: the init steps, then the sidecars."""
+        return (*(one.as_sidecar(self) for one in self.init), *self.sidecar)
+
+    def secret_names(self) -> tuple[str, ...]:
+        """Return the secrets without which its group cannot start."""
+        return tuple(dict.fromkeys(name for one in (self, *self.members()) for name in one.to_command().secrets))
 
     def needs(self, role: str) -> Needs:
         """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""
         fixed = total(Resources.parse(f"ports:[{port}-{port}]") for port in set(self.fixed_ports()))
         constraints = tuple(map(str, self.parsed_constraints("task")))[:MAX_ASKED]
         resources = self.total_resources("task") + fixed
-        return Needs(Role(role), resources, constraints, self.picked_ports, self.secrets[:MAX_ASKED])
+        return Needs(Role(role), resources, constraints, self.picked_ports, self.secret_names()[:MAX_ASKED])
 
     def total_resources(self, where: str) -> Resources:
         """Return the resources of the task and its sidecars, without ports. Raises InvalidInput."""
-        return sum((one.resources(where) for one in self.sidecar), self.resources(where))
+        return sum((one.resources(where) for one in self.members()), self.resources(where))
 
     def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:
         own = Shape.parsed_constraints(self, where)
@@ -97,10 +162,10 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def with_sidecars(self, task: Task) -> Task:
         """Return `task` with its sidecars, which take their resources from those of `task`."""
-        if not self.sidecar:
+        if not (self.sidecar or self.init):
             return task
         rest, sidecars = task.resources, []
-        for one in self.sidecar:
+        for one in self.members():
             taken = rest.take(one.resources("sidecar"))
             assert taken is not None
             sidecars.append(one.task(task, taken))
@@ -111,20 +176,25 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def sample_sidecars(self) -> tuple[Task, ...]:
         """Return the sidecars of a task with sample ports, for comparisons and size estimates."""
         main = Task(TaskId(""), Resources(), self.sample_command())
-        return tuple(one.task(main, one.resources("sidecar")) for one in self.sidecar)
+        return tuple(one.task(main, one.resources("sidecar")) for one in self.members())
 
     def check(self, where: str) -> None:
         Shape.check(self, where)
-        if not self.sidecar:
+        if not (self.sidecar or self.init):
             if self.group_volumes:
                 raise InvalidInput(f"{where}.group_volumes: the task has no sidecar to share with; leave them out")
             return
         if len(self.sidecar) > MAX_SIDECARS:
             raise InvalidInput(f"{where}.sidecar: {len(self.sidecar)} sidecars; give at most {MAX_SIDECARS}")
+        if len(self.init) > MAX_SIDECARS:
+            raise InvalidInput(f"{where}.init: {len(self.init)} steps; give at most {MAX_SIDECARS}")
+        for number, step in enumerate(self.init):
+            duration_ms(step.time_limit, f"{where}.init[{number}].time_limit")
+            self._check_sidecar(step.as_sidecar(self), f"{where}.init[{number}]")
         for number, one in enumerate(self.sidecar):
             self._check_sidecar(one, f"{where}.sidecar[{number}]")
-        if problem := sharing_error([one.to_command() for one in (self, *self.sidecar)]):
-            raise InvalidInput(f"{where}.sidecar: {problem}")
+        if problem := sharing_error([one.to_command() for one in (self, *self.members())]):
+            raise InvalidInput(f"{where}.{'sidecar' if self.sidecar else 'init'}: {problem}")
 
     def check_ports(self, where: str) -> None:
         Shape.check_ports(self, where)
@@ -132,7 +202,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             replace(one, ports=self.ports).check_ports(f"{where}.sidecar[{number}]")
 
     def _check_sidecar(self, one: SidecarSpec, where: str) -> None:
-        if not re.fullmatch(SIDECAR_NAME, one.name) or sum(other.name == one.name for other in self.sidecar) > 1:
+        if not re.fullmatch(SIDECAR_NAME, one.name) or sum(other.name == one.name for other in self.members()) > 1:
             raise InvalidInput(
                 f"{where}.name: {shown(one.name)} must be unique, start with a letter, and have at most 64 letters, "
                 "digits, '_' and '-'"

@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
 
 from ....actors.constraints import KEEPS_LIMITS, MAX_CONSTRAINTS, Constraint, parse_constraint
+from ....protocol import variables
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
+from ....protocol.messages.bounds import MAX_NAME_CHARS
 from ....protocol.messages.values import (
     HEALTH,
     NO_LIMITS,
@@ -17,6 +19,7 @@ from ....protocol.messages.values import (
     Command,
     Discovery,
     NamedPort,
+    SecretUse,
     Task,
     TaskLimits,
     Uri,
@@ -34,6 +37,7 @@ from ..scoring import PACK, SPREAD
 from .fields import Amount, Duration, Size, check_range, check_text
 from .ports import MAX_COUNT, Port, Ports, count_error, parse_ports, port_variables
 from .tables import CheckTable, ContainerTable, HealthCheckTable, parse_group_volume
+from .templates import READ_BY_COMMANDS, TemplateTable
 
 
 class CarriedFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -81,7 +85,14 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     output: str = ""
     """How much of stdout and of stderr the host keeps, as `SIZE` or `SIZE:FILES`. By default the host decides."""
     env: dict[str, str] = {}
-    """Environment variables."""
+    """Environment variables. Like `command` and `shell`, they may have [variables](../work/configuration.md) such as
+    `{{ port.http }}`."""
+    env_file: str | tuple[str, ...] = ()
+    """Files of the submitting host with lines `NAME=value`. `env` overrides them."""
+    secret_env: dict[str, str] = {}
+    """Environment variables that hold secrets of the role, each with the name of its secret."""
+    template: tuple[TemplateTable, ...] = ()
+    """Files in the sandbox that are made from templates, with the endpoints of services."""
     secrets: tuple[str, ...] = ()
     """Names of secrets of the role (`mesos-actor secret set`). Each is the file `$MESOS_ACTOR_SECRETS/NAME`."""
     uris: tuple[str, ...] = ()
@@ -210,7 +221,10 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             env=self.env,
             uris=(*map(parse_uri, self.uris), *(file.to_uri() for file in self.files)),
             user=self.user,
-            secrets=self.secrets,
+            secrets=(*self.secrets, *sorted(set(self.secret_env.values()) - set(self.secrets))),
+            secret_uses=tuple(SecretUse(secret, variable) for variable, secret in sorted(self.secret_env.items())),
+            expands=any(variables.VARIABLE.search(text) for _, text in self._texts_with_variables()),
+            templates=tuple(one.to_template() for one in self.template),
             cwd=self.cwd,
             terminal=self.terminal,
             container=None if self.container is None else self.container.to_spec("container"),
@@ -219,6 +233,20 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             group_volumes=tuple(map(parse_group_volume, self.group_volumes)),
             stop_signal=self.stop_signal.upper().removeprefix("SIG"),
         )
+
+    def _texts_with_variables(self) -> Iterator[tuple[str, str]]:
+        """Yield each text in which variables are replaced, after its key."""
+        for key, table in (("", self), (f"{HEALTH}.", self.health_check), (f"{READINESS}.", self.readiness_check)):
+            if table is not None:
+                yield f"{key}shell", table.shell
+                yield from ((f"{key}command", word) for word in table.command)
+        yield from ((f"env.{name}", value) for name, value in self.env.items())
+
+    def restarts_with(self) -> set[str]:
+        """The services whose moves make its task outdated."""
+        named = (name for _, text in self._texts_with_variables() for name in variables.services_in_variables(text))
+        templates = tuple(one for one in self.to_command().templates if one.restarts)
+        return {*named, *variables.services_in_templates(Command((), templates=templates))}
 
     def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:
         """The spec's constraints and, if it has limits, the constraint that the agent enforces them."""
@@ -267,6 +295,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             )
         for text in self.group_volumes:
             parse_group_volume(text, f"{where}.group_volumes")
+        self._check_configuration(where)
         self._check_texts(where)
         self.checks(where)
         self.parsed_constraints(where)
@@ -283,6 +312,22 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                     f"{where}.{purpose}.port: {check.port} is not one of its `ports`, so another program on the host "
                     f'could answer; write ports = {{ http = {check.port} }}, and port = "http" in the check'
                 )
+
+    def _check_configuration(self, where: str) -> None:
+        if self.env_file:
+            raise InvalidInput(f"{where}.env_file: {READ_BY_COMMANDS} in `env`")
+        for number, one in enumerate(self.template):
+            one.check(f"{where}.template[{number}]")
+        for name, secret in self.secret_env.items():
+            check_text(name + secret, f"{where}.secret_env")
+            if name in self.env or len(name) > MAX_NAME_CHARS:
+                raise InvalidInput(f"{where}.secret_env: {shown(name)} is in `env` too, or too long; choose another")
+        facts = variables.facts_of(self.sample_command().env, "", "")
+        for key, text in self._texts_with_variables():
+            try:
+                variables.expand(text, facts)
+            except InvalidInput as error:
+                raise InvalidInput(f"{where}.{key}: {error}") from None
 
     def _check_texts(self, where: str) -> None:
         """Refuse texts that could not be sent, or with which no agent could start the task."""

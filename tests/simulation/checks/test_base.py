@@ -204,6 +204,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "sandboxes-are-private",
         "secrets-stay-secret",
         "signalled-after-the-delay",
+        "init-steps-come-first",
         "tasks-run-as-granted",
         "teams-see-only-their-own",
         "usage-is-counted-once",

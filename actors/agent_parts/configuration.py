@@ -1,0 +1,320 @@
+"""Holds a task's launch until its init steps have finished, the services that it names are known, and its templates are
+rendered. Then keeps the files of its templates up to date, and reports when the task must be replaced.
+
+A held launch is only in memory: a restarted agent drops the task like any other that has not started. The task is
+persisted again with its variables replaced, and with the digests and endpoints that it was given. So exec sessions and
+checks see the same values, and a restarted agent notices exactly the changes that it has missed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from ...protocol import variables
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, host_of, local
+from ...protocol.messages.agents import AskEndpoints, ServiceEndpoints
+from ...protocol.messages.containers import ContainerFailed, LaunchContainer, RenderTemplates, TemplatesRendered
+from ...protocol.messages.exec_sessions import ExecResult
+from ...protocol.messages.values import Command, Task, Uri
+from ...protocol.senders import Sender
+from ...protocol.task_state import TaskState
+from ...protocol.validation.rules import command_error
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..endpoint_list import Endpoint, EndpointList
+from .exec_sessions import ExecSessions
+from .launches import CONTAINERIZER
+from .registration import Registration
+from .status_updates import StatusUpdates
+from .tasks import Tasks
+from .workload import TaskRun, Workload
+
+TEMPLATES = local("templates")
+POLL_TIMER = "endpoints"
+POLL_US = SECOND_US // 2
+"""Well below a service's shutdown delay, within which a proxy must have dropped a copy."""
+POLL_PER_ENDPOINT_US = 1_000
+"""A long list is asked for less often, which bounds an agent's share of the leader's time."""
+SLOW_POLL_US = 5 * SECOND_US
+"""For tasks that can only be replaced, and after a failed rendering."""
+WAIT_US = 30 * SECOND_US
+"""How long a launch waits for a service. It then fails, which frees its resources and shows the reason."""
+SETTLE_US = SECOND_US
+"""A program gets this long to install its signal handlers."""
+REMIND_US = 30 * SECOND_US
+"""The interval of `Status.outdated`: a scheduler may be busy with an update, or be restarted."""
+
+
+class _Entry(msgspec.Struct, eq=False):
+    run: TaskRun
+    #: None once it has been sent.
+    launch: LaunchContainer | None
+    #: The init steps that must still finish.
+    after: set[TaskId]
+    #: Service -> whether it needs a ready copy.
+    services: dict[str, bool]
+    #: When it began to wait for them.
+    since_us: int
+    #: The endpoints of the latest rendering.
+    seen: dict[str, tuple[Endpoint, ...]] | None = None
+    is_rendering: bool = False
+    has_old_file: bool = False
+    error: str = ""
+    render_at_us: int = 0
+    remind_at_us: int = 0
+
+    @property
+    def command(self) -> Command:
+        assert self.run.task.command is not None
+        return self.run.task.command
+
+
+class Configuration:
+    """The held launches, and the running tasks that name services."""
+
+    def __init__(
+        self,
+        hostname: str,
+        registration: Registration,
+        reports: StatusUpdates,
+        tasks: Tasks,
+        sessions: ExecSessions,
+        workload: Workload,
+    ) -> None:
+        self._hostname = hostname
+        self._registration = registration
+        self._reports = reports
+        self._tasks = tasks
+        self._sessions = sessions
+        self._workload = workload
+        self._entries: dict[ContainerId, _Entry] = {}
+        #: (framework, service) -> its endpoints, and when they arrived.
+        self._lists: dict[tuple[FrameworkId, str], tuple[EndpointList, int]] = {}
+        self._is_polling = False
+        tasks.configuration = self
+
+    # -- before the launch ------------------------------------------------------------------------------------------
+
+    def hold(self, ctx: Context, run: TaskRun, launch: LaunchContainer, group: Sequence[Task]) -> None:
+        """Send `launch` when all is ready for it. `group` are the tasks that were ordered with it."""
+        steps = [one.task_id for one in group if one.init and one.group == run.task.group]
+        after = set(steps[: steps.index(run.task.task_id)] if run.task.task_id in steps else steps)
+        services = variables.services_in_templates(launch.command) | dict.fromkeys(_in_variables(run.task), True)
+        self._entries[run.container_id] = entry = _Entry(run, launch, after, services, ctx.now_us)
+        if len(services) > variables.MAX_SERVICES:
+            self._fail(ctx, entry, f"The task names {len(services)} services; name at most {variables.MAX_SERVICES}")
+        else:
+            self._prepare(ctx, entry)
+
+    def on_ended(self, ctx: Context, run: TaskRun, has_finished: bool) -> None:
+        """Forget a task. If it is an init step that has finished, go on with its group."""
+        self._entries.pop(run.container_id, None)
+        if run.task.init and has_finished and (framework := self._workload.frameworks.get(run.framework_id)):
+            for other in list(framework.groups.get(run.task.group, {}).values()):
+                if (entry := self._entries.get(other.container_id)) is not None and entry.after:
+                    entry.after.discard(run.task.task_id)
+                    entry.since_us = ctx.now_us
+                    self._prepare(ctx, entry)
+
+    def _prepare(self, ctx: Context, entry: _Entry) -> None:
+        if entry.after or entry.is_rendering or self._is_ending(entry.run):
+            return
+        if problem := next(filter(None, (self._lack(entry, name) for name in entry.services)), None):
+            if ctx.now_us - entry.since_us >= WAIT_US:
+                self._fail(ctx, entry, f"It has waited {WAIT_US // SECOND_US} s for {problem}")
+            elif not self._is_polling:
+                self._poll_in(ctx, 0)
+            return
+        assert entry.launch is not None
+        entry.seen = {name: self._lists[entry.run.framework_id, name][0].endpoints for name in entry.services}
+        if entry.command.expands and (problem := self._expand(ctx, entry, entry.seen)):
+            self._fail(ctx, entry, problem)
+        elif entry.command.templates:
+            self._render(ctx, entry, entry.seen)
+        else:
+            self._release(ctx, entry, ())
+
+    def _lack(self, entry: _Entry, name: str) -> str:
+        known, since_us = self._lists.get((entry.run.framework_id, name), (None, 0))
+        if known is None or since_us < entry.since_us:
+            return f"the leader to tell where {name!r} is"
+        if not known.exists:
+            return f"the service {name!r}, which does not exist or is another team's; see: mesos-actor service list"
+        if entry.services[name] and not known.endpoints:
+            return f"a ready copy of {name!r}; see: mesos-actor why {name}"
+        return ""
+
+    def _expand(self, ctx: Context, entry: _Entry, lists: dict[str, tuple[Endpoint, ...]]) -> str | None:
+        """Replace the task's variables. Returns why that is impossible."""
+        facts = self._facts(ctx, entry)
+        chosen = {name: lists[name][facts["copy"] % len(lists[name])] for name in _in_variables(entry.run.task)}
+        facts["service"] = {name: one.facts() for name, one in chosen.items()}
+        try:
+            entry.run.task = variables.with_texts(entry.run.task, partial(variables.expand, facts=facts))
+        except InvalidInput as error:
+            return str(error)
+        _change(entry, expands=False, given_endpoints=tuple((name, one.place) for name, one in chosen.items()))
+        return command_error(entry.command, "With its variables replaced, the task")
+
+    def _release(self, ctx: Context, entry: _Entry, texts: Sequence[str]) -> None:
+        launch, entry.launch, run = entry.launch, None, entry.run
+        assert launch is not None
+        pairs = list(zip(entry.command.templates, texts, strict=True))
+        _change(entry, templates=tuple(one.with_digest_of(text) for one, text in pairs))
+        ctx.persist(run.record_key, run.record())
+        files = (Uri(one.path.rpartition("/")[2], one.path, data=text.encode()) for one, text in pairs)
+        uris = (*launch.command.uris, *files)
+        command = replace(launch.command, argv=entry.command.argv, env=entry.command.env, uris=uris, templates=())
+        ctx.send(CONTAINERIZER, replace(launch, command=command))
+        if not entry.services:
+            del self._entries[run.container_id]
+
+    def _fail(self, ctx: Context, entry: _Entry, text: str) -> None:
+        self._tasks.on_launch_failed(ctx, ContainerFailed(entry.run.container_id, "sandbox", text))
+
+    def _is_ending(self, run: TaskRun) -> bool:
+        return run.kill_grace_ms is not None or self._workload.frameworks[run.framework_id].leaving
+
+    # -- endpoints --------------------------------------------------------------------------------------------------
+
+    def resume(self, ctx: Context, run: TaskRun) -> None:
+        """Follow the services of a running task, if it is not known yet: the agent was restarted."""
+        if run.container_id not in self._entries and (command := run.task.command) is not None:
+            services = variables.services_in_templates(command) | {name: True for name, _ in command.given_endpoints}
+            if services:
+                self._entries[run.container_id] = _Entry(run, None, set(), services, ctx.now_us)
+                self._poll_in(ctx, 0)
+
+    def _poll_in(self, ctx: Context, delay_us: int) -> None:
+        self._is_polling = True
+        ctx.set_timer(POLL_TIMER, delay_us)
+
+    @timer(POLL_TIMER)
+    def on_poll(self, ctx: Context, _rest: str) -> None:
+        """Ask for the lists that are due, and forget those that no task needs."""
+        intervals_us: dict[tuple[FrameworkId, str], int] = {}
+        for entry in self._entries.values():
+            is_urgent = entry.launch is not None or not all(one.restarts for one in entry.command.templates)
+            for key in ((entry.run.framework_id, name) for name in entry.services):
+                intervals_us[key] = 0 if is_urgent else intervals_us.get(key, SLOW_POLL_US)
+        self._lists = {key: known for key, known in self._lists.items() if key in intervals_us}
+        for key, interval_us in intervals_us.items() if self._registration.connected else ():
+            known, since_us = self._lists.get(key, (EndpointList(), 0))
+            if ctx.now_us - since_us >= max(interval_us, POLL_PER_ENDPOINT_US * len(known.endpoints)):
+                ctx.send(self._registration.master, AskEndpoints(*key))
+        self._is_polling = False
+        if intervals_us:
+            self._poll_in(ctx, POLL_US)
+        self._advance(ctx, list(self._entries.values()))
+
+    @handles(ServiceEndpoints, sender=Sender.LEADER)
+    def on_endpoints(self, ctx: Context, _sender: Address, message: ServiceEndpoints) -> None:
+        key = message.framework_id, message.service
+        before = self._lists.get(key, (None, 0))[0]
+        try:
+            known = (before or EndpointList()).updated(msgspec.json.decode(message.rows, type=list[dict[str, Any]]))
+        except (msgspec.DecodeError, KeyError, TypeError) as error:
+            ctx.warn("bad_endpoints", service=message.service, text=repr(error))
+            return
+        if before is None and known.recovering_agents and not known.endpoints:
+            return  # a new leader may not have heard of the copies yet
+        self._lists[key] = known, ctx.now_us
+        if known != before or any(one.launch is not None for one in self._entries.values()):
+            self._advance(ctx, [one for one in self._entries.values() if one.run.framework_id == key[0]])
+
+    def _advance(self, ctx: Context, entries: list[_Entry]) -> None:
+        for entry in entries:
+            if entry.run.container_id in self._entries:  # the failure of one ends others
+                (self._follow if entry.launch is None else self._prepare)(ctx, entry)
+
+    def _follow(self, ctx: Context, entry: _Entry) -> None:
+        run, lists = entry.run, dict(entry.seen or {})
+        if not run.pid or ctx.now_us < run.stream.running_since_us + SETTLE_US or run.stream.terminal:
+            return
+        for name, needs_a_copy in entry.services.items():
+            known = self._lists.get((run.framework_id, name), (None, 0))[0]
+            if known is not None and (known.endpoints or not needs_a_copy):
+                lists[name] = known.endpoints
+        is_due = not entry.is_rendering and ctx.now_us >= entry.render_at_us and len(lists) == len(entry.services)
+        if entry.command.templates and is_due and (lists != entry.seen or entry.error):
+            entry.seen = lists
+            self._render(ctx, entry, lists)
+        given = (pair for pair in entry.command.given_endpoints if pair[0] in lists)
+        moved = [name for name, place in given if all(one.place != place for one in lists[name])]
+        if (moved or entry.has_old_file) and ctx.now_us >= entry.remind_at_us and self._may_report(run):
+            entry.remind_at_us = ctx.now_us + REMIND_US
+            self._reports.send_outdated(ctx, run, f"{moved[0]} has moved" if moved else "A template has changed")
+
+    def _may_report(self, run: TaskRun) -> bool:
+        return run.stream.state is TaskState.RUNNING and not run.stream.pending and not self._is_ending(run)
+
+    # -- templates --------------------------------------------------------------------------------------------------
+
+    def _facts(self, ctx: Context, entry: _Entry) -> dict[str, Any]:
+        return variables.facts_of(entry.command.env, host_of(Address(f"{ctx.node}/agent")), self._hostname)
+
+    def _render(self, ctx: Context, entry: _Entry, lists: dict[str, tuple[Endpoint, ...]]) -> None:
+        services = {name: [one.facts() for one in endpoints] for name, endpoints in lists.items()}
+        facts = self._facts(ctx, entry) | {"service": services, "env": entry.command.env}
+        owner = self._workload.frameworks[entry.run.framework_id].info.principal
+        team = self._workload.access.team_in_role(owner, entry.run.role)
+        launch = replace(self._sessions.launch_of(entry.run), principal=owner, team_name=team)
+        entry.is_rendering = True
+        ctx.send(TEMPLATES, RenderTemplates(launch, msgspec.json.encode(facts), entry.launch is None))
+
+    @handles(TemplatesRendered, sender=Sender.PORT)
+    def on_rendered(self, ctx: Context, _sender: Address, message: TemplatesRendered) -> None:
+        entry = self._entries.get(message.container_id)
+        if entry is None or not entry.is_rendering:
+            return
+        entry.is_rendering = False
+        if entry.launch is None:
+            self._on_rewritten(ctx, entry, message)
+        elif message.error:
+            self._fail(ctx, entry, message.error)
+        elif not self._is_ending(entry.run):
+            self._release(ctx, entry, message.texts)
+
+    def _on_rewritten(self, ctx: Context, entry: _Entry, message: TemplatesRendered) -> None:
+        run, before, is_new = entry.run, entry.command.templates, message.error != entry.error
+        entry.error = message.error
+        if message.error:
+            entry.render_at_us = ctx.now_us + SLOW_POLL_US
+            if is_new:
+                self._complain(ctx, run, f"Its files stay as they are: {message.error}")
+            return
+        rendered = [one.with_digest_of(text) for one, text in zip(before, message.texts, strict=True)]
+        changed = [new for new in rendered if new not in before]
+        entry.has_old_file = any(one.restarts for one in changed)
+        if not all(one.restarts for one in changed):
+            kept = (old if old.restarts else new for old, new in zip(before, rendered, strict=True))
+            _change(entry, templates=tuple(kept))
+            ctx.persist(run.record_key, run.record())
+
+        def on_signalled(ctx: Context, result: ExecResult) -> None:
+            if result.error and run.container_id in self._entries:
+                self._complain(ctx, run, f"It could not be told of its new files: {result.error}")
+
+        for number in sorted({one.signal for one in changed} - {0}):
+            self._sessions.send_signal(ctx, run, number, on_signalled)
+        self._follow(ctx, entry)
+
+    def _complain(self, ctx: Context, run: TaskRun, text: str) -> None:
+        ctx.warn("template_failed", task=run.task.task_id, framework=run.framework_id, text=text)
+        if self._may_report(run):
+            self._reports.send_state(ctx, run, TaskState.RUNNING, message=text)
+
+
+def _in_variables(task: Task) -> list[str]:
+    texts = variables.texts_of(task) if task.command is not None and task.command.expands else ()
+    return list(dict.fromkeys(name for text in texts for name in variables.services_in_variables(text)))
+
+
+def _change(entry: _Entry, **fields: Any) -> None:
+    entry.run.task = replace(entry.run.task, command=replace(entry.command, **fields))

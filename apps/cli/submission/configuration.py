@@ -1,0 +1,111 @@
+"""Reads a task's `env_file` and the sources of its templates, and refuses text that only looks like a variable.
+
+These checks run where a job is written. A job that the cluster has already keeps running as it is.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+from ....features.jobs.specs.fields import check_text
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.bounds import MAX_TEXT_CHARS
+from ....protocol.variables import ADVICE, VARIABLE
+
+_UNKNOWN = re.compile(r"\{\{ *(?:(?:port|host|service|copy)\b[^{}]{0,300}|[A-Za-z_][\w.-]*+ *)\}\}")
+_OF_A_SHELL = re.compile(r"\$[{(]?(?:PORT(\d+)|PORT_([A-Z0-9_]+)|(PORT|HOST|MESOS_ACTOR_INDEX))\b[})]?")
+_INSTEAD = {"PORT": "port.0", "HOST": "host.ip", "MESOS_ACTOR_INDEX": "copy"}
+_BEFORE_A_SCRIPT = re.compile(r"-[a-z]*c[a-z]*").fullmatch
+
+
+def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
+    """Return an unvalidated table of a task, with its `env_file` in `env` and each template's `source` as `text`.
+    Raises InvalidInput, which begins with the key."""
+    done = dict(table)
+    paths = [done["env_file"]] if isinstance(done.get("env_file"), str) else done.get("env_file")
+    if isinstance(paths, list) and all(isinstance(one, str) for one in paths) and isinstance(done.get("env", {}), dict):
+        del done["env_file"]
+        done["env"] = dict(pair for path in paths for pair in _variables_in(path)) | done.get("env", {})
+    if isinstance(templates := done.get("template"), list):
+        done["template"] = [_template(one, f"template[{number}]") for number, one in enumerate(templates)]
+    _check_variables(done, "")
+    for key in ("health_check", "readiness_check"):
+        if isinstance(done.get(key), dict):
+            _check_variables(done[key], f"{key}.")
+    return done
+
+
+def _read(path: str, where: str) -> str:
+    check_text(path, where)
+    try:
+        with Path(path).open(encoding="utf-8-sig") as file:
+            text = file.read(MAX_TEXT_CHARS + 1)
+    except OSError as error:
+        raise InvalidInput(f"{where}: {path!r}: {error.strerror}; name a file of this host") from None
+    except UnicodeDecodeError:
+        raise InvalidInput(f"{where}: {path!r} is not text; save it as UTF-8") from None
+    if len(text) > MAX_TEXT_CHARS:
+        raise InvalidInput(f"{where}: {path!r} has more than {MAX_TEXT_CHARS} characters; split it")
+    return text
+
+
+def _variables_in(path: str) -> Iterator[tuple[str, str]]:
+    from dotenv.parser import parse_stream
+
+    for line in parse_stream(io.StringIO(_read(path, "env_file"))):
+        if line.key is not None and line.value is not None:
+            yield line.key, line.value
+        elif line.error or line.key is not None:
+            number = line.original.line + len(re.findall(r"\n", re.split(r"\S", line.original.string)[0]))
+            raise InvalidInput(f"env_file: {path}:{number}: write NAME=value, and close each quote")
+
+
+def _template(table: Any, where: str) -> Any:
+    from jinja2 import TemplateSyntaxError, meta
+
+    from ....isolation.pipeline.template_process import NAMES, environment
+
+    if not isinstance(table, dict):
+        return table
+    key = "text"
+    if isinstance(path := table.get("source"), str) and key not in table:
+        key, table = "source", {**table, "source": "", "text": _read(path, f"{where}.source")}
+    if isinstance(text := table.get("text"), str):
+        try:
+            unknown = meta.find_undeclared_variables(environment().parse(text)) - set(NAMES)
+        except TemplateSyntaxError as error:
+            raise InvalidInput(f"{where}.{key}: line {error.lineno} of the template: {error.message}") from None
+        if unknown:
+            advice = f"a template sees {', '.join(NAMES)}; put other text between {{% raw %}} and {{% endraw %}}"
+            raise InvalidInput(f"{where}.{key}: {min(unknown)!r} is unknown; {advice}")
+    return table
+
+
+def _check_variables(table: dict[str, Any], where: str) -> None:
+    #: (key, text, whether a shell may read it)
+    texts: list[tuple[str, Any, bool]] = [("shell", table.get("shell"), True)]
+    if isinstance(words := table.get("command"), list):
+        script = next(
+            (at for at, word in enumerate(words) if _BEFORE_A_SCRIPT(str(word)) and _has_shell(words[:at])), -2
+        )
+        texts += [("command", word, 0 <= script < at) for at, word in enumerate(words)]
+    if isinstance(env := table.get("env"), dict):
+        texts += [(f"env.{name}", value, False) for name, value in env.items()]
+    for key, text, has_shell in texts:
+        rest = VARIABLE.sub("\0", text) if isinstance(text, str) else ""
+        if found := _UNKNOWN.search(rest):
+            raise InvalidInput(f"{where}{key}: {found[0]} is unknown; {ADVICE}")
+        if not has_shell and (found := _OF_A_SHELL.search(rest)):
+            name = _INSTEAD.get(found[3]) or f"port.{(found[1] or found[2]).lower()}"
+            raise InvalidInput(
+                f"{where}{key}: no shell reads this, so the program would get {found[0]} as it stands; write "
+                f'{{{{ {name} }}}}, or {{{{ "$" }}}} for a plain $'
+            )
+
+
+def _has_shell(words: list[Any]) -> bool:
+    return any(re.fullmatch(r"(.*/)?([a-z]{0,3}sh|su|runuser|flock)", str(word)) for word in words)

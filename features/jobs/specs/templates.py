@@ -1,0 +1,50 @@
+"""The table `[[template]]` of a spec."""
+
+from __future__ import annotations
+
+import msgspec
+
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.bounds import MAX_NAME_CHARS, MAX_TEXT_CHARS
+from ....protocol.messages.values import Template
+from ....protocol.resources.text import shown
+from ....protocol.validation.templates import templates_error
+from .fields import check_text
+
+RESTART, NOTHING = "restart", "nothing"
+_SIGNALS = {"HUP": 1, "INT": 2, "QUIT": 3, "USR1": 10, "USR2": 12, "TERM": 15, "WINCH": 28}
+READ_BY_COMMANDS = "only mesos-actor's commands read files; give the file's content"
+
+
+class TemplateTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """A file that is made from a template."""
+
+    path: str
+    """Where the file is, relative to the sandbox."""
+    text: str = ""
+    """The template, in Jinja's syntax. Give this or `source`."""
+    source: str = ""
+    """A file of the submitting host with the template."""
+    on_change: str = ""
+    """What follows a change of the text: a signal such as `HUP`, `nothing`, or a service's default, `restart`."""
+
+    def to_template(self) -> Template:
+        number = _SIGNALS.get(self.on_change.upper().removeprefix("SIG"), 0)
+        return Template(self.path, self.text, number, restarts=self.on_change in ("", RESTART))
+
+    def check(self, where: str) -> None:
+        """Raise InvalidInput for the first invalid field."""
+        if self.source and not self.text:
+            raise InvalidInput(f"{where}.source: {READ_BY_COMMANDS} as `text`")
+        if self.source or not self.text:
+            raise InvalidInput(f"{where}: give exactly one of `text` and `source`")
+        for field, most in (("path", MAX_NAME_CHARS), ("text", MAX_TEXT_CHARS)):
+            check_text(text := getattr(self, field), f"{where}.{field}")
+            if len(text.encode()) > most:
+                raise InvalidInput(f"{where}.{field}: has more than {most} bytes; shorten it")
+        template = self.to_template()
+        if problem := templates_error([template]):
+            raise InvalidInput(f"{where}.path: {problem}")
+        if not (template.signal or template.restarts or self.on_change == NOTHING):
+            choices = ", ".join((*_SIGNALS, RESTART, NOTHING))
+            raise InvalidInput(f"{where}.on_change: {shown(self.on_change)} is not one of {choices}")

@@ -1,0 +1,98 @@
+"""The port `templates`: has a task's templates rendered in a helper process, and replaces its files."""
+
+from __future__ import annotations
+
+import io
+import os
+import threading
+from functools import partial
+from pathlib import Path
+
+import msgspec
+
+from ...protocol.errors import MesosActorError
+from ...protocol.ids import Address, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.bounds import MAX_CARRIED_BYTES
+from ...protocol.messages.containers import LaunchContainer, RenderTemplates, TemplatesRendered
+from ...protocol.ports import Outlet
+from ...protocol.senders import Sender, may_send
+from .command import owner_of
+from .fetch_target import Target, relative_parts
+from .helper_process import FetchError, run_in_helper
+from .paths import sandbox_of
+from .threads import Threads
+from .volumes import sandbox_owner
+
+ACCEPTS: dict[type[Message], Sender] = {RenderTemplates: Sender.PORT}
+MAX_WAIT_S = 30
+NOBODY = 65_534
+_PROGRAM = "from mesos_actor.isolation.pipeline.template_process import main; main()"
+
+
+def render_files(work_dir: Path, order: RenderTemplates) -> TemplatesRendered:
+    """Carry out `order`. Blocks, and never raises."""
+    launch = order.launch
+    try:
+        texts = _rendered(launch, order.facts)
+        if order.is_running:
+            _replace_files(sandbox_of(work_dir, launch.framework_id, launch.container_id), launch, texts)
+    except (FetchError, MesosActorError, OSError, msgspec.ValidationError) as error:
+        return TemplatesRendered(launch.container_id, error=f"template: {error}")
+    return TemplatesRendered(launch.container_id, texts)
+
+
+def _rendered(launch: LaunchContainer, facts: bytes) -> tuple[str, ...]:
+    owner = None if launch.command.image else owner_of(launch.command.user)
+    user = None if owner is None else (owner.user_id, owner.group_id, [owner.group_id])
+    if user is None and os.geteuid() == 0:  # root could lift its limits, and the host does not know an image's user
+        user = (NOBODY, NOBODY, [NOBODY])
+    templates = [(one.path, one.text) for one in launch.command.templates]
+    is_late = threading.Event()
+    timer = threading.Timer(MAX_WAIT_S, is_late.set)
+    timer.daemon = True
+    with os.fdopen(os.memfd_create("templates"), "w+b") as source:
+        source.write(msgspec.json.encode([templates, msgspec.Raw(facts)]))
+        source.seek(0)
+        timer.start()
+        try:
+            texts = msgspec.convert(run_in_helper(_PROGRAM, user, source, "/", is_late, is_file=True), tuple[str, ...])
+        except FetchError as error:
+            raise FetchError(f"it takes more than {MAX_WAIT_S} s") if is_late.is_set() else error from None
+        finally:
+            timer.cancel()
+    if len(texts) != len(templates):
+        raise FetchError("the process that rendered it has left some out")
+    return texts
+
+
+def _replace_files(sandbox: str, launch: LaunchContainer, texts: tuple[str, ...]) -> None:
+    """Each file is replaced at once, so that the program never reads half of it."""
+    with Target(sandbox, MAX_CARRIED_BYTES, lambda: None, sandbox_owner(sandbox)) as target:
+        for template, text in zip(launch.command.templates, texts, strict=True):
+            if not template.restarts and template.with_digest_of(text) != template:
+                *above, name = relative_parts(template.path, "path")
+                target.write((*above, ".template.new"), io.BytesIO(text.encode()), 0o644)
+                folder = target.directory(tuple(above))
+                os.rename(".template.new", name, src_dir_fd=folder, dst_dir_fd=folder)
+
+
+class TemplatesPort:
+    """Answers RenderTemplates. The agent has at most one open for each task, and each tenant has its own threads."""
+
+    def __init__(self, work_dir: Path) -> None:
+        self._work_dir = work_dir.absolute()
+        self._threads = Threads(2, "templates")
+
+    def start(self, outlet: Outlet) -> None:
+        self._outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        if isinstance(message, RenderTemplates) and may_send(ACCEPTS, principal, message):
+            work = partial(render_files, self._work_dir, message)
+            self._threads.run(work, lambda done: self._outlet.send(sender, done, cause), message.launch.tenant)
+        else:
+            self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
+
+    def close(self) -> None:
+        self._threads.close()

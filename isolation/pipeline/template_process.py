@@ -1,0 +1,83 @@
+"""Renders templates with Jinja's sandbox. An agent does that only in a helper process, which `main` confines."""
+
+from __future__ import annotations
+
+import json
+import resource
+import signal
+import traceback
+from collections.abc import Mapping, Sequence
+from typing import IO, Any
+
+import jinja2.debug  # Jinja imports it at the first error, when no file can be opened
+from jinja2.sandbox import ImmutableSandboxedEnvironment
+
+from .helper_process import FetchError, answer, order_of
+
+NAMES = ("port", "host", "copy", "service", "env")
+"""What a template sees."""
+MAX_RENDERED_CHARS = 1 << 20
+"""Of all templates of a command together."""
+MAX_MEMORY_BYTES = 128 << 20
+MAX_CPU_S = 2
+
+
+class _Copies(list[dict[str, Any]]):
+    """A service's ready copies. `service.db.host` is that of the first."""
+
+    def __getattr__(self, name: str) -> Any:
+        if self and name in self[0]:
+            return self[0][name]
+        raise AttributeError(name)
+
+
+def environment() -> jinja2.Environment:
+    """Return Jinja with the settings of all templates."""
+    return ImmutableSandboxedEnvironment(undefined=jinja2.StrictUndefined, keep_trailing_newline=True)
+
+
+def render(templates: Sequence[Sequence[str]], facts: Mapping[str, Any]) -> list[str]:
+    """Return the text for each (path, template). Raises FetchError, which names the path and the line."""
+    ports = {int(key) if key.isdecimal() else key: _number(value) for key, value in facts["port"].items()}
+    seen = {**facts, "port": ports, "service": {name: _Copies(one) for name, one in facts["service"].items()}}
+    texts: list[str] = []
+    for path, source in templates:
+        try:
+            texts.append(environment().from_string(source).render(seen))
+            texts[-1].encode()
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001 - an expression can raise anything
+            frames = traceback.walk_tb(error.__traceback__)
+            lines = [line for frame, line in frames if frame.f_code.co_filename in ("<template>", "<unknown>")]
+            raise FetchError(f"{path}{f', line {lines[-1]}' if lines else ''}: {str(error)[:500]!a}") from None
+        if sum(map(len, texts)) > MAX_RENDERED_CHARS:
+            raise FetchError(f"{path}: the templates make more than {MAX_RENDERED_CHARS} characters")
+    return texts
+
+
+def _number(text: str) -> int | str:
+    return int(text) if text.isascii() and text.isdecimal() and len(text) <= len("65535") else text
+
+
+def main() -> None:
+    """Read the templates and their facts from standard input, and reply with the texts."""
+
+    def too_long(*_: object) -> None:
+        raise TimeoutError(f"it takes more than {MAX_CPU_S} s of processor time")
+
+    def work(source: IO[bytes]) -> list[str]:
+        signal.signal(signal.SIGPROF, too_long)
+        signal.setitimer(signal.ITIMER_PROF, MAX_CPU_S)
+        # Whatever gets out of Jinja's sandbox can open no file or socket, and start no process.
+        for kind, most in (
+            (resource.RLIMIT_NOFILE, 0),
+            (resource.RLIMIT_NPROC, 0),
+            (resource.RLIMIT_CPU, 2 * MAX_CPU_S),
+        ):
+            resource.setrlimit(kind, (most, most))
+        return render(*json.load(source))
+
+    environment().from_string('{{ "a" | pprint | wordwrap }}').render()  # loads the modules that Jinja imports late
+    # Not nice: a proxy must follow within the shutdown delay, also on a busy host.
+    answer(work, MAX_MEMORY_BYTES, order_of(), niceness=0)

@@ -8,7 +8,7 @@ from typing import ClassVar
 
 import msgspec
 
-from ...protocol.ids import FrameworkId, Principal, Role
+from ...protocol.ids import Address, FrameworkId, Principal, Role, node_of
 from ...protocol.messages.access import AccessRule, AccessTable, PutSecret
 from ...protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
 from ...protocol.messages.base import Message
@@ -71,7 +71,9 @@ class KnowsTheRules(ClusterInvariant):
         self.frameworks: dict[FrameworkId, tuple[int, FrameworkInfo]] = {}
 
     def look(self, event: Event) -> None:
-        for record in event.message.records if isinstance(event.message, Committed | Leading) else ():
+        if not isinstance(event.message, Committed | Leading) or node_of(Address(event.sender)):
+            return  # only the master's own registry counts: anybody can send such a message
+        for record in event.message.records:
             if isinstance(record, AccessRecord) and record.table != self.tables[-1]:
                 self.tables.append(record.table)
             elif isinstance(record, FrameworkRecord):

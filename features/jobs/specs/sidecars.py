@@ -21,7 +21,7 @@ from ....protocol.messages.values import Command, Launch, Task
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.text import shown
 from ....protocol.validation.task_group import sharing_error
-from .fields import Amount, Duration, Size
+from .fields import Amount, Duration, Size, check_text
 from .tables import ContainerTable
 from .task_shape import Shape
 from .templates import NOTHING
@@ -189,6 +189,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         if len(self.init) > MAX_SIDECARS:
             raise InvalidInput(f"{where}.init: {len(self.init)} steps; give at most {MAX_SIDECARS}")
         for number, step in enumerate(self.init):
+            check_text(step.image, f"{where}.init[{number}].image")
             duration_ms(step.time_limit, f"{where}.init[{number}].time_limit")
             self._check_sidecar(step.as_sidecar(self), f"{where}.init[{number}]")
         for number, one in enumerate(self.sidecar):

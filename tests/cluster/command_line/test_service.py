@@ -5,6 +5,8 @@ from __future__ import annotations
 import json
 import os
 import signal
+import subprocess
+import sys
 from typing import Any
 
 from tests.cluster.real_cluster import Cluster, is_alive, until
@@ -139,3 +141,20 @@ def test_a_copy_is_ready_once_its_sidecar_has_filled_their_volume(shared: Cluste
     assert [row["task_id"] for row in shared.rows("endpoints", service="pod")[1:]] == ["pod.0.1"]
     shared.ok("service", "remove", "pod")
     until(lambda: shared.framework(framework_id)["state"] == "removed", "the service is gone")
+
+
+def test_a_secret_reaches_a_step_and_a_check_and_is_not_removed_while_in_use(shared: Cluster) -> None:
+    command = [sys.executable, "-m", "mesos_actor", "secret", "set", "shop-token"]
+    subprocess.run(command, input=b"pw\n", env=shared.environment(), check=True, capture_output=True)
+    fields = {
+        "secret_env": {"TOKEN": "shop-token"},
+        "group_volumes": ["kept"],
+        "template": [{"path": "conf/copy", "text": "{{ copy }}"}],
+        "init": [{"name": "first", "shell": 'echo "$TOKEN" > kept/token', "mem": 16}],
+        "readiness_check": {"shell": 'test "$TOKEN.$(cat kept/token conf/copy | xargs)" = "pw.pw {{ copy }}"'},
+    }
+    shared.ok("service", "apply", "--wait", spec(shared, "shop", "v1", **fields))
+    refused = shared.cli("secret", "remove", "shop-token")
+    assert refused.status == 1 and "the service job shop" in refused.err
+    shared.ok("secret", "remove", "shop-token", "--force")
+    shared.ok("service", "remove", "shop")

@@ -26,7 +26,7 @@ from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Offer, Status, Task
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
-from ..placement import HostPorts, take_from
+from ..placement import HostPorts, named_ports, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, Sites, has_zone
 from ..specs.jobs import ServiceSpec, service_spec
 from ..specs.sidecars import launches
@@ -127,6 +127,8 @@ class ServicePlan:
             free[0] -= plan[0].consumed
         if fits := take_from(free, version.resources, spec.picked_ports, spec.fixed_ports(), 0):
             self._free[at] = free[0]
+        elif taken := [port for port in spec.fixed_ports() if named_ports(free[0], (port,)) is None]:
+            self.refusals[at] = f"port {taken[0]} is in use there, or closed to this service"
         return fits
 
     def _plan(self, missing: Missing, placement: Placement) -> None:
@@ -334,6 +336,7 @@ class Service(Framework):
                     f"do: {wanted.get('do')!r} is not one of apply, scale, restart, retry, rollback, remove, show"
                 )
         self.declared = None  # declined offers may be useful now
+        self.host_ports = HostPorts()  # and the operator may have freed a port
 
     def show(self, now_us: int) -> dict[str, Any]:
         """The service's current state, as rows for display and for programs."""

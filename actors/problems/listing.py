@@ -15,7 +15,7 @@ from ...protocol.messages.clients import Needs
 from ...protocol.messages.jobs import Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
-from ...protocol.task_state import NEVER_RAN
+from ...protocol.task_state import NEVER_RAN, TaskState
 from ..actor import SECOND_US
 from ..conditions import lasting
 from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place, status_row
@@ -329,6 +329,8 @@ def _of_fault(
             title = ready if severity == "critical" else f"The update of {name} waits for room"
             text = f"No host takes {copies} of {_needs(progress)}."
             remedy, line = "Free resources, add a host, or ask for less.", why
+            if framework.completed and (last := framework.completed[-1]).state is TaskState.DROPPED:
+                text, remedy = f"{text} {_last_end(framework, last.task_id)}", "Correct that, or add a host."
         case "failing" if refusal := _refusal(framework, fault.task_id):
             title, text = f"{name} cannot start", f"{ready}. {refusal}"
             remedy, line = "Correct that. The next attempt comes by itself.", command("service", "retry", name)

@@ -90,7 +90,6 @@ class Configuration:
         self._hostname = hostname
         self._registration = registration
         self._reports = reports
-        self._tasks = tasks
         self._sessions = sessions
         self._workload = workload
         self._entries: dict[ContainerId, _Entry] = {}
@@ -176,7 +175,9 @@ class Configuration:
             del self._entries[run.container_id]
 
     def _fail(self, ctx: Context, entry: _Entry, text: str) -> None:
-        self._tasks.on_launch_failed(ctx, ContainerFailed(entry.run.container_id, "sandbox", text))
+        """The task ends in a later turn, when the rest of its group is known and can end with it."""
+        del self._entries[entry.run.container_id]
+        ctx.send(local(ctx.name), ContainerFailed(entry.run.container_id, "sandbox", text))
 
     def _is_ending(self, run: TaskRun) -> bool:
         return run.kill_grace_ms is not None or self._workload.frameworks[run.framework_id].leaving
@@ -230,8 +231,7 @@ class Configuration:
 
     def _advance(self, ctx: Context, entries: list[_Entry]) -> None:
         for entry in entries:
-            if entry.run.container_id in self._entries:  # the failure of one ends others
-                (self._follow if entry.launch is None else self._prepare)(ctx, entry)
+            (self._follow if entry.launch is None else self._prepare)(ctx, entry)
 
     def _follow(self, ctx: Context, entry: _Entry) -> None:
         run, lists = entry.run, dict(entry.seen or {})

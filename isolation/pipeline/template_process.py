@@ -50,7 +50,9 @@ def render(templates: Sequence[Sequence[str]], facts: Mapping[str, Any]) -> list
         except Exception as error:  # noqa: BLE001 - an expression can raise anything
             frames = traceback.walk_tb(error.__traceback__)
             lines = [line for frame, line in frames if frame.f_code.co_filename in ("<template>", "<unknown>")]
-            raise FetchError(f"{path}{f', line {lines[-1]}' if lines else ''}: {str(error)[:500]!a}") from None
+            text = str(error).replace(f"{__name__}._Copies object", "the list of copies")[:500]
+            place = f"{path}, line {lines[-1]}" if lines else path
+            raise FetchError(f"{place}: {text.encode(errors='replace').decode()}") from None
         if sum(map(len, texts)) > MAX_RENDERED_CHARS:
             raise FetchError(f"{path}: the templates make more than {MAX_RENDERED_CHARS} characters")
     return texts

@@ -136,6 +136,15 @@ def test_a_copy_that_never_starts_says_why(fields: dict[str, Any], said: str) ->
     assert said in listing._refusal(next(iter(scene.sim.leader.cluster.frameworks.values())), "web.0.1")
 
 
+def test_a_launch_that_fails_at_once_takes_its_sidecars_with_it() -> None:
+    scene = Scene()
+    env = {f"A{number}": f"{{{{ service.s{number}.host }}}}" for number in range(33)}
+    scene.serve("web", env=env, backoff="1m", sidecar=[{"name": "s", "command": FOREVER}])
+    scene.sim.run(20)
+    assert "name at most 32" in scene.do("web", "show")["refusal"]
+    assert not any(agent.running() for agent in scene.sim.agents)
+
+
 STEPS = [{"name": name, "command": ["sleep", "5"]} for name in ("a", "b")]
 
 

@@ -11,7 +11,7 @@ from ..actors.settings import MasterSettings
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
 from . import recording
-from .checks import access, agent_api, base, history, hosts, jobs, orders, sharing, tasks, volumes
+from .checks import access, agent_api, base, history, hosts, jobs, orders, sharing, tasks, updates, volumes
 from .checks import registry as replicas
 from .checks.base import ClusterInvariant, Watch
 from .checks.user_actors import ActorInvariants
@@ -26,7 +26,7 @@ ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
 INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
     kind
-    for module in (base, tasks, orders, replicas, history, hosts, access, jobs, agent_api, sharing, volumes)
+    for module in (base, tasks, orders, replicas, history, hosts, access, jobs, updates, agent_api, sharing, volumes)
     for kind in vars(module).values()
     if isinstance(kind, type) and issubclass(kind, ClusterInvariant) and kind.name
 )

@@ -50,6 +50,7 @@ FRAMEWORK_GRACE_US = 5 * SECOND_US
 """After a change of leader, schedulers reconnect within this time."""
 FAULT_GRACE_US: dict[FaultKind, int] = {
     "unplaced": 5 * SECOND_US,
+    "stranded": 5 * SECOND_US,
     "unready": 30 * SECOND_US,
     "starved": 60 * SECOND_US,
 }
@@ -349,6 +350,14 @@ def _of_fault(
             text = sentence(f"version {progress.version} did not come up: {fault.text}")
             remedy = "Correct the service's file and apply it" + (", or roll back." if progress.can_roll_back else ".")
             line = command("service", "rollback", name) if progress.can_roll_back else why
+        case "rolled-back":
+            severity, title, text = "warning", f"The update of {name} was rolled back", sentence(fault.text)
+            remedy = "Correct the service's file and apply it, or accept the return to the last good version."
+            line = command("service", "rollback", name)
+        case "stranded":
+            title = f"{name} has {copies} on a draining host with nowhere to go"
+            text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
+            remedy, line = "Make room on another host, or uncordon this one. A volume does not move.", why
         case "starved":
             severity, title = "warning", f"{name} has no running task"
             text = f"No host takes {counted(fault.count, 'task')} of {_needs(progress)}."

@@ -276,7 +276,7 @@ class WatchedService(Service):
         super().on_timer(name)
 
     def all_run(self) -> bool:
-        copies = [self.state.copies[index] for index in range(self.state.spec.instances)]
+        copies = self.state.places()
         return all(copy.running_since_us and not copy.ending for copy in copies)
 
 

@@ -1,16 +1,18 @@
-"""Commands for services: service apply|list|scale|restart|retry|rollback|remove."""
+"""Commands for services: everything under `service`."""
 
 from __future__ import annotations
 
+import json
 import time
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 import typer
 
+from ...actors.problems.problem import counted, named
 from ...protocol.durations import duration_ms
-from ...protocol.errors import Unavailable
+from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import id_number
 from ...runtime.connection import Connection
 from ...runtime.progress import activity
@@ -18,8 +20,11 @@ from ..terminal.cells import Quantity
 from ..terminal.listing import listing
 from .names import find_live_job, the_only
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group, whole
-from .output import Column, Row, fail, note, print_rows
+from .output import Column, Row, fail, note, print_rows, printable
 from .submission import jobs
+
+if TYPE_CHECKING:
+    from ...features.jobs.specs.jobs import ServiceSpec
 
 SERVICES = (
     Column("SERVICE", "name"),
@@ -31,6 +36,12 @@ SERVICES = (
     Column("VERSION", "version", right=True),
     Column("UPDATE", lambda row: _update(row), optional=1),
     Column("COPIES", lambda row: [c["task_id"] for c in row.get("copies", []) if c["task_id"]], optional=2),
+)
+VERSIONS = (
+    Column("VERSION", lambda row: f"{'* ' if row['current'] else ''}{row['version']}", right=True),
+    Column("OUTCOME", "outcome"),
+    Column("CHANGED", "changed"),
+    Column("WHY", "why", optional=1),
 )
 
 LOOK_AGAIN_S = 0.5
@@ -46,12 +57,15 @@ Wait = Annotated[
 def apply(
     file: Annotated[Path, typer.Argument(help="The service, as TOML or JSON; - reads standard input.")],
     wait: Wait = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Only show what would change, and which copies would be replaced.")
+    ] = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a service, or change the one of this name copy by copy; prints its id.
 
-    No copy is ended before its replacement is healthy, and an update whose copies do not come up stops by itself: see
-    service list, and service rollback. What concerns no task (instances, update, labels, …) replaces none.
+    No copy is ended before its replacement is healthy, and a failed update returns to the last good version. What
+    concerns no task (instances, update, labels, …) replaces none. Without `instances`, the number of copies stays.
 
     \b
     Example: mesos-actor service apply web.toml        with web.toml:
@@ -66,6 +80,8 @@ def apply(
     from .submission import advice
     from .submission.job_file import JobFile
 
+    if wait and dry_run:
+        raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
     source = JobFile(file)
     data = source.data
     with source.located():
@@ -76,11 +92,14 @@ def apply(
     found = _services(cluster, spec.name)
     # Any framework can take a service's name and labels. One of another role must not be sent the spec.
     running = [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
-    framework_id = ""
+    if dry_run:
+        _print_plan(cluster, spec, data, running)
+        return
+    framework_id, version = "", 0
     if running:
         try:
             shown = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "apply", "spec": data})
-            framework_id = shown["framework_id"]
+            framework_id, version = shown["framework_id"], shown["version"]
         except Unavailable:
             if _services(cluster, spec.name):
                 raise
@@ -91,7 +110,25 @@ def apply(
         framework_id = jobs.submit(cluster, Submission("service", data))
     print(framework_id, flush=True)
     if wait:
-        _wait_until_updated(cluster, spec.name)
+        _wait_until_updated(cluster, spec.name, version)
+
+
+def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list[Row]) -> None:
+    if not running:
+        spec.check_names()
+        print(f"{spec.name}: would be created, with {counted(spec.instances, 'copy', 'copies')}")
+        return
+    plan = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "plan", "spec": data})
+    print(f"{spec.name}: would run version {plan['version']}" + ("" if plan["changes"] else "; the file is unchanged"))
+    for key, *values in plan["changes"]:
+        print(printable(f"  {key}: " + " -> ".join("(not set)" if one is None else json.dumps(one) for one in values)))
+    for verb, tasks in (("replace", plan["replaces"]), ("stop", plan["stops"])):
+        if tasks:
+            print(printable(f"would {verb} {counted(len(tasks), 'copy', 'copies')}: {named(tasks)}"))
+    if plan["starts"]:
+        print(f"would start {counted(plan['starts'], 'copy', 'copies')}")
+    if not plan["replaces"]:
+        print("no copy would restart")
 
 
 @listing
@@ -115,7 +152,10 @@ def list_services(cluster: Connection = CLUSTER, as_json: AsJson = False) -> Non
 
 def _notes(row: Row) -> list[str]:
     reasons = filter(None, (copy.get("given_up") for copy in row["copies"]))
+    stranded = row.get("stranded", ())
     return [
+        *(f"{row['name']}: {one} has nowhere to go, and runs until the drain's deadline at least" for one in stranded),
+        *filter(None, [_rolled_back(row)]),
         *(f"{row['name']}: {one}, and apply the service anew" for one in reasons),
         *filter(None, [why_blocked(row)]),
     ]
@@ -143,7 +183,30 @@ def _update(row: Row) -> str:
     update = row.get("update")
     if not update or not update["behind"]:
         return ""
-    return f"{'stopped ' if update['stopped'] else ''}{row['instances'] - update['behind']}/{row['instances']}"
+    states = {"stopped": "stopped ", "paused": "paused ", "canaries": "canary ", "failure": "rollback "}
+    state = next((word for field, word in states.items() if update.get(field)), "")
+    return f"{state}{row['instances'] - update['behind']}/{row['instances']}"
+
+
+def _rolled_back(row: Row) -> str:
+    update = row.get("update") or {}
+    if not update.get("failure"):
+        return ""
+    return (
+        f"{row['name']}: version {update['failed_version']} failed: {update['failure']}. The service "
+        f"{'is rolling' if update['behind'] else 'has rolled'} back to version {row['version']}; correct its file and "
+        "apply it"
+    )
+
+
+def _awaited_order(row: Row) -> str:
+    """What an operator must do for the update to go on; empty if nothing."""
+    update, name = row.get("update") or {}, row["name"]
+    if 0 < update.get("canaries", 0) <= update.get("healthy_updated", 0):
+        return f"{name}: its canaries are healthy; go on with: mesos-actor service promote {name}"
+    return (
+        f"{name}: the update is paused; go on with: mesos-actor service resume {name}" if update.get("paused") else ""
+    )
 
 
 def why_blocked(row: Row) -> str:
@@ -158,6 +221,8 @@ def why_blocked(row: Row) -> str:
             f"{version} did not come up, and the update has stopped: {update['stopped']}. {row['running']} copies run; "
             f"correct the service's file and apply it{back}"
         )
+    if order := _awaited_order(row):
+        return order
     if update.get("waiting"):
         return (
             f"{version} waits for a host that can take one more copy; see: mesos-actor why {row['framework_id']}. "
@@ -205,29 +270,65 @@ def retry(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None
     _change(cluster, name, "retry", wait)
 
 
-def rollback(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
-    """Go back to the last version before this one that ran well, copy by copy. The number of copies stays as it is."""
-    _change(cluster, name, "rollback", wait)
+def promote(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
+    """Let an update go on past its canaries, which must be healthy."""
+    _change(cluster, name, "promote", wait)
 
 
-def _change(cluster: Connection, name: str, what: str, wait: bool) -> None:
-    shown = _instruct(cluster, _the_service(cluster, name), {"do": what})
+def pause(name: Name, cluster: Connection = CLUSTER) -> None:
+    """Hold an update until `resume`. If its new copies fail meanwhile, it still rolls back."""
+    _instruct(cluster, _the_service(cluster, name), {"do": "pause"})
+    print(f"{name}: the update is paused")
+
+
+def resume(name: Name, wait: Wait = False, cluster: Connection = CLUSTER) -> None:
+    """Let a paused update go on."""
+    _change(cluster, name, "resume", wait)
+
+
+@listing
+def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """The last ten versions, how each fared, and which keys it changed."""
+    versions = _instruct(cluster, _the_service(cluster, name), {"do": "history"})["versions"]
+    print_rows(versions, VERSIONS, as_json, "no versions")
+
+
+def rollback(
+    name: Name,
+    to: Annotated[
+        int | None, typer.Option(metavar="VERSION", help="A version from `service history`.", parser=whole(0))
+    ] = None,
+    wait: Wait = False,
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Go back to the last good version, copy by copy and without canaries. The number of copies stays as it is."""
+    _change(cluster, name, "rollback", wait, to=to)
+
+
+def _change(cluster: Connection, name: str, what: str, wait: bool, **more: object) -> None:
+    shown = _instruct(cluster, _the_service(cluster, name), {"do": what, **more})
     print(f"{name}: {what}, to run version {shown['version']}", flush=True)
     if not shown["instances"]:
         note(f"mesos-actor: {name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
     if wait:
-        _wait_until_updated(cluster, name)
+        _wait_until_updated(cluster, name, shown["version"])
 
 
-def _wait_until_updated(cluster: Connection, name: str) -> None:
-    """Return when every copy runs the wanted version and is healthy. Ends with status 1 when the update has stopped, or
-    a new service does not come up."""
+def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
+    """Return when every copy runs `version` and is healthy, or its canaries wait for promotion. Ends with status 1 when
+    the update has failed, or a new service does not come up."""
     told, last, since_s = "", "", time.monotonic()
     with activity(f"waiting for {name}") as shown:
         while True:
-            row = _instruct(cluster, _the_service(cluster, name), {"do": "show"})
+            row = _instruct(cluster, _the_service(cluster, name), {"do": "show", "brief": True})
             update = row["update"]
-            if update["healthy"] == row["instances"] and not update["behind"]:
+            if row["version"] != version:
+                other = f"{name}: version {row['version']} was asked for meanwhile, in place of {version}"
+                fail(_rolled_back(row) if update["failed_version"] == version else other)
+            if update["healthy"] == row["instances"] and update["done"]:
+                return
+            if update["canaries"] and not update["paused"] and (order := _awaited_order(row)):
+                note(order)
                 return
             current = max(0, min(update["healthy"], row["instances"] - update["behind"]))
             shown.text = f"{name}: {current} of {row['instances']} copies are healthy on version {row['version']}"
@@ -235,6 +336,8 @@ def _wait_until_updated(cluster: Connection, name: str) -> None:
             problem = why_blocked(row)
             if update["stopped"]:
                 fail(problem)
+            if update["overdue"]:
+                fail(f"{problem or name}; gave up: {update['overdue']}")
             most = row["spec"]["update"]["max_failures"]
             for copy in row["copies"]:
                 if copy["failures"] >= most and not update["behind"]:
@@ -284,6 +387,10 @@ service = Group(
     scale,
     restart,
     retry,
+    promote,
+    pause,
+    resume,
+    history,
     rollback,
     remove,
 )

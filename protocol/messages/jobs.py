@@ -154,7 +154,9 @@ class SchedulerEnded(Message, frozen=True):
 
 # -- progress, which a scheduler reports to the leader for `status` and the web page -----------------------------------
 
-FaultKind = Literal["unplaced", "failing", "unready", "given-up", "update-stopped", "starved", "run-failed"]
+FaultKind = Literal[
+    "unplaced", "failing", "unready", "given-up", "update-stopped", "rolled-back", "stranded", "starved", "run-failed"
+]
 
 
 class Fault(Value, frozen=True):

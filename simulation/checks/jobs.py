@@ -248,9 +248,11 @@ class NoCopyEndedTooSoon(ClusterInvariant):
         state = service.state
         copy, _, generation = message.task_id.rpartition(".")
         index = int(copy.rpartition(".")[2])
-        if state.removing or index >= state.spec.instances or state.spec.update.order != START_FIRST:
+        if index not in state.members or state.spec.update.order != START_FIRST:
             return
-        if state.trial.stopped and message.task_id in state.leaving:
+        if state.spec.sidecar and not state.copies[index].running_since_us:
+            return  # one of its sidecars is not ready
+        if (state.trial.stopped or state.trial.failure) and message.task_id in state.leaving:
             return  # a successor that never became a copy: its update has failed
         if message.agent_id in state.draining and state.running >= state.spec.minimum:
             return  # a drain may stop copies above the minimum

@@ -227,6 +227,8 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
         return "being killed" if view.now_us >= agent.deadline_us else "may run until the deadline"
     if not framework.connected:
         return "waiting for its scheduler to reconnect; drain --force does not wait"
+    if "stranded" in framework.faults_since_us and view.now_us < agent.deadline_us:
+        return "nowhere to go yet, so they run until the deadline"
     return f"its scheduler ends them when that is safe; if it takes long, see: mesos-actor why {framework.framework_id}"
 
 

@@ -87,8 +87,9 @@ def drain(
 ) -> None:
     """Cordon a host and move its tasks away.
 
-    Services start replacements first and keep their min_instances. Python calls finish. Other tasks are killed at the
-    deadline; batches run them again and count no retry. The drain continues if this command ends.
+    Services start replacements first and keep their min_instances; a copy with nowhere to go runs until the deadline.
+    Python calls finish. Other tasks are killed at the deadline; batches run them again and count no retry. The drain
+    continues if this command ends.
     """
     grace_ms = duration_ms(max_grace, "--max-grace") if max_grace else -1
     agents = _cordon(cluster, host, reason, Drain(duration_ms(deadline, "--deadline"), grace_ms, mark_gone, force))

@@ -37,6 +37,7 @@ from ....protocol.messages.scheduler import Instruction, OperationResult, Refuse
 from ....protocol.senders import Sender
 from ..batch.scheduler import Batch
 from ..cron import Cron
+from ..service.drain import MovableService
 from ..service.scheduler import Service
 from ..service.state import ServiceState
 from .log import JobLog
@@ -66,13 +67,18 @@ def progress_of(scheduler: Framework, now_us: int) -> Progress:
     return _of_cron(scheduler, now_us) if isinstance(scheduler, Cron) else Progress()
 
 
-def _of_service(state: ServiceState, now_us: int) -> Progress:
+def _of_service(state: MovableService, now_us: int) -> Progress:
     update = state.progress(now_us)
     pending = tuple(
         Pending("", len(copies), version.resources, _texts(version.constraints))
         for version, copies, _ in state.missing(now_us)[:MAX_PENDING]
     )
     faults = [Fault("update-stopped", update["behind"], text=_cut(update["stopped"]))] if update["stopped"] else []
+    if update["failure"]:
+        text = f"version {update['failed_version']} failed: {update['failure']}"
+        faults.append(Fault("rolled-back", text=_cut(text)))
+    if stranded := state.stranded():
+        faults.append(Fault("stranded", len(stranded), stranded[0].task_id))
     faults += [Fault("unplaced", sum(one.count for one in pending))] if pending else []
     faults += _of_copies(state, now_us)
     return Progress(
@@ -88,7 +94,7 @@ def _of_service(state: ServiceState, now_us: int) -> Progress:
 
 
 def _of_copies(state: ServiceState, now_us: int) -> Iterator[Fault]:
-    places = state.places()
+    places = state.watched()
     if given_up := [copy for copy in places if copy.given_up]:
         yield Fault("given-up", len(given_up), text=_cut(given_up[0].given_up))
     down = [copy for copy in places if not copy.given_up and not state.is_healthy(copy.running_since_us, now_us)]

@@ -1,12 +1,16 @@
 """The copies of a service: which version each one runs, and since when. Pure.
 
-A copy is a numbered slot (`place` in the code), 0 to N-1, that holds one task. When the task ends, the slot is refilled
-with the same version after a back-off. Rolling updates are in `state.py`.
+A copy is a numbered slot (`place` in the code) that holds one task. When the task ends, the slot is refilled with the
+same version after a back-off. Operators' orders are in `desired.py`, rolling updates in `state.py`.
+
+Every change of a slot goes through `_keep`, which also files it in a few sets. A step of an update reads only those, so
+its cost does not depend on the number of copies.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
+from itertools import count, islice
 
 import msgspec
 
@@ -17,8 +21,11 @@ from ....protocol.messages.values import Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Reason, TaskState, is_terminal
 from ..batch.state import agents_lost, remember
-from ..specs.jobs import ServiceSpec
-from .version import Version
+from ..scoring import Sites
+from ..specs.jobs import STOP_FIRST, ServiceSpec
+from .version import MAIN, Version
+
+Kills = list[tuple[TaskId, AgentId]]
 
 GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
 """Not terminal for Mesos, but the slot must be refilled."""
@@ -49,11 +56,12 @@ class Successor(msgspec.Struct, array_like=True):
     task_id: TaskId = TaskId("")
     agent_id: AgentId = AgentId("")
     since_us: int = 0
-    """When it was launched, or when the slot was emptied for it."""
+    """When it was chosen."""
     running_since_us: int = 0
     ports: tuple[int, ...] = ()
     is_alone: bool = False
     """The slot was emptied for it, and no other task may fill it meanwhile."""
+    unready_parts: tuple[str, ...] = ()
 
 
 class Copy(msgspec.Struct, array_like=True):
@@ -82,6 +90,15 @@ class Copy(msgspec.Struct, array_like=True):
     successor: Successor | None = None
     predecessor: Copy | None = None
     """The slot's former task, which runs on a draining agent until it is replaced (drain.py)."""
+    unready_parts: tuple[str, ...] = ()
+    """The sidecars that are not ready, by name, and MAIN. `running_since_us` starts when none is left."""
+    is_skipped: bool = False
+    """Scaling down has chosen this slot. The wanted slots are the first `instances` that are not skipped."""
+
+
+def is_ready(copy: Copy) -> bool:
+    """Whether the slot's own task and its sidecars pass their checks, and are meant to go on."""
+    return bool(copy.running_since_us) and not copy.ending
 
 
 class Desired(msgspec.Struct, array_like=True, frozen=True):
@@ -93,13 +110,13 @@ class Desired(msgspec.Struct, array_like=True, frozen=True):
     newest: int = 0
     """The highest version number used so far."""
     is_proven: bool = False
-    """Some copy of this version has been healthy."""
+    """The rollout of this version has ended well."""
     kept_instances: int = 0
     """The number of copies retained until the update is done, if the update scales down."""
 
 
 class Former(msgspec.Struct, array_like=True, frozen=True):
-    """The previous version, persisted under `former`; the record is None if there is none."""
+    """The last good version, persisted under `former`; the record is None if there is none."""
 
     spec: ServiceSpec
     version: int
@@ -112,7 +129,24 @@ class Trial(msgspec.Struct, array_like=True):
     """Successors in a row that ended before they were healthy."""
     not_before_us: int = 0
     stopped: str = ""
-    """Why the update has stopped."""
+    """Why the update has failed."""
+    since_us: int = 0
+    """When the deadline began to count; 0 while it does not."""
+    most_healthy: int = 0
+    """The most healthy copies that the new version has had. Only a new record is progress."""
+    setbacks: int = 0
+    """How often a healthy copy of the new version has ended or turned unready."""
+    ready_before: int = 0
+    """The copies that were ready when the update began."""
+    excused: tuple[int, ...] = ()
+    """Slots that had this version and were unwell before the service returned to it. They hold nothing up."""
+    needs_promotion: bool = False
+    is_paused: bool = False
+    is_rollback: bool = False
+    """It undoes a failed update, so it has no canaries and never gives up."""
+    failed_version: int = 0
+    failure: str = ""
+    """Why `failed_version` was rolled back; empty once an operator has reacted."""
 
 
 _encoder = msgspec.msgpack.Encoder()
@@ -129,7 +163,7 @@ class ServiceCopies:
         self.is_proven = desired.is_proven
         self.newest = max(desired.newest, desired.version)
         self.kept_instances = desired.kept_instances
-        #: The rollback target: the latest earlier version that had a healthy copy.
+        #: The rollback target: the last version whose rollout ended well.
         former = msgspec.msgpack.decode(kept["former"], type=Former | None) if "former" in kept else None
         self.former = None if former is None else Version(former.version, former.spec)
         self.trial = msgspec.msgpack.decode(kept["trial"], type=Trial) if "trial" in kept else Trial()
@@ -142,8 +176,20 @@ class ServiceCopies:
         #: Task whose agent was lost -> its slot. If the agent returns with the task, the task did not crash it.
         self.away: dict[TaskId, Copy] = {}
         self.changed: dict[str, bytes] = {}
+        self._kills: Kills = []
         #: Running task that is not ready -> why. Reconciliation restores the keys after a restart.
         self.unready: dict[TaskId, str] = {}
+        self.sites = Sites(kept)
+        #: draining agent -> whether its deadline has passed
+        self.draining: dict[AgentId, bool] = {}
+        #: The slots that should have a task; those of them that are outdated; the others that still have one.
+        self.members: set[int] = set()
+        self.behind: set[int] = set()
+        self.surplus: set[int] = set()
+        #: Includes every member that has a successor, recent failures or no healthy task.
+        self._watched: set[int] = set()
+        #: The slots that have changed since placement last counted them.
+        self.uncounted: set[int] = set()
         for key, data in kept.items():
             if key.startswith("copy/"):
                 self._restore(msgspec.msgpack.decode(data, type=Copy))
@@ -151,22 +197,15 @@ class ServiceCopies:
         if "desired" not in kept:
             self._keep_desired()
 
-    def _fill_anew(self, before: int) -> None:
-        """Assign the desired version to slots from index `before` on, and to slots that never ran a task. If that
-        version fails to start, assign the previous one."""
-        first = self.former if self.trial.stopped and self.former is not None else self.wanted
-        for copy in self.copies.values():
-            if not copy.task_id and (copy.index >= before or not copy.generation):
-                copy.version, copy.failures, copy.not_before_us = first.number, 0, 0
-                self._keep(copy)
-
     def _restore(self, copy: Copy) -> None:
         # After a restart it is unknown whether a kill arrived, so kills are sent again.
         copy.ending = False
         self.copies[copy.index] = copy
-        for task_id in (copy.task_id, copy.successor.task_id if copy.successor is not None else ""):
-            if task_id:
-                self.by_task[TaskId(task_id)] = copy
+        for holder in (copy, copy.successor):
+            if holder is not None and holder.task_id:
+                self.by_task[holder.task_id] = copy
+                if not holder.running_since_us:  # older records name no parts
+                    holder.unready_parts = holder.unready_parts or (MAIN,)
 
     def _use(self, spec: ServiceSpec) -> None:
         """Apply the service-level settings of `spec`."""
@@ -175,8 +214,32 @@ class ServiceCopies:
         self.backoff_max_us = duration_ms(spec.backoff_max, where) * 1_000
         self.healthy_us = duration_ms(spec.update.healthy_after, where) * 1_000
         self.start_within_us = duration_ms(spec.update.start_within, where) * 1_000
-        for index in range(spec.instances):
-            self.copies.setdefault(index, Copy(index, version=self.wanted.number))
+        slots = (self.copies.setdefault(index, Copy(index, version=self.version)) for index in count())
+        wanted = islice((copy.index for copy in slots if not copy.is_skipped), 0 if self.removing else spec.instances)
+        self.members = set(wanted)
+        for copy in self.copies.values():
+            self._file(copy)
+
+    def _file(self, copy: Copy) -> None:
+        is_member = copy.index in self.members
+        for indexes, belongs in (
+            (self._watched, is_member),
+            (self.behind, is_member and self.is_behind(copy)),
+            (self.surplus, not is_member and bool(copy.task_id or copy.successor)),
+        ):
+            (indexes.add if belongs else indexes.discard)(copy.index)
+        self.uncounted.add(copy.index)
+
+    def watched(self) -> list[Copy]:
+        """The wanted slots that may need attention. Each of the others has a healthy task and no successor."""
+        return [self.copies[index] for index in sorted(self._watched)]
+
+    def _unwatch_settled(self, now_us: int) -> None:
+        self._watched = {
+            copy.index
+            for copy in self.watched()
+            if copy.successor is not None or not self._works(copy, now_us) or self.failures(copy, now_us)
+        }
 
     @property
     def spec(self) -> ServiceSpec:
@@ -193,7 +256,7 @@ class ServiceCopies:
 
     def places(self) -> list[Copy]:
         """The slots that should have a task."""
-        return [] if self.removing else [self.copies[index] for index in range(self.spec.instances)]
+        return [self.copies[index] for index in sorted(self.members)]
 
     def version_for(self, copy: Copy) -> Version:
         """The version to launch in an empty slot: the one that last ran there, so that an unproven version cannot
@@ -212,13 +275,68 @@ class ServiceCopies:
         """Whether a task is healthy that its agent has reported as running since this time (0: not running)."""
         return bool(running_since_us) and now_us - running_since_us >= self.healthy_us
 
+    def _works(self, copy: Copy, now_us: int) -> bool:
+        return self.is_healthy(copy.running_since_us, now_us) and not copy.ending
+
+    def _replaces_first(self) -> bool:
+        return self.spec.update.order != STOP_FIRST
+
+    @property
+    def running(self) -> int:
+        """How many copies run now, ready or not."""
+        waiting = (copy for copy in self._in_doubt() if not self._serves(copy) and not copy.ending)
+        return self.ready + sum(copy.task_id in self.unready for copy in waiting)
+
+    @property
+    def ready(self) -> int:
+        """How many copies run and pass their checks, and those of their sidecars."""
+        return len(self.members) - len(self._watched) + sum(map(self._serves, self._in_doubt()))
+
+    def _serves(self, copy: Copy) -> bool:
+        return is_ready(copy) or any(one and one.running_since_us for one in (copy.successor, copy.predecessor))
+
+    def _in_doubt(self) -> list[Copy]:
+        return [self.copies[index] for index in (*self._watched, *self.surplus)]
+
+    # -- ending -----------------------------------------------------------------------------------------------------
+
+    def _end(self, copy: Copy) -> None:
+        """Kill the slot's task. It keeps the slot until it has ended."""
+        if copy.task_id and not copy.ending:
+            copy.ending = True
+            self._keep(copy)
+            self._kills.append((copy.task_id, copy.agent_id))
+
+    def _remove_and_kill(self, task_id: TaskId, agent_id: AgentId) -> None:
+        """Kill a task that has left its slot."""
+        self.by_task.pop(task_id, None)
+        self.leaving[task_id] = agent_id
+        self._kills.append((task_id, agent_id))
+
+    def _drop_successor(self, copy: Copy) -> None:
+        successor, copy.successor = copy.successor, None
+        if successor is not None:
+            self._keep(copy)
+            if successor.task_id:
+                self._remove_and_kill(successor.task_id, successor.agent_id)
+
+    def _take_over(self, copy: Copy, successor: Successor) -> None:
+        """Make the successor the slot's task."""
+        if copy.task_id:
+            self._remove_and_kill(copy.task_id, copy.agent_id)
+        copy.task_id, copy.agent_id, copy.ports = successor.task_id, successor.agent_id, successor.ports
+        copy.running_since_us, copy.unready_parts = successor.running_since_us, successor.unready_parts
+        copy.failures = copy.not_before_us = copy.agent_losses = 0
+        copy.ending, copy.is_stale, copy.given_up, copy.successor, copy.version = False, False, "", None, self.version
+        self._keep(copy)
+
     # -- launching --------------------------------------------------------------------------------------------------
 
     def empty_places(self, now_us: int) -> list[Copy]:
         """Slots that may be filled now."""
         return [
             copy
-            for copy in self.places()
+            for copy in self.watched()
             if not copy.task_id
             and copy.not_before_us <= now_us
             and not copy.given_up
@@ -229,7 +347,7 @@ class ServiceCopies:
         """Fill an empty slot."""
         task, copy.ports = self._next_task(copy, version, resources)
         copy.task_id, copy.agent_id, copy.version = task.task_id, agent_id, version.number
-        copy.ending, copy.running_since_us, copy.is_stale = False, 0, False
+        copy.ending, copy.running_since_us, copy.is_stale, copy.unready_parts = False, 0, False, version.parts
         self._keep(copy)
         return task
 
@@ -287,6 +405,7 @@ class ServiceCopies:
 
     def _keep(self, copy: Copy) -> None:
         self.changed[f"copy/{copy.index}"] = _encoder.encode(copy)
+        self._file(copy)
 
     def _keep_desired(self) -> None:
         desired = Desired(self.spec, self.version, self.removing, self.newest, self.is_proven, self.kept_instances)

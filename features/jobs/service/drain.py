@@ -3,6 +3,8 @@
 A task on a draining agent leaves its slot and keeps running as the slot's predecessor. The slot is refilled like any
 empty one, with the same version, so a drain is independent of updates. The predecessor is killed once the new task is
 healthy. (Kubernetes: PodDisruptionBudget; Nomad: migrate)
+
+With `stop-first`, a copy is stopped only when an offer has shown that it has somewhere to go, or at the deadline.
 """
 
 from __future__ import annotations
@@ -11,10 +13,10 @@ from collections.abc import Mapping
 
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status
-from ....protocol.task_state import TaskState
 from ..specs.jobs import ServiceSpec
-from .copies import Copy, is_over
-from .state import Kills, ServiceState
+from .copies import Copy, is_over, is_ready
+from .state import Missing, ServiceState, part_of
+from .version import MAIN
 
 PLACEMENT_US = 5_000_000
 """How long a copy above the minimum waits for its replacement to be placed before it is stopped without one."""
@@ -25,8 +27,8 @@ class MovableService(ServiceState):
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         super().__init__(spec, kept)
-        #: draining agent -> whether its deadline has passed
-        self.draining: dict[AgentId, bool] = {}
+        #: The `stop-first` task for which an offer had room.
+        self.has_room = TaskId("")
         #: a predecessor's task -> the predecessor
         self.moving = {old.task_id: old for copy in self.copies.values() if (old := copy.predecessor) is not None}
 
@@ -34,47 +36,53 @@ class MovableService(ServiceState):
     def finished(self) -> bool:
         return super().finished and not self.moving
 
-    @property
-    def running(self) -> int:
-        return super().running + sum(copy.task_id not in self.unready for copy in self._covered())
-
-    @property
-    def ready(self) -> int:
-        return super().ready + len(self._covered())
-
-    def _covered(self) -> list[Copy]:
-        """The slots in which only the predecessor is ready."""
-        slots = (self.copies[old.index] for old in self.moving.values() if old.running_since_us)
-        return [copy for copy in slots if not copy.running_since_us]
-
     def launched(self) -> list[tuple[TaskId, AgentId]]:
         return [*super().launched(), *((old.task_id, old.agent_id) for old in self.moving.values())]
 
-    def advance(self, now_us: int) -> Kills:
-        kills = super().advance(now_us)
+    def stranded(self) -> list[Copy]:
+        """The tasks on draining agents for which no replacement has been placed."""
+        slots = (copy for copy in self.places() if not copy.ending) if self.draining else ()
+        tasks = (copy if copy.task_id else copy.predecessor for copy in slots)
+        return [task for task in tasks if task is not None and task.agent_id in self.draining]
+
+    def seeking_room(self) -> list[Missing]:
+        """The next `stop-first` copy to move. It is only tried on offers, not launched."""
+        if self._replaces_first() or self.spec.volume is not None:
+            return []
+        seekers = [
+            copy for copy in self.stranded() if copy.task_id in self.by_task and not self.draining[copy.agent_id]
+        ]
+        if not seekers or any(copy.task_id == self.has_room for copy in seekers):
+            return []
+        return [Missing(self.version_for(seekers[0]), seekers[:1], self._launch)]
+
+    def _step(self, now_us: int) -> None:
+        super()._step(now_us)
         if self.draining or self.moving:
             for old in list(self.moving.values()):
-                self._settle(old, now_us, kills)
+                self._settle(old, now_us)
             for copy in self.places():
+                if copy.successor is not None and copy.successor.agent_id in self.draining and copy.task_id:
+                    self._drop_successor(copy)  # a canary would never leave
                 if copy.agent_id in self.draining and not copy.ending:
-                    self._vacate(copy, now_us, kills)
-            self._stop_above_minimum(now_us, kills)
-        return kills
+                    self._vacate(copy, now_us)
+            self._stop_above_minimum(now_us)
 
-    def _settle(self, old: Copy, now_us: int, kills: Kills) -> None:
+    def _settle(self, old: Copy, now_us: int) -> None:
         """Kill a predecessor that is no longer needed, or return it to its slot if the drain was cancelled."""
         copy = self.copies[old.index]
-        if self.removing or old.index >= self.spec.instances or self._works(copy, now_us) or not old.running_since_us:
-            self._dismiss(old, kills)
+        if old.index not in self.members or self._works(copy, now_us) or not old.running_since_us:
+            self._dismiss(old)
         elif old.agent_id not in self.draining and not copy.task_id:
             self._forget(old)
             _move_task(old, copy)
             self.by_task[copy.task_id] = copy
             self._keep(copy)
 
-    def _vacate(self, copy: Copy, now_us: int, kills: Kills) -> None:
-        if not copy.running_since_us:
-            self._end(copy, kills)
+    def _vacate(self, copy: Copy, now_us: int) -> None:
+        if not is_ready(copy):
+            if self._replaces_first() or self._must_go(copy):
+                self._end(copy)
         elif copy.predecessor is None and self._replaces_first():
             copy.predecessor = old = Copy(copy.index, not_before_us=now_us + PLACEMENT_US)
             copy.failures = self.failures(copy, now_us)
@@ -83,7 +91,7 @@ class MovableService(ServiceState):
             self.moving[old.task_id] = old
             self._keep(copy)
 
-    def _stop_above_minimum(self, now_us: int, kills: Kills) -> None:
+    def _stop_above_minimum(self, now_us: int) -> None:
         """Stop copies that have no replacement, as far as the minimum allows."""
         places = self.places()
         spare = sum(self._works(copy.predecessor or copy, now_us) for copy in places) - self.spec.minimum
@@ -92,16 +100,18 @@ class MovableService(ServiceState):
                 return
             if (old := copy.predecessor) is not None:
                 if self.draining.get(old.agent_id) and not copy.task_id and now_us >= old.not_before_us:
-                    self._dismiss(old, kills)
+                    self._dismiss(old)
                     spare -= 1
-            elif copy.agent_id in self.draining and not copy.ending:  # stop-first: two tasks of a copy never overlap
-                self._end(copy, kills)
+            elif self._must_go(copy) and not copy.ending:  # stop-first: two tasks of a copy never overlap
+                self._end(copy)
                 spare -= 1
 
-    def _dismiss(self, old: Copy, kills: Kills) -> None:
+    def _must_go(self, copy: Copy) -> bool:
+        return copy.agent_id in self.draining and (self.draining[copy.agent_id] or copy.task_id == self.has_room)
+
+    def _dismiss(self, old: Copy) -> None:
         self._forget(old)
-        self.leaving[old.task_id] = old.agent_id
-        kills.append((old.task_id, old.agent_id))
+        self._remove_and_kill(old.task_id, old.agent_id)
 
     def _forget(self, old: Copy) -> None:
         del self.moving[old.task_id]
@@ -116,21 +126,23 @@ class MovableService(ServiceState):
         return min((time for time in times if time > now_us), default=0)
 
     def note(self, status: Status, now_us: int) -> bool:
-        old = self.moving.get(status.task_id)
+        task_id, part = part_of(status.task_id)
+        old = self.moving.get(task_id)
         if old is None:
             return super().note(status, now_us)
-        if is_over(status):
+        self.unconfirmed.discard(status.task_id)
+        if part == MAIN and is_over(status):
+            self.unready.pop(task_id, None)
             self._forget(old)
-        elif status.state is TaskState.RUNNING and (status.healthy is False or not old.running_since_us):
-            old.running_since_us = 0 if status.healthy is False else now_us  # ready again before it was killed
-            self._keep(self.copies[old.index])
+        else:
+            self._note_readiness(old, old, status, now_us)
         return True
 
 
 def _move_task(source: Copy, target: Copy) -> None:
     """Move the task of `source` to the empty `target`."""
     target.version = source.version
-    for field in ("task_id", "agent_id", "running_since_us", "ports", "is_stale"):
+    for field in ("task_id", "agent_id", "running_since_us", "ports", "is_stale", "unready_parts"):
         empty = getattr(target, field)
         setattr(target, field, getattr(source, field))
         setattr(source, field, empty)

@@ -1,7 +1,9 @@
 """The built-in service scheduler: an ordinary framework that keeps N copies of one task running.
 
 It takes instructions from operators as JSON objects: `{"do": "apply", "spec": {…}}`, `{"do": "scale", "instances": N}`,
-and `{"do": …}` with `restart`, `retry`, `rollback`, `remove` or `show`. Each reply has the service's resulting state.
+`{"do": "rollback", "to": N}`, and `{"do": …}` with `rollback`, `restart`, `retry`, `promote`, `pause`, `resume`,
+`remove` or `show`. Each reply has the service's resulting state; with `"brief": true`, without the settled copies. The
+questions `{"do": "plan", "spec": {…}}` and `{"do": "history"}` have replies of their own.
 """
 
 from __future__ import annotations
@@ -15,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from ....actors.constraints import Constraint, Site, parse_constraint, site_of, with_constraints
+from ....actors.constraints import Constraint, parse_constraint, site_of, with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....actors.reservations.plans import creation
 from ....protocol.durations import duration_ms
@@ -27,10 +29,11 @@ from ....protocol.messages.scheduler import Instruction, OperationResult
 from ....protocol.messages.values import Demand, Offer, Status, Task
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ..placement import HostPorts, named_ports, take_from
-from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, Sites, has_zone
+from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, has_zone
 from ..specs.jobs import ServiceSpec, service_spec
 from ..specs.sidecars import launches
 from .copies import Copy, is_over
+from .desired import differences
 from .drain import MovableService
 from .state import Missing, ServiceState
 from .version import Version
@@ -61,21 +64,53 @@ class SpreadWait:
         return -(-state.spec.instances // self._agents) if now_us < self.until_us else 0
 
 
-class ServicePlan:
-    """For each offer, the copies to launch there (`shares`), and the constraint that excludes more (`refusals`).
+class CopyCounts:
+    """Where the copies are, for each set of constraints. Only slots that have changed are counted again.
 
-    `missing` are the copies to place, by default all. `homes` are the agents that copies with a volume return to.
+    `homes` are the agents that copies with a volume return to.
     """
 
+    def __init__(self, state: ServiceState, homes: Mapping[int, AgentId]) -> None:
+        self.state = state
+        self._homes = homes
+        self._placements: dict[tuple[Constraint, ...], Placement] = {}
+        self._basis: object = None
+
+    def refresh(self) -> None:
+        """Bring the counts up to date."""
+        state = self.state
+        if self._basis != (basis := (state.wanted, state.former, state.sites.revision)):
+            self._basis, self._placements = basis, {}
+        for constraints, placement in self._placements.items():
+            self._count(placement, constraints, state.uncounted)
+        state.uncounted = set()
+
+    def of(self, version: Version) -> Placement:
+        """The counts for this version, under the keys `SLOT.0` and `SLOT.1`: a slot has a task and a successor."""
+        if version.constraints not in self._placements:
+            self._placements[version.constraints] = Placement(version.constraints, self.state.spec.placement)
+            self._count(self._placements[version.constraints], version.constraints, self.state.copies)
+        return self._placements[version.constraints]
+
+    def _count(self, placement: Placement, constraints: tuple[Constraint, ...], indexes: Iterable[int]) -> None:
+        state = self.state
+        others = [one.number for one in (state.wanted, state.former) if one and one.constraints != constraints]
+        for copy in map(state.copies.__getitem__, indexes):
+            own = copy.agent_id or (self._homes.get(copy.index) if copy.index in state.members else None)
+            tasks = ((copy.version, own), (state.version, copy.successor and copy.successor.agent_id))
+            agents = dict.fromkeys(agent for number, agent in tasks if agent and number not in others)
+            sites = (state.sites[agent] for agent in agents)
+            placement.remove(f"{copy.index}.0")
+            placement.remove(f"{copy.index}.1")
+            for nth, site in enumerate(site for site in sites if all(one.name in site for one in placement.relations)):
+                placement.add(f"{copy.index}.{nth}", site)
+
+
+class ServicePlan:
+    """For each offer, the copies to launch there (`shares`), and the constraint that excludes more (`refusals`)."""
+
     def __init__(
-        self,
-        state: ServiceState,
-        sites: Sites,
-        offers: Sequence[Offer],
-        now_us: int,
-        max_per_agent: int,
-        missing: Sequence[Missing] | None = None,
-        homes: Mapping[int, AgentId] | None = None,
+        self, counts: CopyCounts, offers: Sequence[Offer], max_per_agent: int, missing: Sequence[Missing]
     ) -> None:
         self._max_per_agent = max_per_agent
         #: the indexes of the offers that `max_per_agent` has kept a copy from
@@ -83,31 +118,12 @@ class ServicePlan:
         self.shares: list[list[Missing]] = [[] for _ in offers]
         self.refusals = [""] * len(offers)
         self._offers = offers
-        self._sites = sites
+        self._sites = counts.state.sites
         self._free = [offer.resources for offer in offers]
-        #: (version number, slot) -> the sites of that slot's running and planned tasks
-        self._tasks: dict[tuple[int, int], list[Site]] = {}
-        for copy in state.copies.values():
-            if copy.task_id:
-                self._tasks[copy.version, copy.index] = [sites[copy.agent_id]]
-            elif homes and copy.index in homes and copy.index < state.spec.instances:
-                self._tasks[copy.version, copy.index] = [sites[homes[copy.index]]]
-            if copy.successor is not None and copy.successor.task_id:
-                self._tasks.setdefault((state.version, copy.index), []).append(sites[copy.successor.agent_id])
-        for one in state.missing(now_us) if missing is None else missing:
-            self._plan(one, self._placement(state, one.version))
-
-    def _placement(self, state: ServiceState, version: Version) -> Placement:
-        """Count the tasks, under the keys `SLOT.0` and `SLOT.1`: a slot has at most a task and a successor."""
-        placement = Placement(version.constraints, state.spec.placement)
-        others = [one for one in (state.wanted, state.former) if one and one.constraints != version.constraints]
-        seen: dict[int, list[Site]] = {}
-        for (number, index), sites in self._tasks.items():
-            for site in sites if all(one.number != number for one in others) else ():
-                if site not in seen.setdefault(index, []) and all(one.name in site for one in placement.relations):
-                    placement.add(f"{index}.{len(seen[index])}", site)
-                    seen[index].append(site)
-        return placement
+        counts.refresh()
+        for one in missing:
+            self._plan(one, counts.of(one.version))
+            counts.state.uncounted.update(copy.index for copy in one.copies)  # what is planned may not be launched
 
     def _take(self, placement: Placement, reserve: Callable[[int], bool], at: int) -> bool:
         if 0 < self._max_per_agent <= placement.count_on(self._offers[at].agent_id):
@@ -144,10 +160,9 @@ class ServicePlan:
             for copy, at in zip(copies, found, strict=False):
                 site = site_of(offers[at])
                 chosen.setdefault(at, []).append(copy)
-                self._tasks.setdefault((version.number, copy.index), []).append(site)
-                placement.add(f"{copy.index}.1", site)
+                placement.add(f"{copy.index}.{int(copy.successor is not None)}", site)
                 own = None if own is None or own["agent"] == site["agent"] else own
-            if own is not None:
+            if own is not None and (copies[0].successor is not None or not found):
                 placement.add(key, own)
             if not found and not placement.relations and not self.deferred:
                 break  # the offers are used up
@@ -185,10 +200,10 @@ class Service(Framework):
         self.wake_us = 0
         #: Why the latest task could not be started; empty after any other update.
         self.refusal = ""
-        self.sites = Sites({})
         self.host_ports = HostPorts()
         self.spread_wait = SpreadWait()
         self.volumes = ServiceVolumes(self.state, {}, self.persist)
+        self.counts = CopyCounts(self.state, self.volumes.homes)
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -203,19 +218,22 @@ class Service(Framework):
     def on_start(self) -> None:
         self.state = MovableService(self.spec, self.kept)
         self.failover_timeout_s = duration_ms(self.state.spec.failover_timeout, "failover_timeout") / 1000
-        self.sites = Sites(self.kept)
         self.volumes = ServiceVolumes(self.state, self.kept, self.persist)
+        self.counts = CopyCounts(self.state, self.volumes.homes)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
-        launched = dict(self.state.launched())
-        if launched:
+        if launched := self.state.doubt_all():
             self.reconcile(launched)
         self.declared = None
         self.volumes.ask_at_us = 0
         self._proceed()
 
+    def on_disconnected(self) -> None:
+        self.state.doubt_all()
+
     def on_rows(self, result: QueryResult) -> None:
         if self.state.spec.volume is not None and self.volumes.learn(result, self.state.spec.volume):
+            self.state.uncounted.update(copy.index for copy in self.state.watched())
             self.declared = None
             self._proceed()
 
@@ -227,16 +245,20 @@ class Service(Framework):
         now_us = self._now_us()
         max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
         has_volume = self.state.spec.volume is not None
-        at_home, new = self.volumes.split(self.state.missing(now_us), offers) if has_volume else ([], None)
+        missing = self.state.missing(now_us)
+        at_home, new = self.volumes.split(missing, offers) if has_volume else ([], missing)
         homes = set(self.volumes.homes.values())
         for offer in (one for one in offers if one.agent_id in homes):
-            self.sites.note(offer)  # no plan has chosen the agent of an adopted volume, but constraints must count it
-        plan = ServicePlan(self.state, self.sites, offers, now_us, max_per_agent, new, self.volumes.homes)
+            self.state.sites.note(offer)  # no plan chose the agent of an adopted volume, but constraints count it
+        for seeker in () if missing else self.state.seeking_room():
+            if any(ServicePlan(self.counts, offers, 0, [seeker]).shares):
+                self.state.has_room = seeker.copies[0].task_id
+        plan = ServicePlan(self.counts, offers, max_per_agent, new)
         for at, (offer, share, refusal) in enumerate(zip(offers, plan.shares, plan.refusals, strict=True)):
             refuse_s = (self.spread_wait.until_us - now_us) / 1_000_000 if at in plan.deferred else DEFAULT_REFUSE_S
             if has_volume:
                 operations = list(self.volumes.place(offer, now_us, [*at_home[at], *share]))
-                refusal = refusal or next(filter(None, map(self.volumes.waits_for, self.state.places())), "")
+                refusal = refusal or next(filter(None, map(self.volumes.waits_for, self.state.watched())), "")
             else:
                 operations = list(launches(tasks)) if (tasks := self.state.place(offer, now_us, share)) else []
             self._keep()
@@ -245,7 +267,7 @@ class Service(Framework):
                 self.on_launched([task for launch in operations for task in launch.tasks], offer)
             else:
                 self.decline(offer, refuse_s, why=refusal)
-        self.sites.save(self.persist, self._occupied)
+        self.state.sites.save(self.persist, self._occupied)
         self._proceed()
 
     def _occupied(self) -> list[tuple[TaskId, AgentId]]:
@@ -256,23 +278,23 @@ class Service(Framework):
         self.host_ports.note(status, self.now_s)
         if status.outdated:
             self._replace_outdated(status)
-        if is_sidecar(status.task_id):
-            return
+        was_in_doubt = bool(self.state.unconfirmed)
         known = self.state.note(status, self._now_us())
         self._keep()
-        if known:
+        if known and not is_sidecar(status.task_id):
             self.refusal = status.message if status.state is TaskState.ERROR or status.reason in NEVER_RAN else ""
             self.on_progress(status)
-        elif status.agent_id and must_be_killed(status.state):
+        elif not known and status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
-        # Scanning thousands of copies is slow, so it is not done for each update.
-        self._wake_by(self._now_us() + (TOGETHER_US if is_over(status) else self.state.healthy_us))
+        # Thousands of copies may start together, and they are not all looked at for each update.
+        is_urgent = is_over(status) or self.state.relapsed or (was_in_doubt and not self.state.unconfirmed)
+        self._wake_by(self._now_us() + (TOGETHER_US if is_urgent else self.state.healthy_us))
 
     def _replace_outdated(self, status: Status) -> None:
         """Restart the service, unless an update is under way. The agent repeats its report."""
         is_current = status.task_id.partition(":")[0] in self.state.by_task
-        if is_current and not self.state.removing and not self.state.progress(self._now_us())["behind"]:
-            self.state.restart()
+        if is_current and not self.state.removing and not self.state.behind:
+            self.state.make_stale()
             self.declared = None
             self._wake_by(self._now_us())
 
@@ -291,55 +313,106 @@ class Service(Framework):
             wanted = json.loads(instruction.data)
             if not isinstance(wanted, dict):
                 raise InvalidInput("an instruction is a JSON object")
-            self._execute(wanted)
+            self.state.now_us = self._now_us()
+            reply = self._execute(wanted)
         except (ValueError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
             return
+        if reply is not None:
+            self.answer(instruction, ok=True, data=json.dumps(reply).encode())
+            return
         self._advance()
-        self.answer(instruction, ok=True, data=json.dumps(self.show(self._now_us())).encode())
+        shown = self.show(self._now_us(), brief=wanted.get("brief") is True)
+        self.answer(instruction, ok=True, data=json.dumps(shown).encode())
         self._proceed()
 
-    def _execute(self, wanted: dict[str, Any]) -> None:
+    def _execute(self, wanted: dict[str, Any]) -> dict[str, Any] | None:
+        """Carry out an instruction. Returns the reply if it was a question. Raises InvalidInput."""
         match wanted:
+            case {"do": "plan", "spec": spec}:
+                return self._plan(self._parsed(spec))
+            case {"do": "history"}:
+                return {"versions": list(self._history())}
             case {"do": "apply", "spec": spec}:
-                parsed = service_spec(spec)
-                if parsed.name != self.name or parsed.role != self.spec.role:
-                    raise InvalidInput(
-                        f"name and role of a service stay as they are ({self.name!r}, {self.spec.role!r}); "
-                        "remove it and apply the new one"
-                    )
-                before, after = (one and (one.name, one.disk) for one in (self.state.spec.volume, parsed.volume))
-                if before != after:
-                    raise InvalidInput(
-                        "volume: only its size and path can change; remove the service, which keeps the volumes, and "
-                        "apply the new one"
-                    )
-                if parsed.priority != self.priority:
-                    raise InvalidInput(
-                        f"priority: a service keeps its own ({self.priority}); remove it and apply the new one"
-                    )
-                self.state.apply(parsed)
+                self.state.apply(self._parsed(spec))
             case {"do": "scale", "instances": int(instances)}:
                 self.state.scale(instances)
             case {"do": "restart"}:
                 self.state.restart()
             case {"do": "retry"}:
                 self.state.retry()
-            case {"do": "rollback"}:
-                self.state.roll_back()
+            case {"do": "rollback"} if isinstance(to := wanted.get("to"), int | None):
+                self.state.roll_back(to)
+            case {"do": "promote"}:
+                self.state.promote()
+            case {"do": "pause" | "resume" as verb}:
+                self.state.pause(verb == "pause")
             case {"do": "remove"}:
                 self.state.remove()
             case {"do": "show"}:
-                return
+                return None
             case _:
                 raise InvalidInput(
-                    f"do: {wanted.get('do')!r} is not one of apply, scale, restart, retry, rollback, remove, show"
+                    f"do: {wanted.get('do')!r} is not one of apply, plan, scale, restart, retry, rollback, promote, "
+                    "pause, resume, remove, show, history"
                 )
         self.declared = None  # declined offers may be useful now
         self.host_ports = HostPorts()  # and the operator may have freed a port
+        return None
 
-    def show(self, now_us: int) -> dict[str, Any]:
-        """The service's current state, as rows for display and for programs."""
+    def _parsed(self, data: Any) -> ServiceSpec:
+        """The spec that applying `data` asks for. Raises InvalidInput if this service cannot become that."""
+        if isinstance(data, dict):
+            data = {"instances": self.state.spec.instances, **data}
+        parsed = service_spec(data)
+        if parsed.name != self.name or parsed.role != self.spec.role:
+            raise InvalidInput(
+                f"name and role of a service stay as they are ({self.name!r}, {self.spec.role!r}); "
+                "remove it and apply the new one"
+            )
+        before, after = (one and (one.name, one.disk) for one in (self.state.spec.volume, parsed.volume))
+        if before != after:
+            raise InvalidInput(
+                "volume: only its size and path can change; remove the service, which keeps the volumes, and "
+                "apply the new one"
+            )
+        if parsed.priority != self.priority:
+            raise InvalidInput(f"priority: a service keeps its own ({self.priority}); remove it and apply the new one")
+        return parsed
+
+    def _plan(self, spec: ServiceSpec) -> dict[str, Any]:
+        """What applying `spec` would do."""
+        state = self.state
+        version, staying = state.version_of(spec), {copy.index for copy in state.staying(spec)}
+        tasks = [copy for copy in state.places() if copy.task_id]
+        return {
+            "version": version.number,
+            "changes": differences(state.spec, spec),
+            "replaces": [one.task_id for one in tasks if one.index in staying and one.version != version.number],
+            "stops": [one.task_id for one in tasks if one.index not in staying],
+            "starts": spec.instances - len(staying),
+        }
+
+    def _history(self) -> Iterator[dict[str, Any]]:
+        state = self.state
+        previous: ServiceSpec | None = None
+        for number, one in sorted(state.history.items()):
+            changes = differences(previous, one.spec) if previous else []
+            yield {
+                "version": number,
+                "current": number == state.version,
+                "outcome": one.outcome or ("updating" if number == state.version else "superseded"),
+                "time_us": one.at_us,
+                "changed": [key for key, _, _ in changes if key.partition(".")[0] not in ServiceSpec.of_the_service],
+                "why": one.why,
+            }
+            previous = one.spec
+
+    def show(self, now_us: int, brief: bool = False) -> dict[str, Any]:
+        """The service's current state, as rows for display and for programs. `brief` omits the settled copies."""
+        listed = (
+            sorted(self.state.members | self.state.surplus) if not brief else [c.index for c in self.state.watched()]
+        )
         return {
             "name": self.name,
             "framework_id": self.framework_id,
@@ -349,6 +422,7 @@ class Service(Framework):
             "ready": self.state.ready,
             "update": self.state.progress(now_us),
             "moving": list(self.state.moving),
+            "stranded": [task.task_id for task in self.state.stranded()],
             "removing": self.state.removing,
             "refusal": self.refusal,
             "spec": msgspec.to_builtins(self.state.spec),
@@ -367,8 +441,7 @@ class Service(Framework):
                     "volume_agent_id": self.volumes.homes.get(copy.index, ""),
                     "waits_for": "" if self.state.spec.volume is None else self.volumes.waits_for(copy),
                 }
-                for copy in sorted(self.state.copies.values(), key=lambda c: c.index)
-                if copy.task_id or copy.index < self.state.spec.instances
+                for copy in map(self.state.copies.__getitem__, listed)
             ],
         }
 
@@ -383,7 +456,8 @@ class Service(Framework):
         now_us = self._now_us()
         missing = self.state.missing(now_us)
         wanted = [(one.version.number, len(one.copies)) for one in missing]
-        if self.state.spec.volume is not None:  # the demand names the agents
+        missing = missing or self.state.seeking_room()
+        if self.state.spec.volume is not None or not wanted:  # it matters which copies they are
             wanted += [(one.version.number, -1 - copy.index) for one in missing for copy in one.copies]
         if wanted != self.declared:
             if missing:

@@ -18,6 +18,8 @@ from ..placement import fill, listed
 from ..specs.jobs import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION
 
+MAIN = ""
+"""The name of the main task among the parts of a copy."""
 NUMBERS_BYTES = 256
 """Size allowed for a task beyond its command and resources: the numbers in its id and environment."""
 PORT_BYTES = 128
@@ -38,6 +40,8 @@ class Version:
         self.limits = spec.task_limits(where)
         self.checks = spec.checks(where)
         self.sidecars = spec.sample_sidecars()
+        #: The tasks that must all be ready for a copy to be.
+        self.parts = (MAIN, *(one.name for one in spec.sidecar))
         self.grace_ms = duration_ms(spec.kill_grace, where)
 
     def runs_the_same_as(self, other: Version) -> bool:

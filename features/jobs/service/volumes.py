@@ -66,7 +66,7 @@ class ServiceVolumes:
 
     def question(self, now_us: int) -> str:
         """The id of a query to send now; empty if none is due."""
-        idle = {copy.index: copy.generation for copy in self._state.copies.values() if _is_idle(copy)}
+        idle = {copy.index: copy.generation for copy in self._state.watched() if _is_idle(copy)}
         if now_us < self.ask_at_us and idle.items() <= self._asked[1].items():
             return ""
         self.ask_at_us = now_us + ASK_AGAIN_US

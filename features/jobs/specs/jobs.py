@@ -282,12 +282,17 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
     copies. `stop-first`: it is killed first, so `parallel` copies are missing meanwhile. Use `stop-first` if there are
     no spare resources, or if two copies cannot run side by side."""
     healthy_after: Duration = "2s"
-    """A copy is healthy once it has been ready (running, with passing checks) for this long."""
+    """A copy is healthy once it and its sidecars have been ready (running, with passing checks) for this long."""
     start_within: Duration = "5m"
-    """The update stops if a replacement is not ready this long after its launch; with `stop-first`, this long after
-    the kill request for the old copy."""
+    """The update fails if no replacement is ready this long after `apply`, or after the last one became healthy. Time
+    spent waiting for a host counts."""
     max_failures: int = 3
-    """The update stops when this many consecutive replacements have ended before they were healthy."""
+    """The update fails when this many replacements in a row have ended before they were healthy, or when healthy ones
+    have ended or turned unready this often (once more for every ten copies)."""
+    canary: int = 0
+    """How many copies of a new version start first. The update then waits for `service promote`."""
+    auto_rollback: bool = True
+    """Whether a failed update returns to the last good version. Otherwise it stops where it is."""
 
     def check(self, where: str) -> None:
         """Raise InvalidInput for the first invalid field."""
@@ -295,6 +300,7 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         if self.order not in (START_FIRST, STOP_FIRST):
             raise InvalidInput(f"{where}.order: {shown(self.order)} is not one of {START_FIRST}, {STOP_FIRST}")
         check_range(self.max_failures, 1, 1_000, f"{where}.max_failures")
+        check_range(self.canary, 0, MAX_INSTANCES, f"{where}.canary")
         for field in ("healthy_after", "start_within"):
             duration_ms(getattr(self, field), f"{where}.{field}")
 
@@ -303,7 +309,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """N copies of one task, kept running."""
 
     of_the_service: ClassVar = (
-        *("instances", "min_instances", "placement", "update", "labels"),
+        *("instances", "min_instances", "placement", "scale_down", "update", "labels"),
         *("backoff", "backoff_max", "failover_timeout", "max_agent_losses"),
     )
     """The service-level fields: changing them replaces no copy."""
@@ -311,7 +317,10 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     name: str
     """The service's name. Applying a file with the same name updates the service."""
     instances: int = 1
-    """How many copies to keep running."""
+    """How many copies to keep running. If the file leaves it out, `apply` keeps the number of a running service."""
+    scale_down: Literal["spread", "highest"] = "spread"
+    """Which copies stop when there are to be fewer. `spread` keeps the rest spread over zones and hosts, which can
+    leave gaps in their numbers. `highest` stops the highest numbers, as a service with a volume always does."""
     role: str = "*"
     """The role whose share and quota the tasks use, usually a team's name."""
     priority: int = 0
@@ -331,7 +340,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     shutdown_delay: Duration | None = None
     """The time between a copy's removal from the endpoints and its first signal. Default: 3s with ports, else 0."""
     min_instances: int | None = None
-    """The healthy copies that a drain must leave. By default all; with `stop-first`, all but `update.parallel`."""
+    """The ready copies that a drain or an update must leave. By default all; with `stop-first`, all but
+    `update.parallel`."""
     volume: VolumeTable | None = None
     """A persistent volume for each copy, which then always runs on the same host. The default of `role` is then the
     service's name, and that of `update.order` is `stop-first`."""

@@ -106,8 +106,8 @@ def test_a_version_that_does_not_come_up_takes_nothing_away_and_is_gone_back_fro
     ended = shared.cli("service", "apply", "--wait", spec(shared, "typo", instances=2, shell="exit 7"))
 
     assert ended.status == 1, ended
-    assert "version 1 did not come up, and the update has stopped: typo.0.4 FAILED" in ended.err
-    assert "mesos-actor service rollback typo" in ended.err
+    assert "version 1 failed: typo.0.4 FAILED" in ended.err
+    assert "has rolled back to version 0" in ended.err
     assert [copy["task_id"] for copy in shared.service(framework_id)["copies"]] == before
     assert shared.ok("service", "rollback", "--wait", "typo") == "typo: rollback, to run version 0\n"
     assert [copy["task_id"] for copy in shared.service(framework_id)["copies"]] == before

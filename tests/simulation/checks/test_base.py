@@ -207,6 +207,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "init-steps-come-first",
         "tasks-run-as-granted",
         "teams-see-only-their-own",
+        "updates-make-nothing-worse",
         "usage-is-counted-once",
         "volumes-are-granted",
         "volumes-have-one-owner",

@@ -64,7 +64,7 @@ class Operated(RuleBasedStateMachine):
     def retry(self) -> None:
         self.service.retry()
 
-    @precondition(lambda self: self.service.former is not None)
+    @precondition(lambda self: self.service.rollback_target() is not None)
     @rule()
     def roll_back(self) -> None:
         self.service.roll_back()

@@ -113,7 +113,7 @@ def test_scaling_replaces_nothing_and_ends_only_what_is_too_many() -> None:
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 def test_of_fewer_copies_those_stay_that_work_until_the_first_ones_do(order: str) -> None:
-    service = running(update={"order": order})
+    service = running(update={"order": order}, scale_down="highest")
     note(service, "web.0.1", TaskState.FAILED, 10 * S)
     service.scale(1)
     assert service.advance(10 * S) == [("web.2.1", "a")]

@@ -86,7 +86,7 @@ def test_where_there_is_no_room_for_one_more_a_copy_is_ended_first() -> None:
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
 def test_an_update_stops_when_its_version_does_not_come_up(order: str) -> None:
-    clock = applied(order)
+    clock = applied(order, update={"auto_rollback": False})
     for _ in range(100):
         clock.step(1, runs=False)
         if clock.service.trial.stopped:
@@ -101,7 +101,7 @@ def test_an_update_stops_when_its_version_does_not_come_up(order: str) -> None:
 
 
 @pytest.mark.parametrize("order", ["start-first", "stop-first"])
-def test_an_update_waits_for_room_but_not_with_an_empty_place(order: str) -> None:
+def test_an_update_waits_for_room_until_its_deadline(order: str) -> None:
     """No agent is big enough: the offers that come are too small for the new version, and not for the one before."""
     clock = applied(order, cpus=1_000)
     clock.step()
@@ -112,7 +112,7 @@ def test_an_update_waits_for_room_but_not_with_an_empty_place(order: str) -> Non
     clock.step()
 
     assert clock.versions() == [0, 0, 0]
-    assert ("did not run within 5m" in clock.service.trial.stopped) is (order == "stop-first")
+    assert "did not run within 5m (update.start_within): no host took it" in clock.service.trial.failure
 
 
 def test_a_replacement_that_never_begins_to_run_stops_the_update() -> None:
@@ -121,7 +121,7 @@ def test_a_replacement_that_never_begins_to_run_stops_the_update() -> None:
     (task,) = clock.service.place(offer(), clock.now)
     clock.step(300)
 
-    assert clock.service.trial.stopped == "web.0.2 did not run within 5m (update.start_within)"
+    assert clock.service.trial.failure == "web.0.2 did not run within 5m (update.start_within)"
     assert clock.killed == [task.task_id]
 
 
@@ -231,7 +231,7 @@ def test_there_is_no_going_back_to_what_never_ran_well() -> None:
 def test_another_attempt_ends_every_wait() -> None:
     clock = applied(backoff=1_000, backoff_max=1_000)
     clock.step(runs=False)
-    clock.step(900)
+    clock.step(200)
     assert clock.launched == ["web.0.2"]
     clock.service.retry()
     clock.step()
@@ -256,7 +256,7 @@ def test_a_copy_that_ends_during_its_restart_is_succeeded_at_once() -> None:
     clock.service.restart()
     clock.step()
     note(clock.service, "web.0.1", TaskState.FAILED, clock.now)
-    clock.step(1)
+    clock.step(2)
 
     assert (clock.launched, clock.killed) == (["web.0.2", "web.1.2"], [])
 
@@ -301,7 +301,7 @@ def test_a_version_that_comes_up_and_fails_later_goes_no_further() -> None:
             if copy.version == 1 and copy.running_since_us and clock.now - copy.running_since_us >= 3 * S:
                 note(clock.service, copy.task_id, TaskState.FAILED, clock.now)
 
-    assert "FAILED" in clock.service.trial.stopped
+    assert "FAILED" in clock.service.trial.failure
     assert clock.versions() == [0, 0, 0]
     assert {"web.1.1", "web.2.1"}.isdisjoint(clock.killed)
 
@@ -322,7 +322,7 @@ def test_copies_that_are_wanted_again_begin_with_the_version_of_today(order: str
 
 
 def test_copies_that_are_wanted_again_do_not_begin_with_a_version_that_does_not_come_up() -> None:
-    clock = applied(instances=1)
+    clock = applied(instances=1, update={"auto_rollback": False})
     for _ in range(10):
         clock.step(1, runs=False)
     assert clock.service.trial.stopped

@@ -61,7 +61,7 @@ def test_an_update_keeps_the_old_copy_until_the_new_one_is_ready(gets_ready: boo
     sim.run(60)
 
     assert {name.rpartition(".")[0] for name in sim.agents[0].running()} == {"web.0.2" if gets_ready else "web.0.1"}
-    assert ("web.0.2 was not ready within 60" in service.framework.state.trial.stopped) != gets_ready
+    assert ("web.0.2 was not ready within 60" in service.framework.state.trial.failure) != gets_ready
 
 
 def test_a_task_that_is_killed_as_unhealthy_has_failed() -> None:

@@ -1,0 +1,276 @@
+"""What operators want of a service: its versions, the number of its copies, and the course of an update. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from itertools import islice
+from typing import Any
+
+import msgspec
+from msgspec.structs import replace
+
+from ....actors.constraints import Operator
+from ....protocol.errors import InvalidInput
+from ..scoring import SPREAD
+from ..specs.jobs import STOP_FIRST, ServiceSpec
+from .copies import HARMLESS_US, Copy, ServiceCopies, Trial, is_ready
+from .version import Version
+
+MAX_REVISIONS = 10
+"""The latest versions, to which `rollback --to` can return."""
+MAX_EXCUSED = 1_000
+GOOD, FAILED, ROLLED_BACK = "good", "failed", "rolled back"
+
+
+class Revision(msgspec.Struct, array_like=True):
+    """A version in the history, persisted under `revision/` and its number modulo MAX_REVISIONS."""
+
+    number: int
+    spec: ServiceSpec
+    outcome: str = ""
+    """GOOD, FAILED or ROLLED_BACK; empty if its rollout has not ended."""
+    at_us: int = 0
+    """When it got that outcome, or else when it was applied."""
+    why: str = ""
+
+
+class DesiredService(ServiceCopies):
+    """Carries out operators' orders. They take effect at the next `advance`."""
+
+    def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
+        super().__init__(spec, kept)
+        #: The time of the latest `advance`, at which orders are taken to arrive.
+        self.now_us = 0
+        records = (data for key, data in (kept or {}).items() if key.startswith("revision/"))
+        self.history = {one.number: one for one in (msgspec.msgpack.decode(data, type=Revision) for data in records)}
+        if not self.history:
+            if self.former is not None:
+                self._record(self.former, GOOD)
+            self._record(self.wanted, GOOD if self.is_proven else "")
+
+    def _record(self, version: Version, outcome: str, why: str = "") -> None:
+        self.history.pop(self.newest - MAX_REVISIONS, None)
+        if version.number > self.newest - MAX_REVISIONS:
+            self.history[version.number] = revision = Revision(version.number, version.spec, outcome, self.now_us, why)
+            self.changed[f"revision/{version.number % MAX_REVISIONS}"] = msgspec.msgpack.encode(revision)
+
+    # -- versions ---------------------------------------------------------------------------------------------------
+
+    def version_of(self, spec: ServiceSpec) -> Version:
+        """The version that applying `spec` would run: a known one with the same tasks, or else the next. Raises
+        InvalidInput if it could replace no copy."""
+        asked = Version(self.newest + 1, spec)
+        earlier = (Version(number, self.history[number].spec) for number in sorted(self.history, reverse=True))
+        known = next(
+            (one for one in (self.wanted, self.former, *earlier) if one and one.runs_the_same_as(asked)), asked
+        )
+        if known is not self.wanted:
+            self._check_minimum(spec)
+        return Version(known.number, spec)
+
+    def _check_minimum(self, spec: ServiceSpec) -> None:
+        if spec.update.order == STOP_FIRST and 0 < spec.instances == spec.minimum <= self.ready:
+            raise InvalidInput(
+                f"min_instances: all {spec.instances} copies must stay ready, but with {STOP_FIRST} a copy stops "
+                "before it is replaced; lower min_instances"
+            )
+
+    def apply(self, spec: ServiceSpec) -> bool:
+        """Make `spec` the desired state, and retry waiting and abandoned copies at once. Returns True if running copies
+        must be replaced; service-level changes replace none. Raises InvalidInput."""
+        asked, before = self.version_of(spec), self.version
+        self.removing = False
+        if asked.number == before:
+            self._change_service(spec)
+        else:
+            cancels = not self.is_proven and self.former is not None and asked.number == self.former.number
+            self._switch(asked, Trial(needs_promotion=bool(spec.update.canary) and not cancels), is_proven=cancels)
+        # Copies of the previous version keep their back-off.
+        self._retry_now([copy for copy in self.copies.values() if self.version_for(copy) is self.wanted])
+        return asked.number != before
+
+    def _switch(self, version: Version, trial: Trial, is_proven: bool) -> None:
+        """Begin the rollout of another version."""
+        before, fallback = self.spec.instances, self._fallback()
+        for copy in self.copies.values():
+            if copy.successor is not None and copy.successor.running_since_us and not copy.task_id:
+                self._take_over(copy, copy.successor)
+            self._drop_successor(copy)
+        trial.ready_before = self.ready
+        unwell = (copy for copy in self.watched() if copy.version == version.number and not is_ready(copy))
+        trial.excused = tuple(copy.index for copy in islice(unwell, MAX_EXCUSED))
+        trial.needs_promotion &= fallback is not None
+        self.kept_instances, self.newest = max(self.kept_instances, before), max(self.newest, version.number)
+        self.former = None if trial.is_rollback or (fallback and fallback.number == version.number) else fallback
+        self.wanted, self.trial, self.is_proven = version, trial, is_proven
+        self._record(version, GOOD if is_proven else "")
+        self._keep_trial()
+        self._resize()
+
+    def _fallback(self) -> Version | None:
+        """The version to return to if the next one fails. One that broke down soon after its rollout is not good."""
+        ready = [copy for copy in self.places() if copy.version == self.version and is_ready(copy)]
+        works = not all(self.failures(copy, self.now_us) for copy in ready)
+        revision = self.history.get(self.version)
+        is_seasoned = revision is None or self.now_us - revision.at_us > HARMLESS_US
+        if self.is_proven and (works or is_seasoned or not self.members):
+            return self.wanted
+        return self.former or self._earlier_good() or (self.wanted if works or self.is_proven else None)
+
+    def _earlier_good(self) -> Version | None:
+        good = [number for number, one in self.history.items() if one.outcome == GOOD and number < self.version]
+        return Version(max(good), self.history[max(good)].spec) if good else None
+
+    def rollback_target(self) -> Version | None:
+        """Where `roll_back` goes by default. Never to a version that an operator has rolled back from."""
+        left = self.former and self.history.get(self.former.number)
+        return self.former if self.former and not (left and left.outcome == ROLLED_BACK) else self._earlier_good()
+
+    def roll_back(self, to: int | None = None) -> None:
+        """Return to version `to`, by default the last good one, without canaries. Raises InvalidInput."""
+        if to == self.version or (to is None and self.trial.failure):  # it has gone back by itself
+            self.retry()
+            return
+        target, name = self.rollback_target(), self.spec.name
+        if to in self.history:
+            target = Version(to, self.history[to].spec)
+        elif to is not None and (target is None or target.number != to):
+            raise InvalidInput(f"{name} keeps no version {to}; see: mesos-actor service history {name}")
+        if target is None:
+            raise InvalidInput(
+                f"no other version of {name} has run well, so there is none to go back to; correct the service's file "
+                "and apply it"
+            )
+        left, is_good = self.wanted, target.number not in self.history or self.history[target.number].outcome == GOOD
+        self._return_to(target, Trial(), is_good)
+        self._record(left, ROLLED_BACK)
+
+    def _return_to(self, target: Version, trial: Trial, is_proven: bool) -> None:
+        """The number of copies is no part of a version. Only copies that the undone update was to remove stay."""
+        spec = replace(target.spec, instances=max(self.spec.instances, self.kept_instances))
+        self._switch(Version(target.number, spec), trial, is_proven)
+        for copy in self.places():
+            if not copy.task_id:
+                copy.failures = copy.not_before_us = 0
+                self._keep(copy)
+
+    # -- the number of copies ---------------------------------------------------------------------------------------
+
+    def scale(self, instances: int) -> None:
+        spec = replace(self.spec, instances=instances)
+        spec.check()
+        self._change_service(spec)
+
+    def remove(self) -> None:
+        """End every copy; `finished` is True when the last one has gone."""
+        self.removing = True
+        self._use(self.spec)
+        self._keep_desired()
+
+    def _change_service(self, spec: ServiceSpec) -> None:
+        """Change service-level settings without replacing tasks. The change also applies after a rollback."""
+        if spec.instances != self.spec.instances:
+            self.kept_instances = 0
+        self.wanted = Version(self.version, spec)
+        if self.former is not None:
+            self.former = Version(self.former.number, self.former.with_service_of(spec))
+        self._resize()
+
+    def staying(self, spec: ServiceSpec) -> list[Copy]:
+        """The wanted slots that remain if `spec` is applied."""
+        places = self.places()
+        if spec.instances < len(places) and (spec.scale_down, spec.placement, spec.volume) == ("spread", SPREAD, None):
+            places = [*self._spread(filter(is_ready, places)), *(copy for copy in places if not is_ready(copy))]
+        return places[: spec.instances]
+
+    def _spread(self, copies: Iterable[Copy]) -> list[Copy]:
+        """Order copies so that every prefix is spread: zones take turns, and within a zone its hosts do."""
+        names = ["zone", *(one.name for one in self.wanted.constraints if one.operator is Operator.GROUP_BY)]
+        turns: Counter[object] = Counter()
+
+        def next_turn(of: object) -> int:
+            turns[of] += 1
+            return turns[of]
+
+        by_host = sorted(copies, key=lambda copy: next_turn(copy.agent_id))
+        return sorted(by_host, key=lambda copy: next_turn(tuple(map(self.sites[copy.agent_id].get, names))))
+
+    def _resize(self) -> None:
+        """Choose the wanted slots, and the version of those that are new."""
+        staying = {copy.index for copy in self.staying(self.spec)}
+        free = (index for index in range(self.spec.instances) if index not in staying)
+        chosen = staying | set(islice(free, self.spec.instances - len(staying)))
+        # While the desired version is in doubt, more copies must not mean more of it.
+        is_in_doubt = self.trial.stopped or self.trial.needs_promotion or self.trial.is_paused
+        first = self.former if is_in_doubt and self.former is not None else self.wanted
+        last = max(chosen, default=0)
+        for index in sorted(chosen | self.copies.keys()):
+            copy = self.copies.setdefault(index, Copy(index, version=self.version))
+            before = (copy.is_skipped, copy.version, copy.failures, copy.not_before_us)
+            copy.is_skipped = index < last and index not in chosen
+            if index in chosen and not copy.task_id and (index not in staying or not copy.generation):
+                copy.version, copy.failures, copy.not_before_us = first.number, 0, 0
+            if not copy.generation or before != (copy.is_skipped, copy.version, copy.failures, copy.not_before_us):
+                self._keep(copy)
+        self._use(self.spec)
+        self._keep_desired()
+
+    # -- the course of an update ------------------------------------------------------------------------------------
+
+    @property
+    def is_updating(self) -> bool:
+        """Whether a rollout has begun and has not ended well."""
+        return bool(self.members) and (bool(self.behind) or not self.is_proven)
+
+    def retry(self) -> None:
+        """Retry at once the copies that are in back-off, were abandoned, or belong to a stopped update."""
+        self._retry_now(self.copies.values())
+
+    def _retry_now(self, copies: Iterable[Copy]) -> None:
+        self.trial = replace(self.trial, failures=0, not_before_us=0, stopped="", since_us=0, setbacks=0, failure="")
+        self._keep_trial()
+        for copy in copies:
+            if copy.failures or copy.not_before_us or copy.given_up:
+                copy.failures = copy.not_before_us = 0
+                if copy.given_up:
+                    copy.given_up, copy.agent_losses = "", 0
+                self._keep(copy)
+
+    def restart(self) -> None:
+        """Replace every task by one of the same version, as in an update. Raises InvalidInput."""
+        self._check_minimum(self.spec)
+        self.make_stale()
+
+    def make_stale(self) -> None:
+        """Like `restart`, but if the minimum forbids it, the restart stops at its deadline and says so."""
+        self.trial = replace(self.trial, most_healthy=0, ready_before=self.ready, is_rollback=False, excused=())
+        for copy in self.copies.values():
+            if copy.task_id:
+                copy.is_stale = True
+                self._keep(copy)
+        self.retry()
+
+    def pause(self, is_paused: bool) -> None:
+        """Hold the update, or let it go on. Raises InvalidInput if there is none."""
+        if not self.behind:
+            raise InvalidInput(f"{self.spec.name} has no copy left to update; see: mesos-actor service list")
+        self.trial.is_paused = is_paused
+        self._keep_trial()
+
+
+def differences(old: ServiceSpec, new: ServiceSpec) -> list[tuple[str, Any, Any]]:
+    """(key, old value, new value) for each key of a job file that differs. None stands for a key that is not set."""
+    before, after = (dict(_flat("", msgspec.to_builtins(spec))) for spec in (old, new))
+    return [(key, before.get(key), after.get(key)) for key in before | after if before.get(key) != after.get(key)]
+
+
+def _flat(key: str, value: Any) -> Iterator[tuple[str, Any]]:
+    if isinstance(value, dict):
+        for name, inner in value.items():
+            yield from _flat(f"{key}.{name}" if key else name, inner)
+    elif isinstance(value, list | tuple) and value and isinstance(value[0], dict):
+        for number, inner in enumerate(value):
+            yield from _flat(f"{key}[{number}]", inner)
+    elif value != ():
+        yield key, value

@@ -327,7 +327,8 @@ def _of_fault(
     problem = partial(Problem, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id)
     match fault.kind:
         case "unplaced":
-            title = ready if severity == "critical" else f"The update of {name} waits for room"
+            who = f"The update of {name}" if progress.outdated else name
+            title = ready if severity == "critical" else f"{who} waits for room"
             text = f"No host takes {copies} of {_needs(progress)}."
             remedy, line = "Free resources, add a host, or ask for less.", why
             if framework.completed and (last := framework.completed[-1]).state is TaskState.DROPPED:

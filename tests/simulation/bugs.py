@@ -45,6 +45,7 @@ from mesos_actor.actors.master_parts.tables.entries import AgentEntry, Framework
 from mesos_actor.features.jobs.batch import order as batch_order
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
+from mesos_actor.features.jobs.specs.jobs import ServiceSpec
 from mesos_actor.isolation.pipeline.exit_reports import ExitReporter
 from mesos_actor.protocol.errors import DiskFull
 from mesos_actor.protocol.ids import ContainerId
@@ -279,6 +280,7 @@ def any_end_is_taken_for_a_success(patch: pytest.MonkeyPatch) -> None:
 def copies_are_ended_before_their_replacements_start(patch: pytest.MonkeyPatch) -> None:
     """(As it was.) A service ends a copy, and then launches the new version, whatever its `update.order`."""
     patch.setattr(ServiceState, "_replaces_first", lambda self: False)
+    patch.setattr(ServiceSpec, "minimum", 0)
 
 
 def executors_are_left_running(patch: pytest.MonkeyPatch) -> None:

@@ -202,7 +202,7 @@ class DesiredService(ServiceCopies):
         free = (index for index in range(self.spec.instances) if index not in staying)
         chosen = staying | set(islice(free, self.spec.instances - len(staying)))
         # While the desired version is in doubt, more copies must not mean more of it.
-        is_in_doubt = self.trial.stopped or self.trial.needs_promotion or self.trial.is_paused
+        is_in_doubt = not self.is_proven and (self.trial.stopped or self.trial.needs_promotion or self.trial.is_paused)
         first = self.former if is_in_doubt and self.former is not None else self.wanted
         last = max(chosen, default=0)
         for index in sorted(chosen | self.copies.keys()):

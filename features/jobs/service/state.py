@@ -119,13 +119,15 @@ class ServiceState(DesiredService):
 
     def _step(self, now_us: int) -> None:
         self._unwatch_settled(now_us)
-        was_updating = self.is_updating
+        was_updating, trial = self.is_updating, self.trial
         for copy in self.watched():
             if copy.successor is not None:
                 self._follow(copy, copy.successor, now_us)
         if was_updating and not self.unconfirmed:
             self._judge(now_us)
-        elif not was_updating and self.trial.since_us:  # scaled to 0
+        elif not was_updating and self.is_proven and (trial.since_us or trial.is_paused or trial.is_rollback):
+            self._succeed()  # the last outdated copies have ended by themselves
+        elif not was_updating and trial.since_us:  # scaled to 0
             self.trial.since_us = 0
             self._keep_trial()
         if self.trial.stopped and self.is_updating:

@@ -288,3 +288,16 @@ def test_a_step_looks_at_as_few_copies_of_many_as_of_few(monkeypatch: pytest.Mon
             run(clock, 10)
 
     assert looks[10] == looks[80]
+
+
+def test_a_paused_restart_leaves_no_trace_in_new_copies_or_the_next_restart() -> None:
+    clock = applied()
+    run(clock, 10)
+    clock.service.restart()
+    clock.service.pause(True)
+    clock.service.scale(4)
+    for index in range(3):
+        note(clock.service, f"web.{index}.2", TaskState.KILLED, clock.now)
+    run(clock, 3)
+
+    assert (clock.versions(), clock.service.trial.is_paused) == ([1, 1, 1, 1], False)

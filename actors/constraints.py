@@ -13,8 +13,8 @@ Marathon's notation is accepted too: `rack:IS:r1`, `rack:CLUSTER:r1`, `os:LIKE:R
 *relations* `hostname:UNIQUE`, `rack:MAX_PER:2`, `rack:CLUSTER` and `zone:GROUP_BY[:3]`. A relation depends on where the
 other tasks run. This module only checks that the agent has its attribute; scoring.py does the rest.
 
-`hostname`, `agent` (the agent's id) and `isolation` (`cgroups`, `process`) may be used as attribute names. Numbers
-are compared as numbers: `2.0` is `2`. The handling of absent attributes follows Mesos' offer constraints
+`hostname`, `agent` (the agent's id) and `isolation` (`cgroups`, `process`) may be used as attribute names. Values
+are compared as text: `3.10` is not `3.1`. The handling of absent attributes follows Mesos' offer constraints
 (include/mesos/scheduler/scheduler.proto, `AttributeConstraint`).
 
 Regular expressions have RE2's syntax.

@@ -68,6 +68,7 @@ def _docker(config: ContainerizerConfig) -> Containerizer:
         volume_roots=config.volume_roots,
         pids_limit=config.settings.container_pids_limit,
         sources=config.sources,
+        auth_file=config.registry_auth,
     )
 
 

@@ -70,3 +70,9 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """The operator's settings from `[agent]`."""
     sources: Sources = DEFAULT_SOURCES
     """For `fetch`. The containerizers of an agent share one download cache."""
+    registry_auth: Path | None = None
+    """Docker's `config.json` with the logins for tasks that have no `pull_secret`."""
+    registry_ca: Path | None = None
+    """Certificates that are trusted for registries, in addition to the host's."""
+    insecure_registries: tuple[str, ...] = ()
+    """HOST or HOST:PORT of registries that may answer without TLS."""

@@ -19,6 +19,7 @@ from .confinement.isolator import RootIsolator
 from .containerizer import ContainerizerConfig
 from .devices.isolator import DevicesIsolator, discover
 from .disk.isolator import DiskIsolator
+from .images.registry import RegistryOptions
 from .launcher.client import IDLE_S
 from .network.commands import NetworkHost
 from .network.isolator import ConnectionSweeper, NetworkIsolator
@@ -86,6 +87,8 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
         config.volume_roots,
         confine_all=config.confine_all,
         images_max_bytes=settings.images_max_bytes,
+        registries=RegistryOptions(insecure=config.insecure_registries, ca_file=config.registry_ca),
+        auth_file=config.registry_auth,
         joined=network.joined if network else None,
         outlet=(network or BaseIsolator()).outlet,
         hidden=config.sources.hidden,

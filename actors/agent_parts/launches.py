@@ -6,7 +6,7 @@ Source of the exit mapping: Mesos src/launcher/executor.cpp `reaped`; of the env
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -122,11 +122,13 @@ def as_user(command: Command, framework: FrameworkInfo) -> Command:
 
 
 def with_access(
-    launch: LaunchContainer, access: Access, owner: Principal, secrets: Iterable[SecretValue]
+    launch: LaunchContainer, access: Access, owner: Principal, secrets: Sequence[SecretValue]
 ) -> LaunchContainer:
     """Add the launch's privacy and network, and those of `secrets` that its command names. Without an enforced table,
     only the tasks of an `owner` that holds the cluster's key may read that key."""
     named = tuple(one for one in secrets if one.name in launch.command.secrets)
+    if login := next((one for one in secrets if one.name == launch.command.pull_secret), None):
+        launch = replace(launch, pull_secret=login)
     if access.enforced:
         if access.is_kept_off_host_network(owner):
             launch = replace(_off_host_network(launch), has_team_network=True)

@@ -292,7 +292,7 @@ class Launches(TermPart):
                 is_judged = bool(task.group)
             denied = problem is None and denial
             command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
-            if problem is None and not denied and (task.group or (command is not None and command.secrets)):
+            if problem is None and not denied and (task.group or (command is not None and command.needed_secrets)):
                 problem = self._secrets_error(grant, tasks if task.group else [task], secrets)
             if problem is not None or denied:
                 problem = denied or problem
@@ -358,7 +358,7 @@ class Launches(TermPart):
 
     def _secrets_error(self, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]) -> str | None:
         """Add the tasks' secrets to `found`. Returns why that is impossible, or None."""
-        names = [name for task in tasks for name in command_of(task).secrets]
+        names = [name for task in tasks for name in command_of(task).needed_secrets]
         return self.cluster.secrets.resolve(grant.role, names, found)
 
     def _add_task(

@@ -198,6 +198,9 @@ class AgentAssembly:
         choice = isolation_of(self.config, self._has_master)
         if choice.warning:
             self._log.event("warning", "isolation", {"text": choice.warning})
+        if choice.name == "process" and (self.config.registry_ca or self.config.insecure_registries):
+            text = "--registry-ca and --insecure-registries need cgroups; Docker Engine has its own settings for both"
+            self._log.event("warning", "isolation", {"text": text})
         return choice
 
     def _containerizer(self, isolation: str, work_dir: Path, resources: Resources) -> Containerizer:
@@ -212,6 +215,9 @@ class AgentAssembly:
             volume_roots=self.config.volume_roots,
             confine_all=self.config.confine_all,
             container_subnet=self.config.container_subnet,
+            registry_auth=self.config.registry_auth,
+            registry_ca=self.config.registry_ca,
+            insecure_registries=self.config.insecure_registries,
             settings=settings,
             sources=Sources(self.downloads, self.config.volume_roots if self.config.confine_all else None, hidden),
         )

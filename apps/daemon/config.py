@@ -152,6 +152,36 @@ def _volume_grants(where: str, value: object) -> tuple[str, ...]:
     return grants
 
 
+def _auth_file(where: str, value: object) -> Path:
+    from ...isolation.images.logins import read_logins
+
+    try:
+        logins = read_logins(path := _path(where, value))
+    except InvalidInput as problem:
+        raise ConfigError(f"{where}: {problem}") from None
+    if not logins:
+        raise refused(where, value, "has no login in 'auths'", "log in without a credential helper")
+    return path
+
+
+def _ca_file(where: str, value: object) -> Path:
+    import ssl
+
+    try:
+        ssl.create_default_context(cafile=(path := _path(where, value)))
+    except OSError as problem:
+        raise refused(where, value, f"cannot be used ({problem})", "name a PEM file with certificates") from None
+    return path
+
+
+def _registries(where: str, value: object) -> tuple[str, ...]:
+    registries = _items(where, value)
+    for one in registries:
+        if not re.fullmatch(r"([\w.-]+|\[[0-9a-f:]+\])(:\d+)?", one):
+            raise refused(where, one, "is not HOST or HOST:PORT", "write it as in an image's name: registry.lan:5000")
+    return registries
+
+
 def _otlp_url(where: str, value: object) -> str:
     url = config_values.text(where, value)
     if not re.fullmatch(r"https?://[^\s/@?#]+(/[^\s?#]*)?", url):
@@ -207,6 +237,9 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
     "containerizers": config_values.names,
     "volume_roots": config_values.directories,
     "docker_volumes": _volume_grants,
+    "registry_auth": _auth_file,
+    "registry_ca": _ca_file,
+    "insecure_registries": _registries,
     "confine_all": config_values.switch,
     "trust_clients": config_values.switch,
     "container_subnet": config_values.subnet,

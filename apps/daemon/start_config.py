@@ -37,6 +37,7 @@ _DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden")
 _AGENTS_ONLY = (
     *("resources", "attributes", "isolation", "cgroup_root", "containerizers"),
     *("volume_roots", "docker_volumes", "confine_all", "trust_clients", "container_subnet", "disk_image"),
+    *("registry_auth", "registry_ca", "insecure_registries"),
 )
 
 
@@ -98,6 +99,12 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     volume_roots: tuple[str, ...] = ()
     docker_volumes: tuple[str, ...] = ()
     """The named Docker volumes that tasks may mount, each as `PRINCIPAL=VOLUME`."""
+    registry_auth: Path | None = None
+    """Docker's `config.json` with logins for image registries, which all tasks may use."""
+    registry_ca: Path | None = None
+    """A PEM file with further certificates that are trusted for image registries."""
+    insecure_registries: tuple[str, ...] = ()
+    """The image registries that may answer in plain HTTP, each as HOST or HOST:PORT."""
     confine_all: bool = False
     trust_clients: bool = False
     """Without an access table, do not hide the keys and the work directory from the tasks of clients."""

@@ -53,6 +53,8 @@ class Run(msgspec.Struct):
     ended_s: int = 0
     replaced_by: int = 0
     """The number of the run that waits for the teardown of this one."""
+    is_outdated: bool = False
+    """The job's tasks were changed after this run was added."""
 
 
 class Cron(Framework):
@@ -73,6 +75,8 @@ class Cron(Framework):
         self._orders: dict[str, Run] = {}
         #: run number -> when the master last reported its batch as not ended
         self._seen_s: dict[int, float] = {}
+        #: run number -> since when the master has reported its batch as not started
+        self._unstarted_s: dict[int, float] = {}
         self.problem = ""
         """Why the latest submission was refused."""
 
@@ -188,9 +192,22 @@ class Cron(Framework):
             self._end(run, row.get("outcome") or "ended with an unknown outcome", row.get("since_us", 0) // 1_000_000)
         else:
             self._seen_s[run.number] = self.now_s
+            self._replace_if_unstarted(run, row)
         self._add_due_run()
         if self.active() != before:
             self.set_timer("poll", 0)
+
+    def _replace_if_unstarted(self, run: Run, row: dict[str, Any]) -> None:
+        """Let a new run take the place of an outdated one that has started no task: it may never fit on a host."""
+        progress = row.get("progress")
+        if row["tasks"] or progress is None or any(progress[name] for name in ("running", "done", "failed")):
+            self._unstarted_s.pop(run.number, None)
+            return
+        # A batch reports its progress up to a second late, so one look could miss a short task.
+        is_certain = self.now_s - self._unstarted_s.setdefault(run.number, self.now_s) >= POLL_INTERVAL_S
+        if is_certain and run.is_outdated and not run.replaced_by:
+            run.replaced_by = self._new_run(run.scheduled_s, manual=True).number
+            self._store(run)
 
     # -- the records --------------------------------------------------------------------------------------------------
 
@@ -215,6 +232,7 @@ class Cron(Framework):
     def _end(self, run: Run, outcome: str, ended_s: int = 0) -> None:
         run.outcome, run.ended_s = outcome, ended_s or int(self.now_s)
         self._seen_s.pop(run.number, None)
+        self._unstarted_s.pop(run.number, None)
         self._store(run)
         ended = sorted((one for one in self.runs.values() if one.outcome), key=lambda one: one.ended_s)
         for old in ended[: -self.spec.history]:
@@ -253,6 +271,10 @@ class Cron(Framework):
         before = self.spec
         self._use(spec)
         self.persist(_SPEC, msgspec.json.encode(spec))
+        if spec.batch({}) != before.batch({}):
+            for run in self.active():
+                run.is_outdated = True
+                self._store(run)
         if (spec.schedule, spec.time_zone) != (before.schedule, before.time_zone):
             self._handled_until_now()  # the past times of a new schedule were not missed
 

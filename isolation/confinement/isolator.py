@@ -34,6 +34,7 @@ from ...protocol.validation.container import DOCKER
 from ...protocol.validation.image_reference import parse_image_reference
 from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
 from ..images.errors import ImageError
+from ..images.logins import login_of
 from ..images.manifest import resolve_user, run_in_image
 from ..images.registry import RegistryOptions
 from ..images.rootfs import RootfsPlan, StoredLayer, copy_rootfs, is_in, text_of
@@ -108,6 +109,7 @@ class RootIsolator(BaseIsolator):
         confine_all: bool = False,
         images_max_bytes: int = IMAGES_MAX_BYTES,
         registries: RegistryOptions | None = None,
+        auth_file: Path | None = None,
         user_id: int | None = None,
         joined: Callable[[ContainerId], Joined | None] | None = None,
         hidden: tuple[Hidden, ...] = (),
@@ -125,6 +127,7 @@ class RootIsolator(BaseIsolator):
         self._confine_all = confine_all
         self._images_max_bytes = images_max_bytes
         self._registries = registries or RegistryOptions()
+        self._auth_file = auth_file
         self._subnet = container_subnet
         self._rootless = (os.geteuid() if user_id is None else user_id) != 0
         self._joined = joined
@@ -185,9 +188,9 @@ class RootIsolator(BaseIsolator):
             )
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
-        store = self._caches.of(launch.team_name)
+        store, login = self._caches.of(launch.team_name), login_of(launch, self._auth_file)
         with self._registries_of(launch) as registries:
-            image = provide(store, spec, registries, self._reader(launch, spec), self._roots, sandbox=sandbox)
+            image = provide(store, spec, registries, self._reader(launch, spec), self._roots, sandbox, login)
         self._holds[launch.container_id] = store
         layers = store.hold(image.image_id, launch.container_id)
         if layers is None:

@@ -24,7 +24,8 @@ from ...protocol.messages.values import Volume
 from ...protocol.ownership import TRUSTED
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 from ..disk.block_device import NoDisk, disk_for
-from ..images.errors import ImageError
+from ..images.errors import FULL_ERRNOS, ImageError
+from ..images.logins import login_of
 from ..images.source import open_regular
 from ..inside import real_path
 from ..output.files import STREAMS, written_bytes
@@ -33,6 +34,7 @@ from ..pipeline.fetch import DEFAULT_SOURCES, Reader, Sources, fetch
 from ..pipeline.helper_process import FetchError
 from ..pipeline.isolator import IsolatorError
 from .engine import Engine, EngineError, ignoring
+from .private_images import ImagePermit
 from .spec import create_parameters, mounted_secrets, persistent_mounts, spec_of, volume_error
 
 ENGINE_PAUSE_S = 1.0
@@ -46,10 +48,12 @@ NOBODY = 65_534
 
 class WatchOptions(msgspec.Struct, frozen=True):
     key: str
+    work_dir: Path
     volume_roots: tuple[str, ...] = ()
     pids_limit: int = 0
     pause_s: float = ENGINE_PAUSE_S
     sources: Sources = DEFAULT_SOURCES
+    auth_file: Path | None = None
 
 
 class ContainerThread(msgspec.Struct, eq=False, dict=True):
@@ -110,6 +114,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             raise IsolatorError("full" if getattr(error, "full", False) else "spawn", str(error)) from None
         except FetchError as error:
             raise IsolatorError("fetch-full" if error.full else "fetch", str(error)) from None
+        except OSError as error:
+            raise IsolatorError("full" if error.errno in FULL_ERRNOS else "spawn", str(error)) from None
         except EngineError as error:
             text = f"image: {error}" if error.kind == "image" else str(error)
             raise IsolatorError("fetch" if error.kind == "image" else "spawn", text) from None
@@ -132,7 +138,13 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         name = reference.tag if on_disk else str(reference)
         if reference.digest:
             name = f"{reference.registry}/{reference.repository}@{reference.digest}"
-        if spec.pull != "always" and name and self._engine.has_image(name):
+        try:
+            login = login_of(launch, self.options.auth_file)
+        except ImageError as error:
+            raise IsolatorError("fetch", f"image: {error}") from None
+        permit = ImagePermit(self.options.work_dir / "private-images", launch, login)
+        # In this order: another team's pull is recorded before its image appears.
+        if spec.pull != "always" and name and self._engine.has_image(name) and permit.is_granted():
             return name
         if spec.pull == "never":
             raise IsolatorError("fetch", f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
@@ -141,7 +153,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         try:
             self._stop_if_cancelled()
             if not on_disk:
-                self._engine.pull(name, self.cancelled)
+                with permit.pulling(self.cancelled):
+                    self._engine.pull(name, self.cancelled, login)
                 return name
             rights = rights_of(launch.command.user)
             with open_regular(reference.path, rights[2] if rights else None, self.sandbox) as file:

@@ -158,6 +158,7 @@ class DockerContainerizer:
         pause_s: float = 1.0,
         pids_limit: int = 0,
         sources: Sources = DEFAULT_SOURCES,
+        auth_file: Path | None = None,
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._executor_environment = executor_environment
@@ -165,7 +166,7 @@ class DockerContainerizer:
         self._exit_repeat_us = exit_repeat_us
         self._key = agent_key(str(self._work_dir))
         roots = tuple(os.path.realpath(root) for root in volume_roots)
-        self._options = WatchOptions(self._key, roots, pids_limit, pause_s, sources)
+        self._options = WatchOptions(self._key, self._work_dir, roots, pids_limit, pause_s, sources, auth_file)
         self._containers: dict[ContainerId, _Container] = {}
         #: This agent's containers found in the engine at startup and not claimed yet.
         self._found: dict[ContainerId, EngineState] = {}

@@ -13,6 +13,7 @@ from collections.abc import Callable, Generator
 from typing import IO, Any, NamedTuple
 
 from ...protocol.errors import MesosActorError
+from ..images.logins import Login
 from .spec import AGENT_LABEL, EngineState
 
 CALL_TIMEOUT_S = 120
@@ -111,8 +112,10 @@ class Engine:
             return True
         return False
 
-    def pull(self, name: str, cancelled: threading.Event) -> None:
-        self._told(lambda: self._api.pull(name, stream=True, decode=True), cancelled)
+    def pull(self, name: str, cancelled: threading.Event, login: Login | None) -> None:
+        """Pull an image. Without `login`, those of the agent's user in ~/.docker/config.json apply."""
+        auth = login and {"username": login.user, "password": login.password}
+        self._told(lambda: self._api.pull(name, stream=True, decode=True, auth_config=auth), cancelled)
 
     def load(self, file: IO[bytes], cancelled: threading.Event) -> str:
         """Load a `docker save` tarball. Returns the name or id of its first image."""

@@ -154,7 +154,7 @@ class Layer:
         self._limits = limits
         self._diff_id = checked_digest(diff_id, what)
         self._hash = hashlib.new(diff_id.partition(":")[0])
-        self._plain = _plain(blob)
+        self._plain = decompressed(blob)
         self.count = 0
 
     def read(self, size: int, /) -> bytes:
@@ -201,7 +201,8 @@ def is_compressed(first: bytes) -> bool:
     return first.startswith((_GZIP, _ZSTD, _XZ)) or first[4:] == _BZIP2
 
 
-def _plain(blob: Blob) -> Source:
+def decompressed(blob: Blob) -> Source:
+    """Return the content of `blob`, which its first bytes show to be gzip, zstd, xz, bzip2 or not compressed."""
     first = blob.peek(MAGIC_BYTES)
     if first.startswith(_GZIP):
         return gzip.GzipFile(fileobj=cast("IO[bytes]", blob))

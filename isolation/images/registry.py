@@ -17,9 +17,11 @@ import io
 import ipaddress
 import re
 import socket
+import ssl
 import time
 import urllib.request
 from collections.abc import Mapping
+from pathlib import Path
 from typing import cast
 from urllib.parse import urlencode, urljoin, urlsplit
 
@@ -32,7 +34,8 @@ from ...protocol.backoff import Backoff
 from ...protocol.validation.image_reference import DEFAULT_REGISTRY, ImageReference, is_digest
 from ..outlet import Connect
 from .blob import verified
-from .errors import ImageError
+from .errors import ImageError, from_os_error
+from .logins import Login, login_advice
 from .manifest import (
     INDEXES,
     MANIFESTS,
@@ -140,11 +143,13 @@ MAX_PAUSE_S = 30.0
 MAX_REDIRECTS = 5
 MAX_TOKEN_BYTES = 1 << 20
 LOOPBACK = ("localhost", "127.0.0.1", "[::1]")
-"""Hosts contacted without TLS, as Docker does."""
+"""Hosts that need no TLS, as in Docker."""
 
 _AGAIN = (408, 429, 500, 502, 503, 504)
 _REDIRECTS = (301, 302, 303, 307, 308)
 _PARAMETER = re.compile(r'\b(\w+)=(?:"([^"]*)"|([^\s,"]+))').finditer
+_NO_TLS = re.compile("WRONG_VERSION_NUMBER|record layer failure").search
+"""What OpenSSL says to an answer in plain HTTP."""
 _ACCEPT = ", ".join((*MANIFESTS, *INDEXES))
 
 
@@ -152,10 +157,9 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     """Connection options for registries."""
 
     insecure: tuple[str, ...] = ()
-    """HOST or HOST:PORT of registries without TLS."""
-    credentials: dict[str, tuple[str, str]] = {}
-    """HOST or HOST:PORT -> user and password."""
-    ca_file: str | None = None
+    """HOST or HOST:PORT of registries that may answer without TLS."""
+    ca_file: Path | None = None
+    """Certificates that are trusted in addition to the host's."""
     pause_s: float = PAUSE_S
     timeout_s: float = PULL_TIMEOUT_S
     closed_subnet: str = ""
@@ -164,29 +168,6 @@ class RegistryOptions(msgspec.Struct, frozen=True):
     """Whether the pull may use the host's loopback only at the registry's own port."""
     connect: Connect | None = None
     """Opens the connections from a team's network, whose rules then replace the two above."""
-
-
-class _Auth(msgspec.Struct, frozen=True):
-    auth: str = ""
-
-
-class _DockerConfig(msgspec.Struct, frozen=True):
-    auths: dict[str, _Auth] = {}
-
-
-def credentials_of(config_json: bytes, what: str) -> dict[str, tuple[str, str]]:
-    """Parse the credentials in Docker's `config.json`, by registry. Raises ImageError. (Mesos: --docker_config)"""
-    found = {}
-    for name, entry in decoded(config_json, _DockerConfig, what).auths.items():
-        if not entry.auth:
-            continue  # stored by a credential helper, which the agent does not run
-        try:
-            user, colon, password = base64.b64decode(entry.auth, validate=True).decode().partition(":")
-        except ValueError:
-            raise ImageError(f"{what}: 'auth' of {name!r} is not base64 of USER:PASSWORD") from None
-        host = urlsplit(name).netloc if "://" in name else name.partition("/")[0]
-        found[DEFAULT_REGISTRY if host == "index.docker.io" else host] = (user, password if colon else "")
-    return found
 
 
 class _Token(msgspec.Struct, frozen=True):
@@ -207,17 +188,22 @@ class RegistrySource:
     """One image of a registry. Use it on one thread."""
 
     def __init__(
-        self, reference: ImageReference, options: RegistryOptions | None = None, own: Platform | None = None
+        self,
+        reference: ImageReference,
+        options: RegistryOptions | None = None,
+        own: Platform | None = None,
+        login: Login | None = None,
     ) -> None:
         self._reference = reference
         self._options = options or RegistryOptions()
         self._own = own or own_platform()
+        self._login = login
         self._what = f"image {str(reference)!r}"
         host = reference.registry
         name = host.rpartition(":")[0] if re.search(r":\d+$", host) else host
         self._plain = host in self._options.insecure or name in LOOPBACK
         self._host = DOCKER_HUB if host == DEFAULT_REGISTRY else host
-        self._base = f"{'http' if self._plain else 'https'}://{self._host}/v2/{reference.repository}"
+        self._base = f"https://{self._host}/v2/{reference.repository}"
         self._authorization = ""
         #: Why the last request got no response.
         self._last = ""
@@ -229,7 +215,21 @@ class RegistrySource:
 
     # -- the image --------------------------------------------------------------------------------------------------
 
+    def _choose_scheme(self) -> None:
+        """Go on with plain HTTP if that is allowed and the registry has no TLS. Raises ImageError."""
+        if not self._plain:
+            return
+        self.check()
+        try:
+            self._request(f"https://{self._host}/v2/", {}).close()
+            self._plain = False
+        except urllib3.exceptions.HTTPError:
+            self._pool.clear()
+            self._base = self._base.replace("https", "http", 1)
+            self._pool = _pool(self._base, self._options)
+
     def resolve(self) -> Resolved:
+        self._choose_scheme()
         name = self._reference.digest or self._reference.tag
         for _ in range(MAX_INDEX_DEPTH):
             document = parse_document(self._manifest(name), self._what)
@@ -305,7 +305,8 @@ class RegistrySource:
             raise ImageError(f"{self._what}: {self._host} takes more than {self._options.timeout_s:g} s for it")
 
     def broken(self, error: object) -> ImageError:
-        return ImageError(f"{self._what}: {self._host} cannot be reached or breaks off: {error}")
+        advice = "; for plain HTTP, the agent needs --insecure-registries" * bool(_NO_TLS(str(error)))
+        return ImageError(f"{self._what}: {self._host} cannot be reached or breaks off: {error}{advice}")
 
     def _follow(self, url: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse | None:
         """Send a request and follow redirects; only the registry gets the token. Returns None without a response."""
@@ -320,6 +321,8 @@ class RegistrySource:
             except urllib3.exceptions.HTTPError as error:
                 self._last = str(error)
                 return None
+            if answer.status == 401 and self._login and urlsplit(url).netloc != self._host:
+                raise self._refusal(answer)  # its challenge could lead the password anywhere
             location = answer.headers.get("Location", "")
             if answer.status not in _REDIRECTS or not location:
                 return answer
@@ -333,16 +336,22 @@ class RegistrySource:
         raise ImageError(f"{self._what}: {self._host} sends us on more than {MAX_REDIRECTS} times")
 
     def _request(self, url: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse:
-        return self._pool.request(
-            "GET",
-            url,
-            headers=headers,
-            redirect=False,
-            retries=False,
-            preload_content=False,
-            decode_content=False,
-            timeout=urllib3.Timeout(connect=CONNECT_TIMEOUT_S, read=READ_TIMEOUT_S),
-        )
+        try:
+            return self._pool.request(
+                "GET",
+                url,
+                headers=headers,
+                redirect=False,
+                retries=False,
+                preload_content=False,
+                decode_content=False,
+                timeout=urllib3.Timeout(connect=CONNECT_TIMEOUT_S, read=READ_TIMEOUT_S),
+            )
+        except urllib3.exceptions.SSLError as error:
+            if isinstance(cause := error.args[0], ssl.SSLCertVerificationError):
+                text = f"the certificate of {urlsplit(url).netloc[:200]} is not trusted: {cause}"
+                raise ImageError(f"{self._what}: {text}; an agent takes further CAs with --registry-ca") from None
+            raise
 
     def _refusal(self, answer: urllib3.BaseHTTPResponse | None) -> ImageError:
         if answer is None:
@@ -353,19 +362,18 @@ class RegistrySource:
             problems = decoded(self._body(answer, 1 << 16), _Problems, "").errors
             text = "; ".join(problem.message or problem.code for problem in problems)[:500]
         if status in (401, 403):
-            text = f"{text or 'not allowed'}; does the image exist, and are this registry's credentials known?"
+            text = f"{text or 'not allowed'}; {login_advice(self._login)}"
         return ImageError(f"{self._what}: {self._host} answers {status}: {text or answer.reason or 'no reason given'}")
 
     def _authorize(self, challenge: str) -> str:
         """Answer the challenge and return the Authorization header for further requests. Raises ImageError."""
         scheme, _, rest = challenge.partition(" ")
-        known = self._options.credentials.get(self._reference.registry)
         basic = ""
-        if known is not None:
-            basic = "Basic " + base64.b64encode(":".join(known).encode()).decode()
+        if login := self._login:
+            basic = "Basic " + base64.b64encode(f"{login.user}:{login.password}".encode()).decode()
         if scheme.lower() == "basic":
             if not basic:
-                raise ImageError(f"{self._what}: {self._host} wants a user and a password; none are known for it")
+                raise ImageError(f"{self._what}: {self._host} wants a user and a password; {login_advice(None)}")
             return basic
         parameters = {match[1].lower(): match[2] or match[3] or "" for match in _PARAMETER(rest[:10_000])}
         realm = urlsplit(parameters.get("realm", ""))
@@ -443,11 +451,14 @@ def _pool(url: str, options: RegistryOptions) -> urllib3.PoolManager:
     proxy = urllib.request.getproxies().get(parts.scheme)
     if proxy and urllib.request.proxy_bypass(parts.netloc):
         proxy = None
-    pool = (
-        urllib3.ProxyManager(proxy, ca_certs=options.ca_file)
-        if proxy
-        else urllib3.PoolManager(ca_certs=options.ca_file)
-    )
+    context = None
+    if options.ca_file is not None:
+        context = ssl.create_default_context()
+        try:
+            context.load_verify_locations(options.ca_file)
+        except OSError as error:
+            raise from_os_error(f"the agent's --registry-ca {options.ca_file}", error) from None
+    pool = urllib3.ProxyManager(proxy, ssl_context=context) if proxy else urllib3.PoolManager(ssl_context=context)
     if options.connect is not None:
         divert(pool, options.connect)
     elif options.closed_subnet and not proxy:

@@ -41,6 +41,7 @@ from ..pipeline.fetch import AnyReader
 from ..pipeline.paths import directory_name
 from .blob import UnpackLimits, checked_digest
 from .errors import ImageError, from_os_error
+from .logins import Login, fingerprint
 from .manifest import ImageConfig
 from .registry import RegistryOptions, RegistrySource
 from .rootfs import RootfsPlan, StoredLayer
@@ -221,8 +222,8 @@ class ImageStore:
 
     # -- adding -----------------------------------------------------------------------------------------------------
 
-    def add(self, source: ImageSource, reference: str) -> StoredImage:
-        """Store the image from `source` as `reference`, skipping layers that are already stored.
+    def add(self, source: ImageSource, reference: str, key: str = "") -> StoredImage:
+        """Store the image from `source` as `reference` followed by `key`, skipping layers that are already stored.
 
         Waits for any concurrent `add`. Raises ImageError, leaving the store unchanged.
         """
@@ -243,7 +244,7 @@ class ImageStore:
                 diff_ids = tuple(layer.diff_id for layer in found.layers)
                 image = StoredImage(found.image_id, found.config, diff_ids, size_bytes)
                 with self._locked():
-                    self._commit(staging, new, image, reference)
+                    self._commit(staging, new, image, reference + key)
                 skipped = sum((Counter(unpacked.skipped) for unpacked in new.values()), Counter[str]())
                 if skipped and self._left_out is not None:
                     self._left_out(reference, skipped)
@@ -470,9 +471,11 @@ def provide(
     reader: AnyReader | None = None,
     scratch: Path | None = None,
     sandbox: str = "",
+    login: Login | None = None,
 ) -> StoredImage:
     """Get the image named by `spec`. Host files are read with the permissions of `reader`. Compressed tarballs are
-    decompressed in `scratch`. Relative paths start at the task's `sandbox`.
+    decompressed in `scratch`. Relative paths start at the task's `sandbox`. An image that was pulled with a secret
+    is found only with the same `login`; for any other, the registry is asked again.
 
     A local image is checked every time, regardless of the policy: it may have changed, or this user may lack
     permission. Only new layers are read. Raises ImageError, or InvalidInput for an invalid name.
@@ -482,9 +485,9 @@ def provide(
     if reference.is_on_disk:
         return store.add(disk_source(reference, reader, str(scratch) if scratch else None, sandbox), name)
     # An image referenced by digest never changes.
-    found = store.find(name) if spec.pull != "always" or reference.digest else None
+    found = store.find(name + fingerprint(login)) if spec.pull != "always" or reference.digest else None
     if found is not None:
         return found
     if spec.pull == "never":
         raise ImageError(f"image {spec.image!r} is not on this host, and 'pull' is 'never'")
-    return store.add(RegistrySource(reference, registries), name)
+    return store.add(RegistrySource(reference, registries, login=login), name, fingerprint(login))

@@ -1,22 +1,23 @@
 """Unpacks a task's archive into its sandbox, in bounded memory. Only the helper process imports this.
 
 Archives are untrusted: nothing is written through a symlink, outside the sandbox or beyond the limits. Symlinks are
-created last and must resolve inside the sandbox. Devices and pipes are rejected.
+created last. They may lead anywhere, like those that the task makes itself. Devices and pipes are rejected.
 """
 
 from __future__ import annotations
 
-import bz2
-import gzip
 import lzma
 import os
 import stat
+import time
 import zipfile
 import zlib
 from typing import IO, cast
 
 import msgspec
+import zstandard
 
+from ..images.blob import Blob, decompressed
 from ..images.directory import Parts
 from ..images.errors import ImageError
 from ..images.tar import DIRECTORY, FILE, HARD_LINK, SYMLINK, Source, TarReader
@@ -28,17 +29,28 @@ MAX_MEMORY_BYTES = 256 << 20
 MAX_LINK_BYTES = 4_096
 _REST_BYTES = 64 << 20
 """Maximum bytes read after the end of a compressed archive to reach its checksum."""
-_DAMAGED = (zipfile.BadZipFile, EOFError, lzma.LZMAError, zlib.error, KeyError, ValueError, RuntimeError)
+_ZIP_MAGIC = (b"PK\3\4", b"PK\5\6")
+_DAMAGED = (
+    zipfile.BadZipFile,
+    EOFError,
+    zstandard.ZstdError,
+    lzma.LZMAError,
+    zlib.error,
+    KeyError,
+    ValueError,
+    RuntimeError,
+)
 
 
 def unpack(name: str, source: IO[bytes], target: Target, below: Parts, max_members: int) -> None:
-    """Unpack the archive `name` into the sandbox subdirectory `below`. Raises FetchError, or OSError for disk
-    errors."""
+    """Unpack the archive `name` into the sandbox subdirectory `below`. Its content tells its format. Raises
+    FetchError, or OSError for disk errors."""
+    blob = Blob(source, "the archive")
     try:
-        if name.endswith(ZIP_ENDINGS):
+        if blob.peek(4) in _ZIP_MAGIC or name.endswith(ZIP_ENDINGS):  # a zip may begin with a program
             _unzip(source, target, below, max_members)
         else:
-            _untar(name, source, target, below, max_members)
+            _untar(blob, target, below, max_members)
     except ImageError as error:
         raise FetchError(str(error)) from None
     except _DAMAGED as error:
@@ -47,27 +59,19 @@ def unpack(name: str, source: IO[bytes], target: Target, below: Parts, max_membe
         if error.errno is None:  # a format error from gzip or bz2
             raise FetchError(f"the archive is damaged or unsupported: {error}") from None
         raise
-    target.make_links()
+    target.finish(below)
 
 
-def _plain(name: str, source: IO[bytes]) -> Source:
-    if name.endswith("gz"):
-        return gzip.GzipFile(fileobj=source)
-    if name.endswith("bz2"):
-        return bz2.BZ2File(source)
-    return lzma.LZMAFile(source) if name.endswith("xz") else source
-
-
-def _untar(name: str, source: IO[bytes], target: Target, below: Parts, max_members: int) -> None:
-    plain = _plain(name, source)
+def _untar(source: Blob, target: Target, below: Parts, max_members: int) -> None:
+    plain = decompressed(source)
     archive = TarReader(plain, "the archive")
     for number, entry in enumerate(archive, 1):
         _check_count(number, max_members)
         parts = below + relative_parts(entry.name, "member")
         if entry.kind == DIRECTORY:
-            target.directory(parts)
+            target.add_directory(parts, entry.mode, entry.mtime_s)
         elif entry.kind == FILE:
-            target.write(parts, archive, entry.mode | 0o600)
+            target.write(parts, archive, entry.mode, entry.mtime_s)
         elif entry.kind == HARD_LINK:
             target.name_again(parts, below + relative_parts(entry.link, "member"))
         elif entry.kind == SYMLINK:
@@ -89,7 +93,7 @@ def _unzip(source: IO[bytes], target: Target, below: Parts, max_members: int) ->
             parts = below + relative_parts(member.filename, "member")
             mode = member.external_attr >> 16
             if member.is_dir():
-                target.directory(parts)
+                target.add_directory(parts, mode or 0o755, _mtime_s(member))
             elif stat.S_ISLNK(mode):
                 with archive.open(member) as content:
                     to = content.read(MAX_LINK_BYTES + 1)
@@ -98,7 +102,14 @@ def _unzip(source: IO[bytes], target: Target, below: Parts, max_members: int) ->
                 target.link_later(parts, os.fsdecode(to))
             else:
                 with archive.open(member) as content:
-                    target.write(parts, cast("Source", content), (mode or 0o644) | 0o600)
+                    target.write(parts, cast("Source", content), mode or 0o644, _mtime_s(member))
+
+
+def _mtime_s(member: zipfile.ZipInfo) -> int:
+    """The time in Info-ZIP's extra field, which is in UTC; else the zip's own, which is local time."""
+    if member.extra.startswith(b"UT") and len(member.extra) >= 9 and member.extra[4] & 1:
+        return int.from_bytes(member.extra[5:9], "little")
+    return int(time.mktime((*member.date_time, 0, 0, -1)))
 
 
 def _check_count(count: int, max_members: int) -> None:

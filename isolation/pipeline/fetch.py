@@ -30,7 +30,7 @@ from ...protocol.validation.uris import public_name
 from ..images.errors import FULL_ERRNOS
 from ..inside import open_through
 from ..outlet import Outlet
-from .fetch_target import TAR_ENDINGS, ZIP_ENDINGS, ArchiveOrder, Target, is_archive, relative_parts, unpack_in_helper
+from .fetch_target import ArchiveOrder, Target, is_archive, relative_parts, unpack_in_helper
 from .helper_process import FetchError, run_in_helper
 
 MAX_ENTRIES = 128
@@ -425,14 +425,11 @@ def _store(
     if not uri.extract:
         of_file = stat.S_IMODE(os.fstat(source.fileno()).st_mode) if uri.data is None else 0
         parts = below or relative_parts(name, "the file's name")
-        mode = of_file | 0o644 | (0o111 if uri.executable else 0)
+        mode = of_file & 0o755 | 0o644 | (0o111 if uri.executable else 0)
         target.write(parts, source, mode)
         name, below = parts[-1], ()
         if not (uri.auto_extract and is_archive(name)):
             return
-    if not is_archive(name):
-        known = ", ".join(TAR_ENDINGS + ZIP_ENDINGS)
-        raise FetchError(f"extract: the name must end in one of {known}")
     order = ArchiveOrder(
         name=name.encode(errors="replace").decode(),
         below=below,

@@ -6,7 +6,6 @@ Archives are unpacked in a helper process that has only the permissions of the t
 from __future__ import annotations
 
 import contextlib
-import errno
 import os
 import stat
 import threading
@@ -17,12 +16,14 @@ import msgspec
 
 from ..images.directory import NotADirectory, Parts, Tree
 from ..images.tar import Source
-from ..inside import INNER_LINKS, open_inside
 from .helper_process import FetchError, run_in_helper
 
-TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz")
+TAR_ENDINGS = (".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst")
 ZIP_ENDINGS = (".zip",)
 _CHUNK_BYTES = 1 << 20
+_KEPT_MODE = 0o775
+"""No set-user-ID bits, and nothing that every user of the host could change."""
+_MAX_TIME_S = 1 << 40
 _RESERVED_NAMES = ("stdout", "stderr")
 
 
@@ -58,6 +59,7 @@ class Target:
         self._check = check
         self._owner = owner
         self._links: list[tuple[Parts, str]] = []
+        self._directories: dict[Parts, tuple[int, int]] = {}
 
     def __enter__(self) -> Target:
         return self
@@ -92,12 +94,14 @@ class Target:
         if self.left_bytes < 0:
             raise FetchError(f"more than {self._bound_bytes} bytes, the bound for what is fetched here")
 
-    def _give(self, descriptor: int, mode: int) -> None:
+    def _give(self, descriptor: int, mode: int, mtime_s: int = 0) -> None:
         if self._owner is not None:
             os.fchown(descriptor, *self._owner)
         os.fchmod(descriptor, mode)
+        if 0 < mtime_s < _MAX_TIME_S:  # reproducible archives have 0, which programs such as zip refuse
+            os.utime(descriptor, (mtime_s, mtime_s))
 
-    def write(self, parts: Parts, source: Source, mode: int) -> None:
+    def write(self, parts: Parts, source: Source, mode: int, mtime_s: int = 0) -> None:
         """Put all of `source` in a new file, replacing what a former URI left there."""
         folder, paid_bytes = self._place(parts), self.entry_bytes
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -108,7 +112,7 @@ class Target:
                 paid_bytes = max(0, paid_bytes - len(chunk))
                 file.write(chunk)
             file.flush()
-            self._give(file.fileno(), mode & 0o755)
+            self._give(file.fileno(), mode & _KEPT_MODE | 0o400, mtime_s)
 
     def _place(self, parts: Parts) -> int:
         """Open the parent directory of a new entry, and ensure that the entry's name is free."""
@@ -138,31 +142,29 @@ class Target:
     def link_later(self, parts: Parts, to: str) -> None:
         """Queue a symlink. Symlinks are created last, so that nothing is written through them."""
         _check_name(parts)
-        lexical = os.path.normpath("/".join([*parts[:-1], to]))
-        if to.startswith("/") or not to or "\0" in to or lexical == ".." or lexical.startswith("../"):
-            raise FetchError(f"the link {'/'.join(parts)!r} leads out of the sandbox, to {to!r}")
+        if not to or "\0" in to:
+            raise FetchError(f"the link {'/'.join(parts)!r} has no valid target")
         self._links.append((parts, to))
 
-    def make_links(self) -> None:
-        """Create the queued symlinks and check their targets. Raises FetchError if one escapes the sandbox."""
+    def add_directory(self, parts: Parts, mode: int, mtime_s: int) -> None:
+        """Create a directory. It gets its mode and time in `finish`, when nothing more is written into it."""
+        self.directory(parts)
+        self._directories[parts] = mode, mtime_s
+
+    def finish(self, top: Parts) -> None:
+        """Create the queued symlinks, and set the modes and times of the added directories other than `top`."""
         for parts, to in self._links:
             folder = self._place(parts)
             os.symlink(to, parts[-1], dir_fd=folder)
             if self._owner is not None:
                 os.chown(parts[-1], *self._owner, dir_fd=folder, follow_symlinks=False)
-        for parts, to in self._links:
-            try:
-                os.close(open_inside(self._tree.root, "/".join(parts), os.O_PATH, INNER_LINKS))
-            except OSError as error:
-                if error.errno != errno.EXDEV:
-                    continue  # dangling or looping, but inside the sandbox
-                os.unlink(parts[-1], dir_fd=self.directory(parts[:-1]))
-                raise FetchError(f"the link {'/'.join(parts)!r} leads out of the sandbox, to {to!r}") from None
-        self._links.clear()
+        for parts in sorted(self._directories.keys() - {top}, key=len, reverse=True):
+            mode, mtime_s = self._directories[parts]
+            self._give(self.directory(parts), mode & _KEPT_MODE | 0o500, mtime_s)
 
 
 def is_archive(name: str) -> bool:
-    """Whether archive.py can unpack the file, judging by its name."""
+    """Whether the name is that of an archive."""
     return name.endswith(TAR_ENDINGS + ZIP_ENDINGS)
 
 

@@ -56,6 +56,8 @@ class LaunchContainer(Message, frozen=True):
     """Only containers with this number reach its published ports; 0: all do."""
     has_team_network: bool = False
     """Set if the access table keeps its owner off the host's network, whichever network the command has."""
+    pull_secret: SecretValue | None = None
+    """The login for the image's registry. Unlike `secrets`, it does not enter the container."""
 
     @property
     def avoids_loopback(self) -> bool:

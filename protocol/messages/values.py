@@ -189,6 +189,9 @@ class ContainerSpec(Value, frozen=True):
     """The host name inside the container; empty: the agent's, or the one that Docker Engine chooses."""
     dropped_capabilities: Few[Id[str]] = ()
     """Capabilities to remove from Docker's default set, named as in capabilities(7); `ALL` removes all."""
+    pull_secret: Id[str] = ""
+    """The secret of the task's role that holds the login for the image's registry: `USER:PASSWORD`, or Docker's
+    `config.json`. The task does not get it. Empty: the agent's login, if it has one."""
 
 
 class SecretUse(Value, frozen=True):
@@ -212,7 +215,7 @@ class Uri(Value, frozen=True):
     """Its name in the sandbox, a relative path; empty: the last part of `path`."""
     executable: bool = False
     extract: bool = False
-    """Unpack a .tar, .tar.gz, .tgz, .tar.bz2, .tar.xz or .zip in the sandbox."""
+    """Unpack it in the sandbox: a zip, or a tar that is plain or has gzip, bzip2, xz or zstd."""
     data: bytes | None = None
     """The file's content; None: the file is on the agent."""
     sha256: str = ""
@@ -344,6 +347,16 @@ class Command(Value, frozen=True):
     def image(self) -> str:
         """The container's image; empty if there is none."""
         return "" if self.container is None else self.container.image
+
+    @property
+    def pull_secret(self) -> str:
+        """The name of the secret with the login for the image; empty if there is none."""
+        return "" if self.container is None else self.container.pull_secret
+
+    @property
+    def needed_secrets(self) -> tuple[str, ...]:
+        """The names of all secrets that its launch needs."""
+        return (*self.secrets, self.pull_secret) if self.pull_secret else self.secrets
 
     @property
     def is_on_host_network(self) -> bool:

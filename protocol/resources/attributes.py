@@ -1,7 +1,7 @@
 """Agent attributes: opaque properties included in offers, such as `rack:2;os:ubuntu;ports:[1-5]`.
 
 Source: Mesos docs/attributes-resources.md. A value is parsed as ranges, else as a number of at most three decimals,
-else as text. Unlike in Mesos, a name may appear only once.
+else as text. Unlike in Mesos, a name may appear only once, and `3.10` and `01` stay text.
 """
 
 from __future__ import annotations
@@ -17,8 +17,6 @@ from .text import Parsed
 
 MAX_ATTRIBUTES = 1_000
 """The most attributes accepted from one agent."""
-MAX_SCALAR_MILLI = 10**15
-"""Numbers lie between plus and minus this many thousandths: a JSON number still holds them exactly."""
 
 
 class Attribute(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
@@ -47,7 +45,7 @@ class Attribute(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         kinds = (self.scalar is not None) + bool(self.ranges) + bool(self.text)
         if kinds != 1:
             return f"Attribute '{self.name}' has {'no value' if kinds == 0 else 'several kinds of value'}"
-        if self.scalar is not None and abs(self.scalar) > MAX_SCALAR_MILLI:
+        if self.scalar is not None and abs(self.scalar) > resource_text.MAX_ATTRIBUTE_MILLI:
             return f"Attribute '{self.name}' is out of range: {self.value}"
         if self.ranges and (problem := resource_ranges.error(self.ranges)):
             return f"Attribute '{self.name}' {problem}"

@@ -31,6 +31,8 @@ _SIZE = re.compile(r"([+-]?(?:[0-9]{1,20}(?:\.[0-9]{0,20})?|\.[0-9]{1,20}))\s*(?
 _RANGE = re.compile(r"\s*([0-9]{1,20})\s*(?:-\s*([0-9]{1,20})\s*)?")
 _DISK = re.compile(r"(disk(?:\([^()]*\))?)\[(path|mount)=(.*)\]")
 _MAX_NUMBER_CHARS = 40
+MAX_ATTRIBUTE_MILLI = 10**15
+"""An attribute's number lies between plus and minus this many thousandths: a JSON number still holds it exactly."""
 _PLAIN_INT = 10**18
 SIZED_NAMES = frozenset({"mem", "disk"})
 """Scalars that take a unit of size."""
@@ -266,7 +268,7 @@ def parse_attributes_text(text: str) -> Iterator[Parsed]:
 
 
 def parse_attribute(name: str, value: str) -> Parsed:
-    """Ranges, else a number of at most three decimals, else text; Mesos guesses in the same order."""
+    """Ranges, else a number if that is shown as it was written, else text. So `3.10` and `01` are text."""
     field = f"attributes: {name}"
     if value.startswith("["):
         return Parsed(name, None, ranges=parse_ranges(field, value))
@@ -274,16 +276,11 @@ def parse_attribute(name: str, value: str) -> Parsed:
         raise invalid(field, value, "is a set, which an attribute cannot be", "write text, a number or [ranges]")
     if problem := attribute_text_error(value):
         raise invalid(field, value, problem, "write plain text")
-    if number := number_or_none(value):
-        return number._replace(name=name)
+    if len(value) <= _MAX_NUMBER_CHARS and _NUMBER.fullmatch(value):
+        milli = int(Decimal(value) * 1_000)
+        if scalar_text(milli) == value and abs(milli) <= MAX_ATTRIBUTE_MILLI:
+            return Parsed(name, None, scalar=milli)
     return Parsed(name, None, text=value)
-
-
-def number_or_none(value: str) -> Parsed | None:
-    if len(value) > _MAX_NUMBER_CHARS or not _NUMBER.fullmatch(value):
-        return None
-    milli = Decimal(value) * 1_000
-    return Parsed("", None, scalar=int(milli)) if milli == milli.to_integral_value() else None
 
 
 def attribute_text_error(text: str) -> str | None:

@@ -10,6 +10,7 @@ from ..resources.text import shown
 from .capabilities import remaining
 from .image_reference import DOCKER_ARCHIVE, parse_image_reference
 from .network import NETWORKS, ports_error
+from .secrets import secrets_error
 
 DOCKER, LINUX = "docker", "linux"
 TYPES = ("", DOCKER, LINUX)
@@ -49,6 +50,10 @@ def container_error(spec: ContainerSpec) -> str | None:
         return "'image' is empty, but 'type' is 'docker': name an image"
     elif spec.entrypoint is not None:
         return "'entrypoint' stands in place of an image's own, but 'image' is empty: leave it out, or name an image"
+    if spec.pull_secret and (not spec.image or parse_image_reference(spec.image).is_on_disk):
+        return "'pull_secret' is the login for a registry, but 'image' is in none: leave it out"
+    if spec.pull_secret and (problem := secrets_error((spec.pull_secret,))):
+        return f"'pull_secret': {problem}"
     if spec.entrypoint and (not spec.entrypoint[0] or "\0" in "".join(spec.entrypoint)):
         return f"'entrypoint' {shown(str(list(spec.entrypoint)))} is no program and its arguments, or has a NUL"
     if problem := hostname_error(spec.hostname):

@@ -15,10 +15,10 @@ _OPTION = re.compile(r"extract|executable|cache|(sha256|output)=.+").fullmatch
 
 
 def parse_uri(text: str, field: str = "uris") -> Uri:
-    """Parse a path, or a URL with options in its fragment: `https://host/app.tgz#sha256=…&extract`. A checksum implies
+    """Parse a path or a URL, with options in its fragment: `https://host/app.tgz#sha256=…&extract`. A checksum implies
     `cache`, because the entry cannot become outdated. Raises InvalidInput for an unknown option."""
     url, _, fragment = text.partition("#")
-    if text.startswith("/") or not fragment:
+    if not fragment or (text.startswith("/") and not all(map(_OPTION, fragment.split("&")))):  # a name may have a '#'
         return Uri(text)
     options: dict[str, str] = {}
     for option in fragment.split("&"):
@@ -65,6 +65,6 @@ def uri_error(uri: Uri) -> str | None:
     name = uri.output_file
     if name and (name.startswith("/") or "\0" in name or any(part in ("", ".", "..") for part in name.split("/"))):
         return f"'output_file' must be a relative path inside the sandbox, not {name!r}"
-    if not name and path.rpartition("/")[2] in ("", ".", ".."):
+    if not (name or uri.extract) and path.rpartition("/")[2] in ("", ".", ".."):
         return f"'path' {public_name(uri)!r} names no file; set 'output_file'"
     return None

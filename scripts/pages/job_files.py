@@ -131,6 +131,7 @@ EXAMPLES = {
     "volumes": '["/srv/data:/data:ro"]',
     "network": '"bridge"',
     "pull": '"always"',
+    "pull_secret": '"registry-login"',
     "read_only_root": "true",
     "entrypoint": '["/bin/tini", "--"]',
     "publish": '["PORT0:80"]',

@@ -233,7 +233,7 @@ class SecretsStaySecret(ClusterInvariant):
         elif event.sender == AGENT and (agent := self.agent_on(event.host)) is not None and agent.up:
             self._search(list(agent.host.disk.rows.values()), f"the disk of {event.host}")
             entry = agent.actor.workload.containers.get(message.container_id)
-            for secret in message.secrets if entry is not None else ():
+            for secret in filter(None, (*message.secrets, message.pull_secret)) if entry is not None else ():
                 if entry and not any(f"{entry.role}/".startswith(f"{role}/") for role in self._roles[secret.data]):
                     self.fail(f"a task of role {entry.role!r} got the secret {secret.name!r} of another")
 

@@ -379,8 +379,8 @@ class JobsRepeatNothing(ClusterInvariant):
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
         self._launched: set[TaskKey] = set()
-        #: (cron job, scheduled time) -> the operation that submits its batch
-        self._runs: dict[tuple[FrameworkId, str], str] = {}
+        #: (cron job, scheduled time, definition) -> the operation that submits its batch
+        self._runs: dict[tuple[FrameworkId, str, str], str] = {}
         sim.world.listen(Accept, self._sent)
         sim.world.listen(SubmitJob, self._sent)
 
@@ -396,6 +396,6 @@ class JobsRepeatNothing(ClusterInvariant):
             log = JobLog()
             log.replay(message.chunks)
             run, _ = read_state(log.state)
-            key = (FrameworkId(run.labels[CRON_LABEL]), run.spec["task"][0]["env"][SCHEDULED_TIME])
+            key = (FrameworkId(run.labels[CRON_LABEL]), run.spec["task"][0]["env"][SCHEDULED_TIME], repr(run.spec))
             if self._runs.setdefault(key, message.operation_id) != message.operation_id:
-                self.fail_later(f"{host} submitted a second batch for {key}")
+                self.fail_later(f"{host} submitted a second batch for {key[:2]}")

@@ -29,7 +29,7 @@ def offer(attributes: str = "gpu:[0-1];os:ubuntu 24.04;rack:2") -> Offer:
     ("text", "reason"),
     [
         ("rack==2", None),
-        (" rack == 2.0 ", None),
+        (" rack == 2 ", None),
         ("rack==3", "rack==3: the host has rack 2"),
         ("zone==a", "zone==a: the host has no zone"),
         ("rack!=3", None),

@@ -25,7 +25,7 @@ CALLERS = {
     "pipeline/volumes.py": {"open_inside"},
     "disk/isolator.py": {"Tree", "open_inside"},  # what was fetched into a sandbox counts for its project
     "disk/usage.py": {"open_inside"},  # looking at a sandbox's size
-    "pipeline/fetch_target.py": {"Tree", "open_inside"},  # files and archives of URIs
+    "pipeline/fetch_target.py": {"Tree"},  # files and archives of URIs
     "pipeline/fetch.py": {"open_through"},  # files of the host that a private launch names
     "images/rootfs.py": {"Tree"},  # files and directories of an image, and copies of layers
     "images/directory.py": {"open_inside"},  # each step of a Tree
@@ -95,7 +95,10 @@ JOINS = {
     "pipeline/fetch.read_if_regular": "a number in /proc",
     "pipeline/fetch._reopened": "a number in /proc",
     "images/store.of": "a digest of the team's name",
+    "docker/private_images.__init__": "digests that we made",
+    "images/logins.login_of": "an image's reference, no path",
     "images/registry.__init__": "a URL",
+    "images/registry._choose_scheme": "a URL",
     "images/registry._manifest": "a URL",
     "images/registry._config": "a URL",
     "images/registry.open": "a URL",

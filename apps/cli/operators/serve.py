@@ -53,6 +53,9 @@ START_OPTIONS = {
     "cgroup-root": ("DIR", "The cgroup delegated to this agent. Without it: the one it is started in."),
     "volume-roots": ("DIR[,…]", "What is in these may be a volume of containers."),
     "docker-volumes": ("PRINCIPAL=VOLUME[,…]", "Let a principal's tasks mount a named Docker volume."),
+    "registry-auth": ("FILE", "Docker's config.json with logins for image registries. Every task may use them."),
+    "registry-ca": ("FILE", "Further certificates to trust for image registries, as PEM."),
+    "insecure-registries": ("HOST:PORT[,…]", "Image registries that may answer in plain HTTP."),
     "confine-all": (SWITCH, "Confine commands without a container of their own, too."),
     "trust-clients": (SWITCH, "Without an access table, let clients' tasks read the keys."),
     "container-subnet": (

@@ -76,6 +76,8 @@ def _name(path: str) -> str:
 def _packed(path: str) -> dict[str, Any]:
     """Pack a file, or a directory as an archive. The same content gives the same result."""
     check_text(path, "uris")
+    if path.endswith("#extract"):
+        return _packed(path.removesuffix("#extract")) | {"extract": True}
     try:
         mode = os.stat(path).st_mode  # noqa: PTH116
         if stat.S_ISDIR(mode):

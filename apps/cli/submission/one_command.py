@@ -292,6 +292,9 @@ def one_command(
             help="When a registry is asked for the image; without it, when it is missing.",
         ),
     ] = None,
+    pull_secret: Annotated[
+        str, typer.Option(metavar="NAME", help="The secret with the login for the image's registry.")
+    ] = "",
     read_only: Annotated[bool, typer.Option("--read-only", help="Its root file system cannot be written to.")] = False,
     entrypoint: Annotated[
         str | None,
@@ -308,6 +311,7 @@ def one_command(
         "publish": publish,
         "type": container_type,
         "pull": pull,
+        "pull_secret": pull_secret,
         "read_only_root": read_only,
     }
     container = {field: value for field, value in container.items() if value}

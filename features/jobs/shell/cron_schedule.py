@@ -11,19 +11,36 @@ from ....protocol.resources.text import shown
 ALIASES = {
     "@hourly": "0 * * * *",
     "@daily": "0 0 * * *",
+    "@midnight": "0 0 * * *",
     "@weekly": "0 0 * * 0",
     "@monthly": "0 0 1 * *",
     "@yearly": "0 0 1 1 *",
+    "@annually": "0 0 1 1 *",
 }
 MAX_EXPRESSION_CHARS = 500
 _FIX = f"write minute, hour, day of month, month and day of week, as in '30 2 * * MON-FRI', or {', '.join(ALIASES)}"
+_MONTHS = ("JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
+_DAYS = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
+
+
+def _unwrap(field: str, names: tuple[str, ...], least: int) -> str:
+    """Split each range that passes the end of the week or year, such as SAT-SUN, because cronsim refuses those."""
+    numbers = {name: names.index(name) + least for name in names} | {
+        str(n): n for n in range(least, least + len(names))
+    }
+    terms = []
+    for term in field.upper().split(","):
+        first, _, last = term.partition("-")
+        wraps = first in numbers and last in numbers and numbers[first] > numbers[last]
+        terms.append(f"{first}-{least + len(names) - 1},{least}-{last}" if wraps else term)
+    return ",".join(terms)
 
 
 class CronSchedule:
     """The times of `expression` in `time_zone`, in seconds since 1970. Raises InvalidInput if either is invalid."""
 
     def __init__(self, expression: str, time_zone: str) -> None:
-        self._expression = ALIASES.get(expression, expression)
+        self._expression = ALIASES.get(expression.strip().lower(), expression)
         try:
             self._zone = ZoneInfo(time_zone)
         except (ZoneInfoNotFoundError, ValueError, OSError, ImportError, TypeError, RecursionError):
@@ -32,6 +49,8 @@ class CronSchedule:
             ) from None
         if len(self._expression.split()) != 5 or len(expression) > MAX_EXPRESSION_CHARS:
             raise InvalidInput(f"schedule: {shown(expression)} is not a cron expression; {_FIX}")
+        *others, months, days = self._expression.split()
+        self._unwrapped = " ".join((*others, _unwrap(months, _MONTHS, 1), _unwrap(days, _DAYS, 0)))
         self.next_s(0)
 
     def next_s(self, after_s: int) -> int:
@@ -39,7 +58,7 @@ class CronSchedule:
         from cronsim import CronSim, CronSimError  # not imported for batches and services
 
         try:
-            for time in CronSim(self._expression, datetime.fromtimestamp(after_s, self._zone)):
+            for time in CronSim(self._unwrapped, datetime.fromtimestamp(after_s, self._zone)):
                 # Within an hour that the clocks repeat, the first results can be from the hour's first pass.
                 if time.timestamp() > after_s:
                     return int(time.timestamp())

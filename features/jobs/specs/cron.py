@@ -44,7 +44,7 @@ class CronSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     name: str
     """The cron job's name. Applying a file with the same name changes the cron job."""
     schedule: str
-    """A cron expression of five fields, or @hourly, @daily, @weekly, @monthly or @yearly."""
+    """A cron expression of five fields, or @hourly, @daily, @midnight, @weekly, @monthly, @yearly or @annually."""
     task: list[dict[str, Any]]
     """The groups of tasks of each run, as in a batch."""
     role: str = "*"

@@ -101,7 +101,9 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         """Return the step of `main`, with all that it inherits."""
         container = main.container and replace(main.container, publish=())
         if self.image:
-            container = replace(container or ContainerTable(), image=self.image)
+            container = container or ContainerTable()
+            is_same_registry = container.image.partition("/")[0] == self.image.partition("/")[0]
+            container = replace(container, image=self.image, pull_secret=container.pull_secret * is_same_registry)
         if container is not None and (self.image or self.shell):
             container = replace(container, entrypoint=None)
         inherited = ("secrets", "uris", "files", "user", "disk", "group_volumes", "kill_grace")
@@ -143,7 +145,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def secret_names(self) -> tuple[str, ...]:
         """Return the secrets without which its group cannot start."""
-        return tuple(dict.fromkeys(name for one in (self, *self.members()) for name in one.to_command().secrets))
+        return tuple(dict.fromkeys(name for one in (self, *self.members()) for name in one.to_command().needed_secrets))
 
     def needs(self, role: str) -> Needs:
         """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""

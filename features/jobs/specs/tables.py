@@ -173,6 +173,8 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     Engine's network. `none`: no network."""
     pull: str = "missing"
     """When to pull the image: if it is `missing` on the host, `always` or `never`."""
+    pull_secret: str = ""
+    """The role's secret with the login for the image's registry: `USER:PASSWORD`, or Docker's `config.json`."""
     read_only_root: bool = False
     """Mount the root file system read-only."""
     entrypoint: tuple[str, ...] | None = None
@@ -194,6 +196,7 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
             volumes=tuple(parse_volume(text, f"{where}.volumes") for text in self.volumes),
             network=self.network,
             pull=self.pull,
+            pull_secret=self.pull_secret,
             read_only_root=self.read_only_root,
             entrypoint=self.entrypoint,
             hostname=self.hostname,

@@ -49,11 +49,12 @@ class CarriedFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
     sha256: str = ""
     directory: bool = False
     executable: bool = False
+    extract: bool = False
 
     def to_uri(self) -> Uri:
         if self.directory:
             return Uri(f"{self.name}.tar.gz", self.name, extract=True, data=self.data, sha256=self.sha256)
-        return Uri(self.name, executable=self.executable, data=self.data, sha256=self.sha256)
+        return Uri(self.name, executable=self.executable, extract=self.extract, data=self.data, sha256=self.sha256)
 
 
 MAX_AGENT_LOSSES = 3
@@ -97,7 +98,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Names of secrets of the role (`mesos-actor secret set`). Each is the file `$MESOS_ACTOR_SECRETS/NAME`."""
     uris: tuple[str, ...] = ()
     """Files to put into the sandbox. A relative path is a file or directory that is sent along, an absolute path a file
-    on the task's host. A URL may have options: `#sha256=HEX&extract`."""
+    on the task's host. That and a URL may have options: `#sha256=HEX&extract`."""
     files: tuple[CarriedFile, ...] = ()
     """The contents of the relative `uris`, as read on the submitting host."""
     cwd: str = ""

@@ -420,7 +420,7 @@ def start_of(call: Json, kind: str) -> StartExec:
         raise CallError(400, f"container.{extra[0]}: a nested container shares its parent's setup; leave the field out")
     try:
         command = replace(command_of(call.get("command", {}), None), input=kind == SESSION)
-        if command.secrets:
+        if command.needed_secrets:
             raise InvalidInput("A nested container cannot refer to secrets; it can read its parent's files")
     except InvalidInput as error:
         raise CallError(400, str(error)) from None

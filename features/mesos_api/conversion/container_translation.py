@@ -52,6 +52,7 @@ def in_container(command: Command, info: Json) -> Command:
         network=network,
         ports=ports,
         pull="always" if own.get("force_pull_image") else "missing",
+        pull_secret=_name_of(own["config"]) if "reference" in own.get("config", {}) else "",
         read_only_root=parameters.get("read-only", "0").lower() not in ("0", "f", "false"),
         hostname=parameters.get("hostname") or info.get("hostname") or "",
         dropped_capabilities=_dropped_capabilities(info),

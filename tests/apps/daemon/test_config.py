@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import socket
+import subprocess
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -73,6 +74,9 @@ def test_options_go_before_environment_before_file_before_defaults(file: Path) -
 
 
 def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) -> None:
+    (tmp_path / "auth.json").write_text('{"auths": {"a": {"username": "me"}}}')
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -keyout key.pem -out ca.pem"
+    subprocess.run(request.split(), cwd=tmp_path, check=True, capture_output=True)
     values = {
         "masters": "h1:5050,h2:5050",
         "as": "agent",
@@ -100,6 +104,9 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
         "containerizers": "docker, mine",
         "volume_roots": "/srv/data, /scratch",
         "docker_volumes": "airflow=dags, airflow=logs",
+        "registry_auth": str(tmp_path / "auth.json"),
+        "registry_ca": str(tmp_path / "ca.pem"),
+        "insecure_registries": "a.lan, b.lan:5000",
         "confine_all": "true",
         "trust_clients": "true",
         "container_subnet": "10.200.0.0/20",
@@ -127,6 +134,9 @@ def test_every_setting_can_be_given_in_each_place(file: Path, tmp_path: Path) ->
     ("name", "value", "text"),
     [
         ("isolation", "cgroup", "did you mean"),
+        ("registry_auth", "/dev/null", "is not a config.json"),
+        ("registry_ca", "/dev/null", "name a PEM file"),
+        ("insecure_registries", "http://a.lan", "is not HOST or HOST:PORT"),
         (
             "container_subnet",
             "8.8.0.0/16",

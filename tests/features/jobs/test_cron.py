@@ -135,3 +135,32 @@ def test_an_invalid_field_is_named_with_its_value(field: str, value: object) -> 
         make_scheduler(CronSchedule, Submission("cron", spec() | {field: value}))
 
     assert str(raised.value).startswith(f"{field}: {value!r}")
+
+
+@pytest.mark.parametrize("manual", [False, True])
+def test_a_corrected_job_replaces_only_a_run_that_has_not_started(manual: bool) -> None:
+    sim, job = started(task=[{"name": "t", "command": ["true"], "cpus": 1000}], history=9)
+    instruct(sim, job, "trigger") if manual else sim.run(35)
+    instruct(sim, job, "apply", spec=spec(15))
+    outage(sim, 1) if manual else sim.run(10)
+    instruct(sim, job, "apply", spec=spec(16))
+    sim.run(20)
+
+    assert outcomes(sim, job)[:2] == ["cancelled: replaced by run 2", "finished"]
+    sim.check()
+
+
+@pytest.mark.parametrize(
+    ("written", "meant"),
+    [
+        ("@midnight", "@daily"),
+        ("@Annually", "@yearly"),
+        ("0 0 * * sat-sun", "0 0 * * 0,6"),
+        ("0 0 * * 5-1,WED", "0 0 * * 0,1,3,5,6"),
+        ("0 0 1 NOV-FEB *", "0 0 1 1,2,11,12 *"),
+    ],
+)
+def test_usual_spellings(written: str, meant: str) -> None:
+    one, other = CronSchedule(written, "UTC"), CronSchedule(meant, "UTC")
+
+    assert all(one.next_s(time_s) == other.next_s(time_s) for time_s in range(0, 400 * 86_400, 5 * 86_400))

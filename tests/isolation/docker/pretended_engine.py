@@ -8,6 +8,7 @@ from typing import IO, Any
 
 from mesos_actor.isolation.docker.engine import Engine, EngineError
 from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
+from mesos_actor.isolation.images.logins import Login
 
 TERM, KILL = 15, 9
 DEADLINE_S = 10.0
@@ -39,6 +40,7 @@ class PretendedEngine(Engine):
         self.containers: dict[str, PretendedContainer] = {}
         self.images = {"docker.io/library/app:latest"}
         self.registry = {"docker.io/library/remote:latest"}
+        self.password = ""
         self.pulled: list[str] = []
         self.loaded: list[bytes] = []
         self.away = False
@@ -78,8 +80,10 @@ class PretendedEngine(Engine):
         self._reach()
         return name in self.images
 
-    def pull(self, name: str, cancelled: threading.Event) -> None:
+    def pull(self, name: str, cancelled: threading.Event, login: Login | None) -> None:
         self._reach()
+        if self.password and (login is None or login.password != self.password):
+            raise EngineError("image", "unauthorized")
         if name not in self.registry:
             raise EngineError("image", f"manifest for {name} not found")
         self.pulled.append(name)

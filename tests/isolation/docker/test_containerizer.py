@@ -501,3 +501,33 @@ def test_image_decides_the_signal_and_kill_follows(
     bench.expect(ContainerExited, A)
 
     assert container.signals == ["SIGTERM", "SIGKILL"]
+
+
+def test_an_image_that_was_pulled_with_a_secret_is_not_for_others(
+    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
+) -> None:
+    engine.password = "right"
+    tries = [
+        ("ads", b"me:right", "missing", True, 1),
+        ("ads", b"me:right", "never", True, 1),
+        ("ads", b"me:wrong", "missing", False, 1),
+        ("web", b"", "missing", False, 1),
+        ("web", b"", "never", False, 1),
+        ("web", b"you:right", "missing", True, 2),
+    ]
+    for number, (team, login, pull, runs, pulls) in enumerate(tries):
+        name, spec = f"c.{number:012}", ContainerSpec("remote", pull=pull, pull_secret="login" if login else "")
+        launch = make_launch(name, Command(("true",), container=spec))
+        bench.send(replace(launch, team_name=team, pull_secret=SecretValue("login", login) if login else None))
+        bench.expect(ContainerExited if runs else ContainerFailed, name)
+        assert len(engine.pulled) == pulls
+
+
+def test_a_refused_login_takes_no_image_of_the_operator_away(
+    bench: Any, make_launch: MakeLaunch, engine: PretendedEngine
+) -> None:
+    launch = make_launch(A, Command(("true",), container=ContainerSpec("app", pull="always", pull_secret="login")))
+    bench.send(replace(launch, pull_secret=SecretValue("login", b"me:wrong")))
+    bench.expect(ContainerFailed, A)
+    bench.send(make_launch(B, Command(("true",))))
+    bench.expect(ContainerExited, B)

@@ -4,18 +4,24 @@ from __future__ import annotations
 
 import base64
 import socket
+import ssl
+import subprocess
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 from urllib.parse import parse_qs, urlsplit
 
 import pytest
+from urllib3.exceptions import SSLError
 
 from mesos_actor.isolation.images.errors import ImageError
+from mesos_actor.isolation.images.logins import Login
 from mesos_actor.isolation.images.manifest import decoded
-from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource, credentials_of
+from mesos_actor.isolation.images.registry import _PARAMETER, RegistryOptions, RegistrySource
 from mesos_actor.isolation.images.store import ImageStore, StoredImage, provide
 from mesos_actor.isolation.pipeline.fetch import Reader
 from mesos_actor.protocol.messages.values import ContainerSpec
@@ -119,9 +125,9 @@ Pull = Callable[..., StoredImage]
 
 @pytest.fixture
 def pull(registry: Registry, store: ImageStore) -> Pull:
-    def pulling(tag: str = ":v1", **options: Any) -> StoredImage:
+    def pulling(tag: str = ":v1", login: Login | None = None, **options: Any) -> StoredImage:
         reference = parse_image_reference(f"{registry.host}/team/app{tag}")
-        source = RegistrySource(reference, RegistryOptions(**{"pause_s": 0.001, **options}))
+        source = RegistrySource(reference, RegistryOptions(**{"pause_s": 0.001, **options}), login=login)
         return store.add(source, str(reference))
 
     return pulling
@@ -138,9 +144,8 @@ def test_image_is_pulled_by_its_tag_and_by_its_digest(pull: Pull, registry: Regi
 @pytest.mark.parametrize("user", [None, USER])
 def test_token_is_fetched_and_used(pull: Pull, registry: Registry, user: tuple[str, str] | None) -> None:
     registry.token, registry.user = "t0ken", user
-    known = {registry.host: user} if user else {}
 
-    pull(credentials=known)
+    pull(login=Login(*user) if user else None)
 
     assert sum(path.startswith("/token") for path, _ in registry.requests) == 1
     assert registry.requests[-1][1] == "Bearer t0ken"
@@ -149,7 +154,7 @@ def test_token_is_fetched_and_used(pull: Pull, registry: Registry, user: tuple[s
 def test_wrong_credentials_are_told(pull: Pull, registry: Registry) -> None:
     registry.token, registry.user = "t0ken", USER
 
-    with pytest.raises(ImageError, match=r"answers 401: .* are this registry's credentials known\?"):
+    with pytest.raises(ImageError, match=r"answers 401: .* name a secret with its login"):
         pull()
 
 
@@ -279,7 +284,7 @@ def test_bad_redirections(pull: Pull, registry: Registry, location: str, text: s
         ("Negotiate", "wants an unknown kind of login"),
         ("Bearer x", "wants an unknown kind of login"),
         ('Bearer realm="file:///etc/passwd"', "wants an unknown kind of login"),
-        ('Basic realm="x"', "wants a user and a password; none are known"),
+        ('Basic realm="x"', "wants a user and a password; .*pull_secret"),
     ],
 )
 def test_bad_challenges(pull: Pull, registry: Registry, challenge: str, text: str) -> None:
@@ -324,6 +329,8 @@ def test_pull_has_an_end(pull: Pull, registry: Registry) -> None:
 def test_only_loopback_and_what_the_operator_named_goes_without_tls() -> None:
     def base(text: str, *insecure: str) -> str:
         source = RegistrySource(parse_image_reference(text), RegistryOptions(insecure=insecure))
+        with patch.object(source, "_request", side_effect=SSLError("no TLS")):
+            source._choose_scheme()
         source.close()
         return source._base
 
@@ -334,19 +341,40 @@ def test_only_loopback_and_what_the_operator_named_goes_without_tls() -> None:
     assert base("localhost.evil.example/a") == "https://localhost.evil.example/v2/a"
 
 
-def test_credentials_of_dockers_client() -> None:
-    auth = base64.b64encode(b"me:se:cret").decode()
-    text = (
-        '{"auths": {"https://index.docker.io/v1/": {"auth": "%s"}, "reg.example:5": {"auth": "%s"}, "helped": {}},'
-        ' "credsStore": "x"}'
-    )
+def test_an_image_that_was_pulled_with_a_secret_needs_that_login_again(registry: Registry, store: ImageStore) -> None:
+    registry.token, registry.user = "t", USER
+    spec, login = ContainerSpec(f"{registry.host}/team/app:v1"), Login(*USER, "login")
+    image = provide(store, spec, login=login)
+    for other, advice in ((None, "pull_secret"), (Login("me", "guess", "mine"), "the secret 'mine'")):
+        with pytest.raises(ImageError, match=advice):
+            provide(store, spec, login=other)
+    registry.requests.clear()
 
-    assert credentials_of((text % (auth, auth)).encode(), "c") == {
-        "docker.io": ("me", "se:cret"),
-        "reg.example:5": ("me", "se:cret"),
-    }
-    with pytest.raises(ImageError, match="'auth' of 'a' is not base64"):
-        credentials_of(b'{"auths": {"a": {"auth": "!"}}}', "c")
+    assert provide(store, spec, login=login) == image
+    assert registry.requests == []
+
+
+def test_a_host_that_the_registry_redirects_to_cannot_ask_for_the_password(pull: Pull, registry: Registry) -> None:
+    with closing(Registry()) as other:
+        other.token = "t"
+        registry.fault = lambda handler, path: handler.tell(307, Location=f"http://{other.host}{path}") is None
+        with pytest.raises(ImageError, match="401"):
+            pull(login=Login(*USER))
+        assert {header for _, header in other.requests} == {""}
+
+
+@pytest.mark.slow
+def test_tls_with_an_own_ca_is_used_also_on_loopback(pull: Pull, registry: Registry, tmp_path: Path) -> None:
+    certificate, key = tmp_path / "ca.pem", tmp_path / "key.pem"
+    request = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*request.split(), "-keyout", key, "-out", certificate], check=True, capture_output=True)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(certificate, key)
+    registry.server.socket = context.wrap_socket(registry.server.socket, server_side=True)
+
+    with pytest.raises(ImageError, match=r"not trusted.*--registry-ca"):
+        pull()
+    assert pull(ca_file=certificate).layers == (sha(LAYER),)
 
 
 @pytest.mark.parametrize(("policy", "requests"), [("missing", 3), ("always", 5)])

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
+import bz2
+import gzip
 import io
+import lzma
 import os
+import stat
 import tarfile
 import zipfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import zstandard
 
 from mesos_actor.isolation.pipeline.archive import unpack
 from mesos_actor.isolation.pipeline.fetch_target import Target
@@ -67,9 +73,9 @@ def test_hard_link_is_another_name_of_what_came_before(sandbox: Path, tmp_path: 
         ([("../out", b"x")], tarfile.SYMTYPE),
         ([("/out", b"x")], tarfile.SYMTYPE),
         ([("a/../../out", b"x")], tarfile.SYMTYPE),
-        ([("l", "/etc")], tarfile.SYMTYPE),
-        ([("l", "../..")], tarfile.SYMTYPE),
-        ([("a/b/s", "../.."), ("y", "a/b/s/../..")], tarfile.SYMTYPE),
+        ([("l", ".."), ("l/out", b"x")], tarfile.SYMTYPE),
+        ([("l", ".."), ("l/out", "x")], tarfile.SYMTYPE),
+        ([("l", ".."), ("l", None)], tarfile.SYMTYPE),
         ([("l", "/etc/hostname")], tarfile.LNKTYPE),
         ([("l", "d"), ("d", None), ("l/x", b"x"), ("stdout", b"x")], tarfile.SYMTYPE),
         ([("stdout", "x")], tarfile.SYMTYPE),
@@ -145,3 +151,31 @@ def test_a_huge_name_takes_no_memory(sandbox: Path, tmp_path: Path) -> None:
 
     with pytest.raises(FetchError, match="headers of one entry take more than"):
         get(sandbox, packed)
+
+
+@pytest.mark.parametrize("compress", [bytes, gzip.compress, bz2.compress, lzma.compress, zstandard.compress])
+def test_any_tar_keeps_links_times_and_modes(sandbox: Path, tmp_path: Path, compress: Callable[[bytes], bytes]) -> None:
+    (folder := tmp_path / "venv").mkdir()
+    (folder / "python").symlink_to("/usr/bin/python3")
+    modes = {"venv/key": (0o400, 0o400), "venv/tool": (0o4777, 0o775), "venv": (0o750, 0o750)}
+    for name, (mode, _) in modes.items():
+        (tmp_path / name).touch()
+        (tmp_path / name).chmod(mode)
+        os.utime(tmp_path / name, (10**9, 10**9))
+    with tarfile.open(fileobj=(packed := io.BytesIO()), mode="w") as archive:
+        archive.add(folder, "venv")
+    (tmp_path / "download").write_bytes(compress(packed.getvalue()))
+    get(sandbox, tmp_path / "download")
+
+    assert (sandbox / "venv/python").readlink() == Path("/usr/bin/python3")
+    for name, (_, mode) in modes.items():
+        found = (sandbox / name).stat()
+        assert (stat.S_IMODE(found.st_mode), found.st_mtime) == (mode, 10**9)
+
+
+def test_a_zip_is_known_by_its_content_and_keeps_times(sandbox: Path, tmp_path: Path) -> None:
+    with zipfile.ZipFile(tmp_path / "download", "w") as archive:
+        archive.writestr(zipfile.ZipInfo("f", (2001, 9, 9, 12, 0, 0)), "x")
+    get(sandbox, tmp_path / "download")
+
+    assert (sandbox / "f").stat().st_mtime == pytest.approx(10**9, abs=2 * 86_400)

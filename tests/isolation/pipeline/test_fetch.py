@@ -360,7 +360,7 @@ def test_name_and_mode_can_be_chosen(sandbox: Path, source: Path) -> None:
         (Uri("/etc/hostname", output_file="../x"), "without '..'"),
         (Uri("/etc/hostname", output_file="/x"), "relative path"),
         (Uri("/etc/hostname", output_file="stdout"), "not a name for a file of yours"),
-        (Uri("/etc/hostname", extract=True), "must end in one of .tar"),
+        (Uri("/etc/hostname", extract=True), "the archive"),
     ],
 )
 def test_what_cannot_be_had_is_told_by_name(sandbox: Path, uri: Uri, text: str) -> None:

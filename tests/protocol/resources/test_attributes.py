@@ -60,7 +60,7 @@ def test_json_has_mesos_shape() -> None:
         ("x:{a,b}", "is a set, which an attribute cannot be"),
         ("x:[1", "does not end with ]"),
         ("x:a\x07b", "contains a control character"),
-        ("x:99999999999999", "Attribute 'x' is out of range"),
+        ('[{"name":"x","type":"SCALAR","scalar":{"value":99999999999999}}]', "Attribute 'x' is out of range"),
         ('[{"name":"x","type":"SET","set":{"item":["a"]}}]', "'set' is not a known field"),
         ('[{"name":"x","type":"TEXT","text":{"value":5}}]', "attributes: x: 5 is not a string"),
         ('[{"name":"x","type":"TEXT","text":{"value":""}}]', "is empty"),
@@ -87,3 +87,8 @@ def test_bad_attributes_are_refused_with_field_value_and_fix(text: str, words: s
 )
 def test_error_names_what_is_wrong_off_the_wire(attributes: Attributes, words: str) -> None:
     assert words in (attributes.error() or "")
+
+
+@pytest.mark.parametrize("value", ["3.10", "01", "22.04", "2.0", "+1", "1.", ".5", "-0", "1e3", "9" * 20])
+def test_a_value_is_shown_as_it_was_written(value: str) -> None:
+    assert str(Attributes.parse(f"a:{value}")) == f"a:{value}"

@@ -380,6 +380,30 @@ def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> di
     return jobs.instruct(cluster, framework["framework_id"], wanted)
 
 
+def import_file(
+    file: Annotated[Path, typer.Argument(help="A Marathon app, pod or group, as JSON; - reads standard input.")],
+) -> None:
+    """Print the service file for a definition of Marathon. Standard error lists what could not be carried over.
+
+    \b
+    Example: mesos-actor service import app.json > app.toml
+    """
+    import json
+
+    import tomli_w
+
+    from ...features.jobs.marathon import import_marathon
+    from .submission.local_files import read_file
+
+    try:
+        content, notes = import_marathon(json.loads(read_file(file)))
+    except (ValueError, RecursionError, OverflowError, InvalidInput) as error:
+        raise InvalidInput(f"{file}: {error}") from None
+    print(tomli_w.dumps(content), end="", flush=True)
+    for line in notes:
+        note(f"{file}: {line}")
+
+
 service = Group(
     "Keep N copies of a task running: apply, list, scale, rollback.",
     apply,
@@ -393,4 +417,5 @@ service = Group(
     history,
     rollback,
     remove,
+    import_file,
 )

@@ -91,9 +91,9 @@ class _Service:
         """Add keys such as `container.image`, or extend their lists, if the service stays valid. Otherwise note why."""
         table = copy.deepcopy(self.table)
         for key, value in changes.items():
-            *outer, last = (*self.place, *key.split(".", 1))
+            *tables, last = key.split(".", 1)
             inner: Any = table
-            for step in outer:
+            for step in (*self.place, *tables):
                 inner = inner[step] if isinstance(step, int) else inner.setdefault(step, {})
             inner[last] = inner.get(last, []) + value if isinstance(value, list) else value
         try:

@@ -159,6 +159,9 @@ def ignored_fields(task: Json) -> str:
         found += [f"linux_info.{name}" for name in _ignored_linux_fields(container.get("linux_info", {}))]
         found += ["tty_info"] if docker and "tty_info" in container else []
         found += [f"docker.{name}" for name in ("privileged", "volume_driver") if docker.get(name)]
+        image = container.get("mesos", {}).get("image", {}).get("docker", {})
+        found += ["image.docker.credential"] if "credential" in image else []
+        found += ["image.docker.config.value"] if "value" in image.get("config", {}) else []
         keys = dict.fromkeys(one["key"] for one in docker.get("parameters", ()))
         if all(name.upper().removeprefix("CAP_") in capabilities.DOCKER for name in _repeated(container, "cap-add")):
             keys.pop("cap-add", None)

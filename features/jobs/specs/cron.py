@@ -14,7 +14,7 @@ from ..batch.output_names import DISCARD
 from ..hosting.submission import check_record_size
 from .conversion import convert
 from .fields import Duration, check_plain, check_range, check_text
-from .jobs import batch_spec
+from .jobs import TaskSpec, batch_spec
 
 OVERLAP_POLICIES = ("skip", "allow", "replace")
 MAX_HISTORY = 1_000
@@ -74,6 +74,9 @@ class CronSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
 def cron_spec(data: Any) -> CronSpec:
     """Build a cron spec from parsed TOML or JSON, and validate all but its schedule. Raises InvalidInput."""
+    for key in data if isinstance(data, dict) and "schedule" in data else ():
+        if key in TaskSpec.__struct_fields__ and key not in CronSpec.__struct_fields__:
+            raise InvalidInput(f"{key}: unknown key; it belongs below [[task]]")
     spec = convert(data, CronSpec)
     check_plain(spec.name, "cron")
     batch = batch_spec(spec.batch({}))

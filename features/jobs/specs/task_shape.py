@@ -296,6 +296,10 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             )
         for text in self.group_volumes:
             parse_group_volume(text, f"{where}.group_volumes")
+        for path in self.uris:
+            check_text(path, f"{where}.uris")
+            if problem := uri_error(parse_uri(path, f"{where}.uris")):
+                raise InvalidInput(f"{where}.uris: {problem}")
         self._check_configuration(where)
         self._check_texts(where)
         self.checks(where)
@@ -337,15 +341,12 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             check_text(value, f"{where}.env.{name}")
             if not name or "=" in name:
                 raise InvalidInput(f"{where}.env: {name!r} cannot be the name of a variable")
-        for field in ("command", "uris", "constraints", "secrets", "group_volumes"):
+        for field in ("command", "constraints", "secrets", "group_volumes"):
             for text in getattr(self, field):
                 check_text(text, f"{where}.{field}")
         for field in ("shell", "user", "cwd"):
             check_text(getattr(self, field), f"{where}.{field}")
         for file in self.files:
             check_text(file.name, f"{where}.uris")
-        for path in self.uris:
-            if problem := uri_error(parse_uri(path, f"{where}.uris")):
-                raise InvalidInput(f"{where}.uris: {problem}")
         if problem := command_error(self.to_command(), "a task"):
             raise InvalidInput(f"{where}: {problem}")

@@ -11,6 +11,7 @@ from mesos_actor.features.jobs.cron import Cron
 from mesos_actor.features.jobs.hosting.runner import make_scheduler
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
+from mesos_actor.features.jobs.specs.cron import cron_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
@@ -164,3 +165,9 @@ def test_usual_spellings(written: str, meant: str) -> None:
     one, other = CronSchedule(written, "UTC"), CronSchedule(meant, "UTC")
 
     assert all(one.next_s(time_s) == other.next_s(time_s) for time_s in range(0, 400 * 86_400, 5 * 86_400))
+
+
+@pytest.mark.parametrize("key", ["shell", "cpus", "time_limit"])
+def test_a_key_of_a_task_at_the_top_is_told_its_place(key: str) -> None:
+    with pytest.raises(InvalidInput, match=rf"{key}: unknown key; it belongs below \[\[task"):
+        cron_spec(spec() | {key: "1"})

@@ -117,23 +117,28 @@ class Constraint(msgspec.Struct, frozen=True):
 
     def matches(self, offer: Offer) -> str | None:
         """None if the offer's agent meets the constraint; otherwise a human-readable reason."""
-        found = self._value_in(offer)
-        match self.operator:
-            case Operator.EXISTS | Operator.UNIQUE | Operator.MAX_PER | Operator.GROUP_BY | Operator.CLUSTER:
-                met = found is not None
-            case Operator.EXISTS_NOT:
-                met = found is None
-            case Operator.EQUALS:
-                met = found == self.value
-            case Operator.DIFFERS:
-                met = found != self.value
-            case Operator.MATCHES:
-                met = found is not None and matcher(self.value)(found)
-            case Operator.MATCHES_NOT:
-                met = found is None or not matcher(self.value)(found)
-        if met:
+        if self._accepts(found := self._value_in(offer)):
             return None
         return f"{self}: the host has {f'{self.name} {found}' if found is not None else f'no {self.name}'}"
+
+    def holds_at(self, site: Site) -> bool:
+        """Whether an agent meets the constraint; for a relation, whether it has the attribute."""
+        return self._accepts(site.get(self.name))
+
+    def _accepts(self, found: str | None) -> bool:
+        match self.operator:
+            case Operator.EXISTS | Operator.UNIQUE | Operator.MAX_PER | Operator.GROUP_BY | Operator.CLUSTER:
+                return found is not None
+            case Operator.EXISTS_NOT:
+                return found is None
+            case Operator.EQUALS:
+                return found == self.value
+            case Operator.DIFFERS:
+                return found != self.value
+            case Operator.MATCHES:
+                return found is not None and matcher(self.value)(found)
+            case Operator.MATCHES_NOT:
+                return found is None or not matcher(self.value)(found)
 
     def _value_in(self, offer: Offer) -> str | None:
         match self.name:

@@ -95,7 +95,7 @@ class SchedulingActions(Protocol):
     def read_file(
         self, status: Status, path: str, offset_bytes: int, length_bytes: int, operation_id: OperationId
     ) -> None: ...
-    def query(self, what: str, match: Mapping[str, str], operation_id: OperationId) -> None: ...
+    def query(self, what: str, match: Mapping[str, str], operation_id: OperationId, after: str) -> None: ...
     def write_file(
         self, status: Status, path: str, data: bytes, offset_bytes: int, end: bool, operation_id: OperationId
     ) -> None: ...
@@ -328,11 +328,11 @@ class Framework(Callbacks):
         same id retries the request; there is still only one result."""
         self._driving().read_file(status, path, offset_bytes, length_bytes, OperationId(operation_id))
 
-    def query(self, what: str, match: Mapping[str, str], operation_id: str = "") -> None:
+    def query(self, what: str, match: Mapping[str, str], operation_id: str = "", after: str = "") -> None:
         """Query the leading master like any client: the rows of `mesos-actor frameworks --json`, `tasks`, … whose
-        fields equal `match`. `on_rows` gets the first thousand, at most once. There is no callback if no master leads
-        or the reply is lost, so the caller must retry."""
-        self._driving().query(what, match, OperationId(operation_id))
+        fields equal `match`. `on_rows` gets a thousand at a time, at most once; `after` is the `next` of the page
+        before. There is no callback if no master leads or the reply is lost, so the caller must retry."""
+        self._driving().query(what, match, OperationId(operation_id), after)
 
     def write_file(
         self, status: Status, path: str, data: bytes, offset_bytes: int, end: bool = False, operation_id: str = ""

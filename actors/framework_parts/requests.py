@@ -171,9 +171,9 @@ class Requests:
             if self.operations.pop(result.operation_id, None) is not None:
                 self.link.call(ctx, "on_operation", result)
 
-    def query(self, what: str, match: Mapping[str, str], operation_id: OperationId) -> None:
+    def query(self, what: str, match: Mapping[str, str], operation_id: OperationId, after: str) -> None:
         self.link.check_running()
-        question = Query(operation_id, what, dict(match))
+        question = Query(operation_id, what, dict(match), after)
         encoded("query", question)
         self.link.send_to_leader(question)
 

@@ -7,7 +7,6 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-import msgspec
 import typer
 
 from ...actors.problems.problem import counted, named
@@ -66,6 +65,7 @@ def apply(
 
     No copy is ended before its replacement is healthy, and a failed update returns to the last good version. What
     concerns no task (instances, update, labels, …) replaces none. Without `instances`, the number of copies stays.
+    A file can have several [[service]] tables, which `after` puts in order.
 
     \b
     Example: mesos-actor service apply web.toml        with web.toml:
@@ -75,48 +75,58 @@ def apply(
       cpus = 0.5
       ports = 1
     """
-    from ...features.jobs.hosting.submission import Submission, check_record_size
-    from ...features.jobs.specs.jobs import service_spec
     from .submission import advice
     from .submission.job_file import JobFile
+    from .submission.service_file import located, read_services
 
     if wait and dry_run:
         raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
-    source = JobFile(file)
-    data = source.data
-    with source.located():
-        spec = service_spec(data)
-        spec.check_ports("service")
-        check_record_size(len(msgspec.msgpack.encode(spec)))
-    advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
+    services = read_services(source := JobFile(file))
+    for one in services:
+        if not _running(cluster, one.spec):
+            with located(source, one.number):
+                one.spec.check_names()
+    awaited: dict[str, int] = {}
+    for data, spec, _ in services:
+        advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
+        if dry_run:
+            _print_plan(cluster, spec, data, _running(cluster, spec))
+            continue
+        for name in filter(awaited.__contains__, spec.after):
+            note(f"{spec.name} is applied once {name} is ready")
+            _wait_until_updated(cluster, name, awaited.pop(name))
+        awaited[spec.name] = _apply(cluster, spec, data)
+    for name, version in awaited.items() if wait else ():
+        _wait_until_updated(cluster, name, version)
+
+
+def _running(cluster: Connection, spec: ServiceSpec) -> list[Row]:
+    """Any framework can take a service's name and labels. One of another role must not be sent the spec."""
     found = _services(cluster, spec.name)
-    # Any framework can take a service's name and labels. One of another role must not be sent the spec.
-    running = [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
-    if dry_run:
-        _print_plan(cluster, spec, data, running)
-        return
-    framework_id, version = "", 0
-    if running:
+    return [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
+
+
+def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> int:
+    """Create or change a service, and print its id. Returns the version that it is to run."""
+    from ...features.jobs.hosting.submission import Submission
+
+    if running := _running(cluster, spec):
         try:
             shown = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "apply", "spec": data})
-            framework_id, version = shown["framework_id"], shown["version"]
+            print(shown["framework_id"], flush=True)
+            return int(shown["version"])
         except Unavailable:
             if _services(cluster, spec.name):
                 raise
             # It was being removed, and has ended just now.
-    if not framework_id:
-        with source.located():
-            spec.check_names()
-        framework_id = jobs.submit(cluster, Submission("service", data))
-    print(framework_id, flush=True)
-    if wait:
-        _wait_until_updated(cluster, spec.name, version)
+    print(jobs.submit(cluster, Submission("service", data)), flush=True)
+    return 0
 
 
 def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list[Row]) -> None:
     if not running:
-        spec.check_names()
-        print(f"{spec.name}: would be created, with {counted(spec.instances, 'copy', 'copies')}")
+        copies = "a copy on every host" if spec.every_host else counted(spec.instances, "copy", "copies")
+        print(f"{spec.name}: would be created, with {copies}")
         return
     plan = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "plan", "spec": data})
     print(f"{spec.name}: would run version {plan['version']}" + ("" if plan["changes"] else "; the file is unchanged"))
@@ -354,10 +364,14 @@ def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
             time.sleep(LOOK_AGAIN_S)
 
 
-def remove(name: Name, cluster: Connection = CLUSTER) -> None:
-    """End a service and all its copies. Their volumes stay until `volume destroy`."""
-    _instruct(cluster, _the_service(cluster, name), {"do": "remove"})
-    print(f"{name}: being removed")
+def remove(
+    names: Annotated[list[str], typer.Argument(metavar="NAME...", help="The services' names.")],
+    cluster: Connection = CLUSTER,
+) -> None:
+    """End services and all their copies. Their volumes stay until `volume destroy`."""
+    for name, found in {name: _the_service(cluster, name) for name in names}.items():
+        _instruct(cluster, found, {"do": "remove"})
+        print(f"{name}: being removed")
 
 
 def _services(cluster: Connection, name: str) -> list[Row]:

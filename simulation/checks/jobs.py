@@ -158,6 +158,29 @@ class InitStepsComeFirst(ClusterInvariant):
                 self.fail(f"{run.task.task_id} is launched while {other.task.task_id} is {other.stream.state.value}")
 
 
+class AtMostOneCopy(ClusterInvariant):
+    """No copy of a service with `at_most_one` is launched while an earlier task of it runs, on whichever machine."""
+
+    name = "at-most-one-copy"
+    looks_at = (LaunchContainer,)
+
+    def look(self, event: Event) -> None:
+        if not isinstance(launch := event.message, LaunchContainer) or not (copy := self._copy(launch)):
+            return
+        running = (one for agent in self.sim.agents for one in agent.survivors.containers.values() if not one.ended)
+        for other in (one.launch for one in running):
+            if other.container_id != launch.container_id and self._copy(other) == copy:
+                self.fail(f"{launch.container_id} is launched while {other.container_id} runs")
+
+    def _copy(self, launch: LaunchContainer) -> str:
+        """Return the name of the copy, if it belongs to such a service."""
+        task_id = launch.env.get("MESOS_TASK_ID", "")
+        for one in (mine.framework for mine in self.sim.frameworks if mine.host.up):
+            if isinstance(one, Service) and one.state.spec.at_most_one and task_id.startswith(f"{one.name}."):
+                return "" if ":" in task_id else task_id.rpartition(".")[0]
+        return ""
+
+
 class CopiesKeepTheirDistance(ClusterInvariant):
     """No attribute value has more copies of a service's current version than UNIQUE or MAX_PER allows. The check uses
     its own record of the agents, which outlives the scheduler."""

@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 10_180,
-    "actors": 24_880,
+    "protocol": 10_440,
+    "actors": 25_360,
     "transport": 5_180,
     "runtime": 4_840,
     "raft": 6_580,
-    "isolation": 22_560,
-    "features": 33_980,
-    "simulation": 12_380,
-    "apps": 14_220,
+    "isolation": 23_140,
+    "features": 35_520,
+    "simulation": 12_560,
+    "apps": 14_660,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

@@ -67,11 +67,12 @@ class JobFile:
         except InvalidInput as error:
             text = re.sub(r"^(batch|service|cron)(\.|: (?!unknown key))", "", str(error))
             path = _path_in(self._written, text)
-            with suppress(LookupError, TypeError):  # not in a task, or in one without a name
-                number, name = path[1], self._written["task"][path[1]]["name"]
-                rest = text.removeprefix(f"task[{number}]").removeprefix(f" ({name})").lstrip(".: ")
-                text = f"task {shown(name)}: {rest}" if path[0] == "task" and isinstance(name, str) else text
-            raise InvalidInput(f"{self._name}:{self._line(path)}: {text}") from None
+            with suppress(LookupError, TypeError):  # not in a table, or in one without a name
+                kind, number, name = path[0], path[1], self._written[path[0]][path[1]]["name"]
+                rest = text.removeprefix(f"{kind}[{number}]").removeprefix(f" ({name})").lstrip(".: ")
+                if kind in ("task", "service") and isinstance(name, str):
+                    text = f"{kind} {shown(name)}: {rest}"
+            raise InvalidInput(f"{self._name}:{self._line(path)}: {text.removeprefix(': ')}") from None
 
     def _line(self, path: list[Any]) -> int:
         """Return the line of the last key of `path`. Parsers tell no lines, so this appends the line's number to all

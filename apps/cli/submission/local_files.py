@@ -37,7 +37,7 @@ def with_local_files(spec: Any, where: str = "") -> Any:
         done = with_configuration(dict(spec))
     except InvalidInput as error:
         raise InvalidInput(f"{where[1:]}{error}") from None
-    for key in ("task", "init", "sidecar"):
+    for key in ("service", "task", "init", "sidecar"):
         if isinstance(tables := done.get(key), list):
             done[key] = [
                 with_local_files(table, where and f"{where}{key}[{number}].") for number, table in enumerate(tables)

@@ -317,7 +317,12 @@ class ServiceCopies:
         successor, copy.successor = copy.successor, None
         if successor is not None:
             self._keep(copy)
-            if successor.task_id:
+            if successor.task_id and self.spec.at_most_one and not copy.task_id:
+                version = copy.version
+                self._take_over(copy, successor)  # so that the slot stays taken until the task has ended
+                copy.version, copy.is_stale = version, True
+                self._end(copy)
+            elif successor.task_id:
                 self._remove_and_kill(successor.task_id, successor.agent_id)
 
     def _take_over(self, copy: Copy, successor: Successor) -> None:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from ....actors.constraints import Operator
 from ....protocol.errors import InvalidInput
+from ....protocol.ids import AgentId
 from ..scoring import SPREAD
 from ..specs.jobs import STOP_FIRST, ServiceSpec
 from .copies import HARMLESS_US, Copy, ServiceCopies, Trial, is_ready
@@ -42,6 +43,8 @@ class DesiredService(ServiceCopies):
         super().__init__(spec, kept)
         #: The time of the latest `advance`, at which orders are taken to arrive.
         self.now_us = 0
+        #: With `every_host`, the agents that should have a copy; empty until they are known.
+        self.hosts: set[AgentId] = set()
         records = (data for key, data in (kept or {}).items() if key.startswith("revision/"))
         self.history = {one.number: one for one in (msgspec.msgpack.decode(data, type=Revision) for data in records)}
         if not self.history:
@@ -157,7 +160,17 @@ class DesiredService(ServiceCopies):
 
     # -- the number of copies ---------------------------------------------------------------------------------------
 
+    def cover(self, hosts: set[AgentId]) -> None:
+        """Have a slot for each of these agents. Without any there is one, so that the service says why it waits."""
+        self.hosts, kept = hosts, self.kept_instances
+        if (instances := max(1, len(hosts))) != self.spec.instances:
+            self._change_service(replace(self.spec, instances=instances))
+            self.kept_instances = kept  # the copies that an update's constraints exclude stay until it has succeeded
+            self._keep_desired()
+
     def scale(self, instances: int) -> None:
+        if self.spec.every_host:
+            raise InvalidInput(f"{self.spec.name} has a copy on every host; change its constraints, or every_host")
         spec = replace(self.spec, instances=instances)
         spec.check()
         self._change_service(spec)
@@ -180,7 +193,14 @@ class DesiredService(ServiceCopies):
     def staying(self, spec: ServiceSpec) -> list[Copy]:
         """The wanted slots that remain if `spec` is applied."""
         places = self.places()
-        if spec.instances < len(places) and (spec.scale_down, spec.placement, spec.volume) == ("spread", SPREAD, None):
+        if spec.every_host:
+            first = {copy.agent_id: copy.index for copy in reversed(places) if copy.agent_id in self.hosts}
+            places.sort(key=lambda copy: first.get(copy.agent_id) != copy.index)
+        elif spec.instances < len(places) and (spec.scale_down, spec.placement, spec.volume) == (
+            "spread",
+            SPREAD,
+            None,
+        ):
             places = [*self._spread(filter(is_ready, places)), *(copy for copy in places if not is_ready(copy))]
         return places[: spec.instances]
 

@@ -35,6 +35,7 @@ from ..specs.sidecars import launches
 from .copies import Copy, is_over
 from .desired import differences
 from .drain import MovableService
+from .hosts import MatchingHosts
 from .state import Missing, ServiceState
 from .version import Version
 from .volumes import ServiceVolumes
@@ -201,6 +202,7 @@ class Service(Framework):
         #: Why the latest task could not be started; empty after any other update.
         self.refusal = ""
         self.host_ports = HostPorts()
+        self.hosts = MatchingHosts()
         self.spread_wait = SpreadWait()
         self.volumes = ServiceVolumes(self.state, {}, self.persist)
         self.counts = CopyCounts(self.state, self.volumes.homes)
@@ -225,14 +227,19 @@ class Service(Framework):
         if launched := self.state.doubt_all():
             self.reconcile(launched)
         self.declared = None
-        self.volumes.ask_at_us = 0
+        self.volumes.ask_at_us = self.hosts.ask_at_us = 0
         self._proceed()
 
     def on_disconnected(self) -> None:
         self.state.doubt_all()
 
     def on_rows(self, result: QueryResult) -> None:
-        if self.state.spec.volume is not None and self.volumes.learn(result, self.state.spec.volume):
+        if self.state.spec.every_host:
+            occupied = {agent_id for _, agent_id in self.state.launched()}
+            if (hosts := self.hosts.learn(result, self.state.wanted.constraints, occupied)) is not None:
+                self.state.cover(hosts)
+                self._proceed()
+        elif self.state.spec.volume is not None and self.volumes.learn(result, self.state.spec.volume):
             self.state.uncounted.update(copy.index for copy in self.state.watched())
             self.declared = None
             self._proceed()
@@ -357,6 +364,7 @@ class Service(Framework):
                     "pause, resume, remove, show, history"
                 )
         self.declared = None  # declined offers may be useful now
+        self.hosts = MatchingHosts()
         self.host_ports = HostPorts()  # and the operator may have freed a port
         return None
 
@@ -475,6 +483,10 @@ class Service(Framework):
             if question := self.volumes.question(now_us):
                 self.query("volumes", {"role": self.spec.role, "prefix": f"{self.name}.{volume.name}."}, question)
             self._wake_by(self.volumes.ask_at_us)
+        if self.state.spec.every_host:
+            if question := self.hosts.question(now_us):
+                self.query("agents", {}, question, self.hosts.after)
+            self._wake_by(self.hosts.ask_at_us)
 
     def _demands(self, missing: Missing) -> Iterator[tuple[Demand, Iterable[Constraint]]]:
         """The demands for the missing copies of one version. A copy with a volume preempts only on that agent."""

@@ -15,6 +15,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES
@@ -28,6 +30,7 @@ from .version import MAIN, Version
 
 RELAPSE_US = 20_000_000
 """An update fails if a copy that was healthy on the new version stays unready this long."""
+CUT_OFF = "its host is cut off, and with at_most_one no other starts. If that host is surely off: mesos-actor gone {}"
 
 
 class Missing(NamedTuple):
@@ -364,6 +367,9 @@ class ServiceState(DesiredService):
         """Process an update of a task or a sidecar. Returns False if the task has no slot and should not run."""
         self.unconfirmed.discard(status.task_id)
         task_id, part = part_of(status.task_id)
+        if self.spec.at_most_one and status.state is TaskState.UNREACHABLE:  # it keeps its slot, and serves nobody
+            text = CUT_OFF.format(status.agent_id)
+            status = replace(status, state=TaskState.RUNNING, healthy=False, source=Source.AGENT, message=text)
         has_ended = part == MAIN and is_over(status)
         if has_ended:
             self.unready.pop(task_id, None)

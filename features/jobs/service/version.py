@@ -7,7 +7,7 @@ from typing import Any
 
 import msgspec
 
-from ....actors.constraints import first_unmet
+from ....actors.constraints import first_unmet, parse_constraint
 from ....protocol.durations import duration_ms
 from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
@@ -24,6 +24,7 @@ NUMBERS_BYTES = 256
 """Size allowed for a task beyond its command and resources: the numbers in its id and environment."""
 PORT_BYTES = 128
 """Size allowed for one port in the environment and the discovery metadata."""
+ONE_PER_AGENT = parse_constraint("agent:UNIQUE")
 
 
 class Version:
@@ -36,7 +37,7 @@ class Version:
         self.shutdown_delay_ms = spec.shutdown_delay_ms(where)
         self.command = spec.to_command()
         self.resources = spec.total_resources(where)
-        self.constraints = spec.parsed_constraints(where)
+        self.constraints = (*spec.parsed_constraints(where), *([ONE_PER_AGENT] if spec.every_host else []))
         self.limits = spec.task_limits(where)
         self.checks = spec.checks(where)
         self.sidecars = spec.sample_sidecars()

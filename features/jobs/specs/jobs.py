@@ -310,7 +310,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
 
     of_the_service: ClassVar = (
         *("instances", "min_instances", "placement", "scale_down", "update", "labels"),
-        *("backoff", "backoff_max", "failover_timeout", "max_agent_losses"),
+        *("backoff", "backoff_max", "failover_timeout", "max_agent_losses", "at_most_one", "after"),
     )
     """The service-level fields: changing them replaces no copy."""
 
@@ -318,6 +318,13 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """The service's name. Applying a file with the same name updates the service."""
     instances: int = 1
     """How many copies to keep running. If the file leaves it out, `apply` keeps the number of a running service."""
+    every_host: bool = False
+    """Run one copy on each host that meets the constraints, in place of a number of `instances`."""
+    at_most_one: bool = False
+    """Never run a copy twice at a time. One whose host is cut off is replaced only when the host is back, or an
+    operator has declared it gone. Updates are then `stop-first`."""
+    after: tuple[str, ...] = ()
+    """Other `[[service]]` tables of the file, which must be ready before `apply` starts or changes this one."""
     scale_down: Literal["spread", "highest"] = "spread"
     """Which copies stop when there are to be fewer. `spread` keeps the rest spread over zones and hosts, which can
     leave gaps in their numbers. `highest` stops the highest numbers, as a service with a volume always does."""
@@ -390,6 +397,10 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
                 "whose on_change is a signal or 'nothing'"
             )
         check_range(self.min_instances or 0, 0, MAX_INSTANCES, f"{where}.min_instances")
+        if self.at_most_one and self.update.order != STOP_FIRST:
+            raise InvalidInput(f"{where}.at_most_one: with {START_FIRST} a copy runs twice; leave out update.order")
+        if self.every_host and self.volume is not None:
+            raise InvalidInput(f"{where}.every_host: a copy with a volume cannot follow the hosts; give `instances`")
         if self.volume is not None:
             self.volume.check(self.name, self.instances)
             if problem := mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources()):
@@ -425,7 +436,7 @@ def service_spec(data: Any) -> ServiceSpec:
     spec = convert(data, ServiceSpec)
     if spec.volume is not None:
         spec = msgspec.structs.replace(spec, role=data.get("role", spec.name))
-    if spec.volume is not None or spec.fixed_ports():  # a copy and its replacement cannot share either
+    if spec.volume is not None or spec.fixed_ports() or spec.at_most_one:  # a copy cannot run beside its replacement
         update = msgspec.structs.replace(spec.update, order=data.get("update", {}).get("order", STOP_FIRST))
         spec = msgspec.structs.replace(spec, update=update)
     spec.check()

@@ -1,0 +1,56 @@
+"""The hosts that a service with `every_host` belongs on. Pure. (Kubernetes: DaemonSet; Nomad: system jobs)
+
+Offers cannot tell: a full host makes none, and it should show as a missing copy. So the scheduler lists the agents.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Collection, Sequence
+
+from ....actors.constraints import Constraint
+from ....protocol.ids import AgentId
+from ....protocol.messages.clients import QueryResult
+
+ASK_AGAIN_US = 3_000_000
+"""The pause after each page of agents, so that a large cluster costs its leader no more a second than a small one."""
+_ADMITTED = ("active", "disconnected", "recovering")
+_LEAVING = ("draining", "drained", "down")
+
+
+class MatchingHosts:
+    """Reads the list of agents again and again, a page at a time."""
+
+    def __init__(self) -> None:
+        self.ask_at_us = 0
+        self.after = ""
+        """The cursor of the page to ask for."""
+        self._found: set[AgentId] = set()
+
+    def question(self, now_us: int) -> str:
+        """Return the id of the query to send now; empty if it is too early."""
+        if now_us < self.ask_at_us:
+            return ""
+        self.ask_at_us = now_us + ASK_AGAIN_US
+        return f"hosts-{self.after}"
+
+    def learn(
+        self, result: QueryResult, constraints: Sequence[Constraint], occupied: Collection[AgentId]
+    ) -> set[AgentId] | None:
+        """Take in a page. Returns the agents that should have a copy once the last page is in. A cordoned agent counts
+        only while it has one."""
+        if result.operation_id != f"hosts-{self.after}":
+            return None
+        for row in map(json.loads, result.rows):
+            agent_id, mode = AgentId(row["agent_id"]), row["mode"]
+            site = row["attributes"] | {"hostname": row["hostname"], "agent": agent_id, "isolation": row["isolation"]}
+            is_open = (
+                row["state"] in _ADMITTED and mode not in _LEAVING and (mode != "cordoned" or agent_id in occupied)
+            )
+            if is_open and all(constraint.holds_at(site) for constraint in constraints):
+                self._found.add(agent_id)
+        self.after = result.next
+        if result.next:
+            return None
+        found, self._found = self._found, set()
+        return found

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import copy
 import math
-import posixpath
 import re
 from collections.abc import Iterator
 from typing import Any, TypeVar
@@ -75,6 +74,14 @@ class _Field:
 
 def _name(path: str) -> str:
     return re.sub(r"[^\w-]+", "-", path.strip("/"), flags=re.ASCII)
+
+
+def _absolute(parent: str, path: str) -> str:
+    """Return the id that `path` means in the group `parent`."""
+    parts: list[str] = []
+    for part in (path if path.startswith("/") else f"{parent}/{path}").split("/"):
+        parts = parts[:-1] if part == ".." else parts if part in ("", ".") else [*parts, part]
+    return "/" + "/".join(parts)
 
 
 class _Service:
@@ -364,11 +371,11 @@ _Needs = list[tuple[_Field, str]]
 
 def _members(group: _Field, parent: str, needs: _Needs) -> Iterator[tuple[_Field, str, _Needs]]:
     """Yield each app and pod in `group`, or itself if it is one, with its absolute id and all that it depends on."""
-    path = posixpath.normpath(posixpath.join(parent, group["id"].read("")))
+    path = _absolute(parent, group["id"].read(""))
     parts = [one for key in ("apps", "pods", "groups") for one in group[key]]
     is_group = any(group[key].value is not None for key in ("apps", "pods", "groups"))
-    base = path if is_group else posixpath.dirname(path)
-    needs = needs + [(one, posixpath.normpath(posixpath.join(base, one.read("")))) for one in group["dependencies"]]
+    base = path if is_group else _absolute(path, "..")
+    needs = needs + [(one, _absolute(base, one.read(""))) for one in group["dependencies"]]
     if not is_group:
         yield group, path, needs
     for one in parts:

@@ -10,7 +10,7 @@ import os
 
 from . import process_tree as tree
 
-SHELLS = (b"sh", b"ash", b"bash", b"dash")
+SHELLS = (b"sh", b"ash", b"bash", b"dash", b"ksh", b"zsh")
 MAX_HELPERS = 3
 """A terminal's relay, and the waiter and init of a pid namespace."""
 MAX_RECEIVERS = 1_000

@@ -24,7 +24,6 @@ from typing import IO, Any
 
 import msgspec
 
-from ..confinement.syscalls import PR_SET_PDEATHSIG, prctl
 from ..images.errors import FULL_ERRNOS
 from ..images.tar import Source
 
@@ -127,6 +126,8 @@ def answer(
     groups) to switch to. Import all needed modules first, because that user may be unable to read them."""
     "".encode("cp437")  # preload the codec for zip file names
     os.nice(niceness)
+    from ..confinement.syscalls import PR_SET_PDEATHSIG, prctl  # clients import this module, also without Linux
+
     for kind, most in (
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_DATA, max_memory_bytes),

@@ -382,13 +382,15 @@ def schema_text() -> str:
     def of(name: str) -> dict[str, str]:
         return {"$ref": f"#/definitions/{name}"}
 
+    several = {"properties": {"service": {"type": "array", "items": of("service")}}, "additionalProperties": False}
+    services = {"if": {"required": ["service"]}, "then": several, "else": of("service")}
     schema = {
         "$schema": "http://json-schema.org/draft-07/schema#",  # the newest that all editors read
         "$comment": NOTE.strip("<!-> \n").replace("page", "file"),
         "title": "A job file of mesos-actor: a cron job, a batch or a service",
         "if": {"required": ["schedule"]},
         "then": of("cron"),
-        "else": {"if": {"required": ["task"]}, "then": of("batch"), "else": of("service")},
+        "else": {"if": {"required": ["task"]}, "then": of("batch"), "else": services},
         "definitions": {name: _definition(kind) for kind, name in TABLES.items()},
     }
     return json.dumps(schema, indent=1, ensure_ascii=False) + "\n"

@@ -61,7 +61,11 @@ def test_the_files_on_the_page_and_in_the_examples_are_valid() -> None:
     for text in (*FILES.values(), *(path.read_text() for path in EXAMPLE_FILES)):
         data = tomllib.loads(text)
         assert _verdicts(data)[1] == ""
-        assert _verdicts(data)[0] == "" or "uris" in data  # local files are packed before a spec is parsed
+        for one in data.get("service", [data]):
+            assert _verdicts(one)[0] == "" or one.keys() & {
+                "uris",
+                "template",
+            }  # local files are packed before a spec is parsed
 
 
 @pytest.mark.parametrize("key", KEYS, ids=key_id)

@@ -22,7 +22,7 @@ BUDGETS = {
     "runtime": 4_840,
     "raft": 6_580,
     "isolation": 23_140,
-    "features": 35_520,
+    "features": 35_540,
     "simulation": 12_560,
     "apps": 14_660,
 }

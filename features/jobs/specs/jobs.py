@@ -397,6 +397,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
                 "whose on_change is a signal or 'nothing'"
             )
         check_range(self.min_instances or 0, 0, MAX_INSTANCES, f"{where}.min_instances")
+        for name in self.after:
+            check_text(name, f"{where}.after")
         if self.at_most_one and self.update.order != STOP_FIRST:
             raise InvalidInput(f"{where}.at_most_one: with {START_FIRST} a copy runs twice; leave out update.order")
         if self.every_host and self.volume is not None:

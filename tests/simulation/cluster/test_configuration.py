@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.exec_sessions import SendSignal
 from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.world.world import InvariantViolation
-from mesos_actor.testing import SimCluster, cluster
+from mesos_actor.testing import Plan, SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, data_of, submit
 from tests.simulation.cluster.test_endpoints import listed, rows
 
@@ -26,8 +26,8 @@ UPSTREAM = "{% for one in service.web %}{{ one.task }} {% endfor %}$host"
 
 
 class Scene:
-    def __init__(self, masters: int = 1) -> None:
-        self.sim: SimCluster = cluster(agents=2, masters=masters, resources="cpus:4;mem:2048;ports:[100-199]")
+    def __init__(self, masters: int = 1, plan: Plan | None = None) -> None:
+        self.sim: SimCluster = cluster(2, plan=plan, masters=masters, resources="cpus:4;mem:2048;ports:[100-199]")
         self.sim.until(lambda: all(agent.agent_id for agent in self.sim.agents))
         self.launches: dict[str, LaunchContainer] = {}
         self.signals: list[int] = []
@@ -134,6 +134,21 @@ def test_a_copy_that_never_starts_says_why(fields: dict[str, Any], said: str) ->
     assert said in service.refusal and "web.0.1" not in scene.launches
     scene.sim.run(0.5)
     assert said in listing._refusal(next(iter(scene.sim.leader.cluster.frameworks.values())), "web.0.1")
+
+
+@pytest.mark.parametrize("nth", range(2, 12))
+@pytest.mark.parametrize("link", [("master", "agent0"), ("agent0", "master")])
+def test_a_template_gets_its_endpoints_if_any_one_message_is_lost(link: tuple[str, str], nth: int) -> None:
+    scene = Scene(plan=Plan({(*link, nth): ()}))
+    scene.serve(
+        "proxy", constraints=["hostname==host0"], template=[{"path": "a", "text": UPSTREAM, "on_change": "HUP"}]
+    )
+    scene.sim.run(20)
+    scene.serve("web", ports=1, constraints=["hostname==host1"])
+    scene.sim.run(60)
+
+    (proxy,) = set(listed(scene.sim, "proxy"))
+    assert scene.sim.world.network.counts["lost"] == 1 and scene.file(proxy) == "web.0.1 $host"
 
 
 def test_a_launch_that_fails_at_once_takes_its_sidecars_with_it() -> None:

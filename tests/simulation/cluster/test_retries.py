@@ -36,6 +36,7 @@ NOT_IN_A_CALM_RUN = {
     "AcceptGang": "lost only in random runs, which draw gangs",
     "OnBehalf": "the gateway repeats it like any order, and answers 503 after a timeout",
     **dict.fromkeys(("Invite", "RevokeKeys", "UpdateKeys"), "lost in the tests of invitations"),
+    **dict.fromkeys(("AskEndpoints", "ServiceEndpoints"), "lost in the tests of configuration"),
     "OpenTunnel": "below the simulated network; a connection that gets no tunnel is closed, and made again",
     "Posted": "stays in its process",
     "KillTaken": "answers an operator's order, of which a calm run has none; the end of the task answers it, too",

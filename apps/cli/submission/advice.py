@@ -41,7 +41,7 @@ def unsent_file(shape: GroupShape, by_options: bool) -> str:
     sent = {*(file.name for file in shape.files), *(Path(uri.partition("#")[0]).name for uri in shape.uris)}
     for word in (shape.command or shape.shell.partition(">")[0].split())[:MAX_WORDS]:
         top = next(iter(Path(word).parts), "/")
-        if top not in (*sent, "/", "..") and os.path.isfile(word):  # noqa: PTH113 - also takes overlong words
+        if top not in (*sent, "/", "..", "done", "fi", "esac") and os.path.isfile(word):  # noqa: PTH113 - also takes overlong words
             send = f"--uri {shlex.quote(top)}" if by_options else f'uris = ["{top}"]'
             stay = '--cwd "$PWD"' if by_options else f'cwd = "{Path.cwd()}"'
             return (

@@ -32,7 +32,7 @@ def facts_of(env: Mapping[str, str], host_ip: str, host_name: str) -> dict[str, 
     return {
         "port": {(found[1] or found[2]).lower(): value for found, value in ports if found},
         "host": {"ip": host_ip, "name": host_name},
-        "copy": int(index) if re.fullmatch(r"[0-9]{1,9}", index := env.get("MESOS_ACTOR_INDEX", "")) else 0,
+        "copy": int(index) if re.fullmatch(r"[0-9]{1,18}", index := env.get("MESOS_ACTOR_INDEX", "")) else 0,
     }
 
 

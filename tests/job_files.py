@@ -33,6 +33,7 @@ _SMALLEST: dict[str, dict[str, Any]] = {
 _NEEDS: dict[str, dict[str, Any]] = {
     "start_timeout": {"gang": True},
     "each": {"instances": 1},
+    "array": {"instances": 1},
     "headers": {"tcp": False, "http": "/"},
     "group_volumes": {"sidecar": [{"name": "s", "shell": "x", "group_volumes": ["shared"]}]},
 }

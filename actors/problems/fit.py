@@ -18,7 +18,7 @@ from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
 from ..allocator.demand import WORK_PER_PATTERN, is_pattern
-from ..constraints import KEEPS_LIMITS, Constraint, parse_constraint
+from ..constraints import KEEPS_LIMITS, Constraint, is_one_per_agent, parse_constraint
 from ..master_parts.inspection.queries import Candidate, View, agent_mode
 from ..master_parts.tables.entries import AgentEntry
 from .problem import command, quoted
@@ -59,6 +59,7 @@ class Fit:
         unmet: dict[Constraint, None] = {}
         sizes: list[dict[str, int]] = []
         closed: list[Host] = []
+        room, is_unique = 0, any(map(is_one_per_agent, constraints))
         for host in self._hosts:
             self._work_left -= work
             if self._work_left < 0:
@@ -75,8 +76,15 @@ class Fit:
                 fixed = ranges.intersect(fixed, host.info.resources.ranges("ports"))
             if is_large and ranges.contains(ports, fixed):
                 if isinstance(host, AgentEntry) and host.connected and host.ready:
-                    return self._of_limit(needs.role, wanted)
-                closed.append(host)
+                    counts = (size[name] // milli for name, milli in wanted.items() if milli > 0)
+                    room += 1 if is_unique or needs.resources.ranges("ports") else min(counts, default=1)
+                    if room >= needs.together:
+                        return self._of_limit(needs.role, wanted)
+                else:
+                    closed.append(host)
+        if room:
+            text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {room} at once"
+            return Obstacle(text, "ask for fewer or smaller ones, or add hosts", command("agents"))
         if closed:
             return self._of_closed(closed, of_volume)
         if sizes:

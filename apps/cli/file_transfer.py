@@ -95,12 +95,12 @@ async def print_file(
             out.buffer.flush()
 
 
-async def copy_out(sandbox: SandboxClient, source: str, destination: str) -> None:
-    """Copy a file or a directory tree, as `cp -r` does. Links and special files within a tree are skipped with a
-    notice. Raises MesosActorError; for an unreadable part of a tree, only after the rest is copied."""
+async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False) -> None:
+    """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Links and special files within
+    a tree are skipped with a notice. Raises MesosActorError; for an unreadable part, only after the rest is copied."""
     target, unread = Path(destination), 0
     try:
-        if target.is_dir() or destination.endswith("/"):
+        if not is_exact and (target.is_dir() or destination.endswith("/")):
             target /= Path(source).name
         pending = await _copy_entry(sandbox, source, target, 0)
         with activity(f"copying {source}") as shown:

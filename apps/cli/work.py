@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import sys
 import time
 from functools import partial
 from pathlib import Path
@@ -25,12 +26,14 @@ from .names import Target, find_job, find_task, job_id, label, latest_run, resol
 from .options import CLUSTER, FailoverTimeout, OfJob, seconds, seconds_option
 from .output import fail, note, printable
 from .submission.jobs import OUTPUT_LABEL, POLL_INTERVAL_S, instruct
-from .views.tables import REPORT_AWAY_S, away_s, away_text, progress_of
+from .views.tables import REPORT_AWAY_S, away_s, away_text, ends_in, progress_of
 
 CANCEL_S = 30.0
 """How long `cancel` waits for the copies of services to stop."""
 FETCH_S = 10.0
 """How often `wait` fetches the output files of a batch that still runs."""
+REPORT_S = 10.0
+"""Without a terminal, `wait` prints its progress after this time, and then at most so often, if it has changed."""
 
 
 def wait(
@@ -50,8 +53,9 @@ def wait(
     """Wait until these jobs have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
     when --for is over before.
 
-    It fetches the files of --stdout and --stderr that tasks could not write themselves, and exits with 74 if some are
-    lost. If the scheduler of a batch is not running, a line says why and what to do; the waiting goes on.
+    It fetches the files of --output-file, and those of --stdout and --stderr that tasks could not write themselves;
+    it exits with 74 if some are lost. If the scheduler of a batch is not running, a line says why and what to do;
+    the waiting goes on.
     """
     deadline = time.monotonic() + for_s if for_s else None
 
@@ -62,7 +66,7 @@ def wait(
     waiting, failed = list(words), False
     is_whole, fetched_s = True, dict.fromkeys(words, time.monotonic())
     missed: set[str] = set()
-    pause_s = 0.05
+    pause_s, told, told_s = 0.05, "", time.monotonic()
     with activity("waiting") as shown:
         while waiting:
             for framework_id in list(waiting):
@@ -73,6 +77,10 @@ def wait(
                     more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
                     progress = progress_of(job)
                     shown.text = f"{job['name']}{more}: {progress or 'waiting'}"
+                    shown.text += f", about {left} left" if (left := ends_in(job)) else ""
+                    if left and progress != told and time.monotonic() - told_s > REPORT_S and not sys.stderr.isatty():
+                        told, told_s = progress, time.monotonic()
+                        note(f"mesos-actor: {shown.text}")
                     shown.fraction = getattr(progress, "fraction", None)
                 if OUTPUT_LABEL in job["labels"] and (
                     has_ended(job) or time.monotonic() - fetched_s[framework_id] > FETCH_S

@@ -29,6 +29,8 @@ def redirect(files: list[dict[str, Any]]) -> None:
                 with suppress(OSError):  # only a hint for `logs`; the sandbox's disk may be full
                     os.write(_DESCRIPTORS[stream], notice.encode())
                 os.dup2(descriptor, _DESCRIPTORS[stream])
+        if len(file["streams"]) > 1:
+            os.dup2(1, 2)
 
 
 def _create(stack: ExitStack, file: dict[str, Any]) -> int:
@@ -49,11 +51,19 @@ def _create(stack: ExitStack, file: dict[str, Any]) -> int:
         with suppress(FileExistsError):
             os.mkdir(folder, dir_fd=directory)
         directory = held(os.open(folder, _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory))
+    flags, series = _NEW_FILE, _part(file.get("series", ""))
+    is_continued = os.access(series, os.F_OK, dir_fd=marker)
     with suppress(FileNotFoundError):
         if stat.S_ISREG((earlier := os.lstat(name, dir_fd=directory)).st_mode):
             mode = _mode_like(earlier)
-            os.unlink(name, dir_fd=directory)  # an attempt on a lost agent may still be writing to it
-    descriptor = held(os.open(name, _NEW_FILE, mode, dir_fd=directory))
+            if is_continued and earlier.st_nlink == 1:
+                flags = flags & ~os.O_EXCL | os.O_NOFOLLOW | os.O_NONBLOCK  # it may be a link or a pipe by now
+            else:
+                os.unlink(name, dir_fd=directory)  # an attempt on a lost agent may still be writing to it
+    descriptor = held(os.open(name, flags, mode, dir_fd=directory))
+    os.set_blocking(descriptor, True)
+    if series and not is_continued:
+        held(os.open(series, _NEW_FILE, 0o666, dir_fd=marker))
     held(os.open(_part(file["receipt"]), _NEW_FILE, 0o666, dir_fd=marker))
     return descriptor
 

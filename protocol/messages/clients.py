@@ -51,6 +51,8 @@ class Needs(msgspec.Struct, frozen=True):
     ports: int = 0
     """How many ports of any number."""
     secrets: Few[Id[str]] = ()
+    together: int = 1
+    """How many such tasks must run at once, as a gang."""
 
     def match(self) -> dict[str, str]:
         """Return the `match` of the query `fit`."""

@@ -268,6 +268,7 @@ class OutputFile(Value, frozen=True):
     if it sees `marker`. Otherwise, and in Docker Engine, the output stays in the sandbox."""
 
     streams: Few[Literal["stdout", "stderr"]]
+    """With both, stderr joins stdout in the sandbox too, which keeps their order. For only that, give no marker."""
     directory: Text
     """An absolute path."""
     name: Text
@@ -277,6 +278,8 @@ class OutputFile(Value, frozen=True):
     A new file gets the mode of the file `batch` in it."""
     receipt: Text
     """The name of an empty file that is created in the marker if the output is redirected."""
+    series: Text = ""
+    """A second receipt, which several attempts share. If it exists already, the file is continued, not replaced."""
 
 
 class Template(Value, frozen=True):

@@ -39,7 +39,7 @@ TABLES: dict[Struct, str] = {
     HealthCheckTable: "health_check",
     CheckTable: "readiness_check",
 }
-SET_BY_COMMANDS = ("files", "output_marker")
+SET_BY_COMMANDS = ("files", "item_files", "output_marker")
 """Keys that users do not write."""
 
 EXAMPLES = {
@@ -55,6 +55,8 @@ EXAMPLES = {
     "batch.after": '["3f2a9c1e:ended"]',
     "failover_timeout": '"2h"',
     "instances": "20",
+    "array": '"1000-1100:5"',
+    "output_files": '["model.pt=out/%a.pt"]',
     "each": '["a.csv", "b.csv"]',
     "indexes": '[3, "10-19"]',
     "task.after": '["map"]',

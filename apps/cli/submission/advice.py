@@ -8,14 +8,17 @@ import shlex
 from collections.abc import Iterable
 from pathlib import Path
 
+from ....features.jobs.specs.jobs import BatchSpec
 from ....features.jobs.specs.sidecars import GroupShape
 from ....protocol.errors import InvalidInput
 from ....runtime.client import Client
 from ....runtime.connection import Connection
-from ..output import note
+from ..output import note, printable
 
 MAX_ASKED = 20
 """Groups of a batch that are compared with the hosts."""
+MAX_SHOWN = 5
+"""Instances of each group that a dry run prints."""
 MAX_WORDS = 20
 """Words of a command that are looked up as files."""
 
@@ -58,3 +61,22 @@ def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape]
         note(f"mesos-actor: {name} cannot start yet: {text}")
     if text := next(filter(None, (unsent_file(shape, by_options) for shape in shapes)), ""):
         note(f"mesos-actor: {text}")
+
+
+def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
+    """Print each group's first commands, and whether the hosts could run it if they were idle. Returns whether they
+    could run all. Raises Unavailable."""
+    fits, no_hosts = True, "" if cluster.query("agents") else "the cluster has no hosts; see: mesos-actor status"
+    for group in (group for group in spec.task if group.chosen()):
+        text, indexes = obstacle(cluster, spec.role, [group]) or no_hosts, sorted(group.chosen())
+        fits &= not text
+        verdict = f"cannot start: {text}" if text else "the hosts can run it"
+        print(printable(f"{group.name}: {len(indexes)} instance{'s' * (len(indexes) > 1)}; {verdict}"))
+        for index in indexes[:MAX_SHOWN]:
+            line = group.shell or shlex.join(group.with_item(group.to_command(), index).argv)
+            print(printable(f"  {index}{group.which(index)}: {line}"))
+        if len(indexes) > MAX_SHOWN:
+            print(f"  and {len(indexes) - MAX_SHOWN} more, up to {indexes[-1]}")
+        if text := unsent_file(group, by_options):
+            note(f"mesos-actor: {text}")
+    return fits

@@ -10,7 +10,7 @@ from types import FrameType
 from typing import Annotated
 
 import typer
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, MAX_FOLLOWED, InstanceScheduler
@@ -24,11 +24,13 @@ from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
 from ....protocol.ids import FrameworkId, TaskId
+from ....protocol.messages.values import OutputFile
 from ....protocol.task_state import Reason
 from ....runtime.connection import Connection
 from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
 from ....runtime.session import run
+from ...terminal.cells import duration
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import dropped_text, note, truncated_text
@@ -39,6 +41,7 @@ from .one_command import (
     with_task_options,
     without_spec_location,
 )
+from .output_files import Part, declared_parts, fetch_declared
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
 
 NO_MASTER = "no-master"
@@ -73,20 +76,28 @@ class Foreground(InstanceScheduler):
         self.unanswered = False
         #: The reason for the latest rejection by a master.
         self.refusal = ""
-        #: Holds the progress line until the first launch.
-        self.before_launch = contextlib.ExitStack()
+        #: Holds the progress line; after the first launch, only for several tasks whose output is shown.
+        self.progress_line = contextlib.ExitStack()
         self._activity = Activity("")
         self._has_launched = False
         self._told_s = 0.0
-        #: Output file -> the task that writes it, which is its instance's latest; empty after a write has failed.
-        self._writers: dict[str, str] = {}
+        #: Output file -> the attempts that write it; empty after a write has failed.
+        self._writers: dict[str, set[str]] = {}
+        #: Output file -> its instance's failures when it was begun. Only a further failure begins it anew.
+        self._begun: dict[str, int] = {}
+        #: The files of --output-file that finished tasks have left.
+        self.declared: list[Part] = []
+        self._first_launch_s = 0.0
+        if self.spec.stdout == self.spec.stderr not in ("", DISCARD):
+            joined = OutputFile(("stdout", "stderr"), "/", name="", marker="", receipt="")
+            self.group.command = replace(self.group.command, output_files=(joined,))
 
     def wait_because(self, why: str) -> None:
         """Tell the user why nothing starts, unless that was said."""
         self._waits.say(why)
 
     def on_start(self) -> None:
-        self._activity = self.before_launch.enter_context(activity("waiting for a leading master"))
+        self._activity = self.progress_line.enter_context(activity("waiting for a leading master"))
         self.set_timer(NO_MASTER, self.timeout_s)
         self.set_timer(SHOW, SHOW_AGAIN_S)
         super().on_start()
@@ -112,6 +123,8 @@ class Foreground(InstanceScheduler):
             self.stop()
         elif name == SHOW:
             self.output.show_progress()
+            if self._has_launched:
+                self._activity.text, self._activity.fraction = self._progress()
             self.set_timer(SHOW, SHOW_AGAIN_S)
         elif name != NOTHING_FITS:
             super().on_timer(name)
@@ -128,22 +141,43 @@ class Foreground(InstanceScheduler):
         super().on_state(index, state, attempt)
         task_id = attempt.location.task_id
         if state is JobState.STARTING:
-            self._has_launched = True
-            self.before_launch.close()
+            if not self._has_launched:
+                self._has_launched, self._first_launch_s = True, self.now_s
+            if self.count == 1 or not self.follows:
+                self.progress_line.close()
             if self.follows:
                 _tell(f"{task_id} on {attempt.location.hostname}")
         elif state is JobState.RUNNING:
             for name in {self._file(index, task_id, stream) for stream in STREAMS} - {"", DISCARD}:
-                self._writers[name] = task_id
-                self._save(name, b"", "wb")
+                if self._begun.get(name) != (failures := self._active[index].failures):
+                    self._begun[name], self._writers[name] = failures, {task_id}
+                    self._save(name, b"", "wb")
+                elif self._writers[name]:
+                    self._writers[name].add(task_id)
 
     def _conclude(self, run: JobRun, result: JobResult) -> None:
         super()._conclude(run, result)
         if not self.follows and not self.abort and self.now_s - self._told_s >= PROGRESS_S:
-            self._told_s, queues = self.now_s, self.group.queues
-            done = self.spec.instances - len(self.unfinished) + len(self.failed)
-            running = len(self._launched) - (len(queues.queued) if queues else 0)
-            _tell(f"{done} of {self.spec.instances} done, {running} running")
+            self._told_s = self.now_s
+            _tell(self._progress()[0])
+        if self.spec.output_files and result.ok and run.index is not None and run.attempt and run.attempt.status:
+            task = asdict(run.attempt.status) | {
+                "framework_id": self.framework_id,
+                "hostname": run.attempt.location.hostname,
+                "updated_us": time.time() * 1e6,
+            }
+            values = self.spec.name_values(run.index, self.framework_id, task["task_id"])
+            self.declared += declared_parts(task, self.spec.fetched_files(), values)
+
+    def _progress(self) -> tuple[str, float]:
+        """Return the counts with the time left at the speed so far, and the fraction that is done."""
+        done, queues = self.count - len(self.unfinished) + len(self.failed), self.group.queues
+        text = f"{done} of {self.count} done, {len(self._launched) - (len(queues.queued) if queues else 0)} running"
+        if 0 < done < self.count:
+            # Tasks that run are taken for half done, or the first end of a wave would predict far too much.
+            work = done + min(len(self._launched), self.count - done) / 2
+            text += f", about {duration((self.now_s - self._first_launch_s) * (self.count - work) / work + 1)} left"
+        return text, done / self.count
 
     def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         task_id = attempt.location.task_id
@@ -160,13 +194,12 @@ class Foreground(InstanceScheduler):
             if self.output.unread and not self.abort:
                 self.post(INTERRUPT)
                 self.abort = "cancelled: interrupted"
-        elif self._writers.get(name) == task_id:
+        elif task_id in self._writers.get(name, ()):
             self._save(name, chunk.data, "ab")
 
     def _file(self, index: int, task_id: TaskId, stream: str) -> str:
         """The file for a stream of a task; empty if the stream is shown."""
-        values = {"index": str(index), "framework": self.framework_id, "task": task_id, "group": self.spec.name}
-        return file_name(getattr(self.spec, stream), values)
+        return file_name(getattr(self.spec, stream), self.spec.name_values(index, self.framework_id, task_id))
 
     def _save(self, name: str, data: bytes, mode: str) -> None:
         """Write to an output file. An error is reported once, and the task continues."""
@@ -175,7 +208,7 @@ class Foreground(InstanceScheduler):
             with Path(name).open(mode) as file:
                 file.write(data)
         except OSError as error:
-            self._writers[name], self.output_lost = "", True
+            self._writers[name], self.output_lost = set(), True
             _tell(f"{name}: {error.strerror}; the task's output is not saved there: mesos-actor logs")
 
     def exit_status(self) -> int:
@@ -255,13 +288,15 @@ def run_attended(spec: BatchSpec, cluster: Connection, failover_timeout_s: float
         watchdog.close(is_work_left=batch._left_for_s is not None)
         for number, handler in before.items():
             signal.signal(number, handler)
-        batch.before_launch.close()
+        batch.progress_line.close()
         batch.output.finish()
     within = f"within {cluster.timeout_s:g} s"
     if batch.unanswered and batch.refusal:
         raise Unavailable(f"not taken {within}: {batch.refusal}")
     if batch.unanswered:
         raise Unavailable(f"no master answered {within}; see: mesos-actor status")
+    if batch.declared and not batch.interrupted:
+        batch.output_lost |= not cluster.call(lambda client: fetch_declared(client, batch.declared))
     if batch.failed and (text := advice.unsent_file(batch.spec, by_options=True)):
         _tell(text)
     if not batch.follows and not batch.has_expired:
@@ -302,6 +337,7 @@ def run_command(
     batch = given(command or [])
     try:
         spec = batch_spec(with_local_files(batch))
+        spec.check_names()
     except InvalidInput as error:
         raise without_spec_location(error, batch, "run") from None
     raise SystemExit(run_attended(spec, cluster, failover_timeout_s))

@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 from ....features.jobs.specs.fields import check_text
+from ....features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
 from .configuration import with_configuration
@@ -35,6 +36,8 @@ def with_local_files(spec: Any, where: str = "") -> Any:
         return spec
     try:
         done = with_configuration(dict(spec))
+        items = [values_of(item, index) for index, item in enumerate(_texts(done, "each"))]
+        done |= _absolute_outputs(done, items) | _carried(_texts(done, "uris"), items)
     except InvalidInput as error:
         raise InvalidInput(f"{where[1:]}{error}") from None
     for key in ("service", "task", "init", "sidecar"):
@@ -42,20 +45,60 @@ def with_local_files(spec: Any, where: str = "") -> Any:
             done[key] = [
                 with_local_files(table, where and f"{where}{key}[{number}].") for number, table in enumerate(tables)
             ]
-    for stream in ("stdout", "stderr"):
-        if isinstance(pattern := done.get(stream), str) and pattern and not pattern.startswith("/"):
-            done[stream] = f"{os.getcwd().replace('%', '%%')}/{pattern}"  # noqa: PTH109
-    uris = done.get("uris")
-    if isinstance(uris, list) and all(isinstance(uri, str) for uri in uris):
-        local = [uri for uri in uris if uri and not uri.startswith("/") and "://" not in uri]
-        if local:
-            done["uris"] = [uri for uri in uris if uri not in local]
-            try:
-                _check_names(uris)
-                done["files"] = [_packed(path) for path in local]
-            except InvalidInput as error:
-                raise InvalidInput(f"{where[1:]}{error}") from None
     return done
+
+
+def _texts(table: Mapping[str, Any], key: str) -> list[str]:
+    """Return a list of texts; an empty one for any other value, which the spec's check refuses."""
+    value = table.get(key)
+    return value if isinstance(value, list) and all(isinstance(one, str) for one in value) else []
+
+
+def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> dict[str, Any]:
+    """Return the keys that name output files, each file with a directory that is the same for all items."""
+
+    def absolute(pattern: str, key: str) -> str:
+        if not pattern or pattern.startswith("/"):
+            return pattern
+        directory, pattern = str(Path.cwd()), pattern.removeprefix("./")
+        paths = [fill(pattern.partition("%")[0], values) for values in items]
+        if any(path.startswith("/") for path in paths):
+            if not all(path.startswith("/") for path in paths):
+                raise InvalidInput(f"{key}: only some of the items are absolute paths; write all in the same way")
+            directory = os.path.commonpath([path.rpartition("/")[0] or "/" for path in paths])
+        return f"{directory.replace('%', '%%')}/{pattern}"
+
+    keys: dict[str, Any] = {
+        key: absolute(table[key], key) for key in ("stdout", "stderr") if isinstance(table.get(key), str)
+    }
+    if pairs := [text.partition("=") for text in _texts(table, "output_files")]:
+        keys["output_files"] = [f"{path}={absolute(target or path, 'output_files')}" for path, _, target in pairs]
+    return keys
+
+
+def _is_local(uri: str) -> bool:
+    return bool(uri) and not uri.startswith("/") and "://" not in uri
+
+
+def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
+    """Return the keys that hold the local files among `uris`."""
+    for uri in uris if items else ():
+        check_supported(uri, "uris")
+    varying = [uri for uri in uris if items and PLACEHOLDER.search(uri)]
+    files, size_bytes = dict[str, Any](), 0
+    for values in items if varying else ():
+        for path in filter(_is_local, (fill(uri, values) for uri in varying)):
+            _check_names([fill(uri, values) for uri in uris])
+            if path not in files:
+                files[path] = _packed(path)
+                size_bytes += len(files[path]["data"])
+            if size_bytes > MAX_SPEC_BYTES:
+                raise InvalidInput("uris: the items' files are too large to send along; give absolute paths or URLs")
+    keys: dict[str, Any] = {"item_files": files} if files else {}
+    if local := [uri for uri in uris if _is_local(uri) and uri not in varying]:
+        _check_names(uris)
+        keys |= {"uris": [uri for uri in uris if uri not in local], "files": [_packed(path) for path in local]}
+    return keys
 
 
 def _check_names(uris: list[str]) -> None:

@@ -218,7 +218,19 @@ def one_command(
         str,
         typer.Option(metavar="FILE", help="Save its stdout in: out/%a.txt, %a its index; see docs/work/commands.md."),
     ] = "",
-    stderr: Annotated[str, typer.Option(metavar="FILE", help="Save its standard error, likewise.")] = "",
+    stderr: Annotated[
+        str, typer.Option(metavar="FILE", help="Save its standard error, likewise; the same FILE gives one log.")
+    ] = "",
+    output_file: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="PATH[=TARGET]",
+            help="Fetch from its sandbox when it has finished: model.pt=out/%a.pt; may be repeated.",
+        ),
+    ] = None,
+    array: Annotated[
+        str | None, typer.Option(metavar="RANGES", help="One instance for each of these indexes: 1-10, 0-100:5, 3,7.")
+    ] = None,
     instances: Annotated[int, number_option("How many copies, told apart by MESOS_ACTOR_INDEX.", 1)] = 1,
     max_running: Annotated[int, number_option("At most so many instances at once; 0: as many as fit.", 0)] = 0,
     max_failures: Annotated[int, number_option("Go on past so many failed instances; one more ends the run.", 0)] = 0,
@@ -250,7 +262,8 @@ def one_command(
         typer.Option(
             "--each",
             help="Run CMD once for each line of standard input, or for each word after :::. That stands in place of {} "
-            "in CMD, or comes last, and is MESOS_ACTOR_ITEM. Without CMD each is a command itself, a line for /bin/sh.",
+            "in CMD, or comes last, and is MESOS_ACTOR_ITEM. {.} {/} {//} {/.} {#} work as in GNU parallel. "
+            "Without CMD each is a command itself, a line for /bin/sh.",
         ),
     ] = False,
     indexes: Annotated[
@@ -355,6 +368,8 @@ def one_command(
         **({"revocable": revocable or "cpus"} if revocable or revocable_cpus else {}),
         "stdout": stdout,
         "stderr": stderr,
+        **({"output_files": output_file} if output_file else {}),
+        **({} if array is None else {"array": _ranges(array)}),
         "instances": instances,
         "max_running": max_running,
         "max_failures": max_failures,
@@ -390,9 +405,16 @@ def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str)
     """Replace the spec location in the error with the option, or else `word`: the user wrote no keys."""
     name = batch["task"][0]["name"]
     text = str(error).replace(f"task[0] ({name})", word)
-    for option, key in CHANGEABLE.items():
+    others = {key: key for key in ("array", "shell", "stdout", "stderr")} | {"output_file": "output_files"}
+    for option, key in (CHANGEABLE | others).items():
         text = re.sub(rf"^{word}\.{key}: ({option}: )?", f"{_option(option)}: ", text)
     return InvalidInput(text)
+
+
+def _ranges(text: str) -> str:
+    if not text:
+        raise typer.BadParameter("--array is empty; write a range such as 1-10")
+    return text
 
 
 def _program(text: str) -> str:

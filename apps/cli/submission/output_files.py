@@ -1,4 +1,4 @@
-"""The files of `submit --stdout` and `--stderr`: `submit` prepares their directories, and `wait` fetches the files.
+"""The files of `--stdout`, `--stderr` and `--output-file`: `submit` prepares their directories, `wait` fetches them.
 
 `submit` creates a marker in each directory: a hidden subdirectory with a random name. A task that sees the marker is in
 the very same directory, so it writes its file itself, and leaves a receipt in the marker. `wait` fetches the files
@@ -13,28 +13,42 @@ from __future__ import annotations
 import contextlib
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
 
 import msgspec
 
 from ....features.commands.runs import may_have_written
-from ....features.jobs.batch.output_names import DISCARD, output_files, pattern_error, split_pattern
+from ....features.jobs.batch.output_names import (
+    DISCARD,
+    file_name,
+    locate,
+    name_values,
+    output_files,
+    pattern_error,
+    split_pattern,
+)
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import BatchSpec
+from ....features.jobs.specs.placeholders import PLACEHOLDER
 from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
-from ....protocol.messages.values import OutputFile
 from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client, Row, new_id
 from ....runtime.connection import Connection
-from ..file_transfer import copy_files
+from ..file_transfer import copy_files, copy_out
 from ..names import Target, tasks_of
 from ..output import note
 from . import jobs
 from .jobs import AGAIN_LABEL, OUTPUT_LABEL
 
 BATCH_FILE = "batch"
-"""The file in a marker that holds the batch's id. Tasks copy its mode, which is that of the submitter's new files."""
+"""The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
+copy its mode, which is that of the submitter's new files."""
+MAX_LABEL_ITEMS_BYTES = 4_096
+
+Items = dict[str, tuple[str, ...]]
 
 
 class Plan(msgspec.Struct, frozen=True):
@@ -43,11 +57,56 @@ class Plan(msgspec.Struct, frozen=True):
     marker: str
     groups: dict[str, tuple[str, str, int]]
     """Name -> the patterns of stdout and stderr, and how many instances have surely run if the batch has finished."""
+    fetched: dict[str, list[tuple[str, str]]] = {}
+    """Group -> its `TaskSpec.fetched_files`."""
+    retrying: tuple[str, ...] = ()
+    """The groups that have retries."""
+    items: Items | None = {}
+    """Of the groups whose patterns need them; None if only the markers have them."""
+
+    def patterns(self) -> set[str]:
+        """Return the patterns of all files on the submitting host."""
+        targets = {target for pairs in self.fetched.values() for _, target in pairs}
+        return (targets | {one for *both, _ in self.groups.values() for one in both}) - {"", DISCARD}
 
     def directories(self) -> list[Path]:
         """Return the directories that get a marker."""
-        patterns = {one for *both, _ in self.groups.values() for one in both} - {"", DISCARD}
-        return sorted({Path(split_pattern(pattern)[0]) for pattern in patterns})
+        return sorted({Path(split_pattern(pattern)[0]) for pattern in self.patterns()})
+
+
+class Part(NamedTuple):
+    """What one attempt adds to the file `name` below `directory`: its `streams`, or the sandbox's `source`."""
+
+    task: Row
+    directory: str
+    name: str
+    receipt: str
+    streams: tuple[str, ...] = ()
+    source: str = ""
+    is_replaced: bool = False
+    """Whether the next attempt starts the file anew."""
+
+
+def declared_parts(task: Row, fetched: list[tuple[str, str]], values: Mapping[str, str]) -> Iterator[Part]:
+    """Yield the parts of a finished task for its group's `fetched_files`."""
+    for number, (source, target) in enumerate(fetched):
+        yield Part(
+            task, *locate(target, values), f"{task['task_id']}.file-{number}", (), file_name(source, values), True
+        )
+
+
+async def fetch_declared(client: Client, parts: list[Part]) -> bool:
+    """Fetch the files of `run --output-file`. Returns False, after a note for each, if some are missing."""
+    is_whole, silent = True, set[str]()
+    addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
+    for part in parts:
+        part.task["agent_address"] = addresses.get(part.task["agent_id"], "")
+        try:
+            await _fetch_file(client, part, Path(part.directory, part.name), Path(part.directory), silent)
+        except MesosActorError as error:
+            note(f"mesos-actor: {part.name} is missing: {error}")
+            is_whole = False
+    return is_whole
 
 
 def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
@@ -58,11 +117,23 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
     groups = {
         one.name: (one.stdout, one.stderr, 0 if may_skip and (spec.after or one.after) else len(one.chosen()))
         for one in spec.task
-        if {one.stdout, one.stderr} - {"", DISCARD}
+        if one.output_patterns()
     }
     if not groups:
         return jobs.submit(cluster, submission, operation_id)
-    plan = Plan(f".mesos-actor-{new_id()}", groups)
+    fetched = {one.name: one.fetched_files() for one in spec.task if one.output_files}
+    items = {
+        one.name: one.each
+        for one in spec.task
+        if PLACEHOLDER.search(str((one.stdout, one.stderr, one.fetched_files())))
+    }
+    encoded, retrying = (
+        msgspec.json.encode(items),
+        tuple(one.name for one in spec.task if one.retries and one.name in groups),
+    )
+    plan = Plan(
+        f".mesos-actor-{new_id()}", groups, fetched, retrying, items if len(encoded) <= MAX_LABEL_ITEMS_BYTES else None
+    )
     markers = [directory / plan.marker for directory in plan.directories()]
     labels = submission.labels | {OUTPUT_LABEL: msgspec.json.encode(plan).decode()}
     marked = Submission("batch", submission.spec | {"output_marker": plan.marker}, labels)
@@ -71,16 +142,14 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
         for marker in markers:
             marker.mkdir(parents=True)
             undo.callback(shutil.rmtree, marker, ignore_errors=True)
-            batch_files.append(opened.enter_context((marker / BATCH_FILE).open("x")))
+            batch_files.append(opened.enter_context((marker / BATCH_FILE).open("xb")))
             marker.chmod(marker.parent.stat().st_mode)  # who may write a file may leave its receipt
         framework_id = jobs.submit(cluster, marked, operation_id)
         undo.pop_all()
         for file in batch_files:
-            file.write(framework_id)
-    note(
-        f"mesos-actor: tasks write to {markers[0].parent} where their host shares that directory; the other files are "
-        f"fetched by: mesos-actor wait {framework_id}"
-    )
+            file.write(framework_id.encode() + (b"\n" + encoded if plan.items is None else b""))
+    shared = f"tasks write to {markers[0].parent} where their host shares that directory; the other"
+    note(f"mesos-actor: {'output' if fetched else shared} files are fetched by: mesos-actor wait {framework_id}")
     return framework_id
 
 
@@ -106,35 +175,40 @@ async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
 async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> bool:
     framework_id, has_ended = batch["framework_id"], batch["state"] == "removed"
     plan = _plan_of(batch)
-    files, unknown = _files_of(plan, framework_id, await _tasks_of(client, batch))
+    if (items := _items_of(plan, framework_id)) is None:
+        if has_ended:
+            note(f"mesos-actor: the files of {framework_id} are fetched only once, by `wait` where it was submitted")
+        return output_dir is None
+    parts, unknown = _parts_of(plan, items, batch, await _tasks_of(client, batch))
     problems: list[str] = []
     if unknown and batch.get("outcome") == "finished":
         problems.append(f"the cluster remembers no task of {unknown} instances; were they cancelled?")
     silent: set[str] = set()
     complete: list[Path] = []
     for directory in plan.directories():
-        own = [(task, file) for task, file in files if Path(file.directory) == directory]
+        own = [part for part in parts if Path(part.directory) == directory]
         marker, target = directory / plan.marker, directory
         receipts = _receipts(marker, framework_id)
         if output_dir is not None:
             target = output_dir / directory.relative_to(os.path.commonpath(plan.directories()))
         elif receipts is None:
-            if has_ended and not all(os.path.lexists(directory / file.name) for _, file in own):
+            if has_ended and not all(os.path.lexists(directory / part.name) for part in own):
                 advice = f"run `wait` where it was submitted, or: mesos-actor wait --output-dir DIR {framework_id}"
                 note(f"mesos-actor: output files for {directory} are not fetched here; {advice}")
             continue
         else:
             complete.append(marker)
-        for task, file in {file.name: (task, file) for task, file in own if _has_output(task, file, receipts)}.values():
-            path = target / file.name
-            if os.path.lexists(path) if output_dir else file.receipt in (receipts or ()):
+        for *earlier, last in _by_file(own, receipts or set()):
+            path = target / last.name
+            if os.path.lexists(path) if output_dir else last.receipt in (receipts or ()):
                 continue
             try:
-                if output_dir or not _is_newer(path, task, marker):
-                    await _fetch_file(client, task, file, path, output_dir or directory, silent)
+                if output_dir or path.is_dir() or not _is_newer(path, last.task, marker):
+                    written = set() if output_dir else receipts or set()
+                    await _fetch_attempts(client, [*earlier, last], written, path, output_dir or directory, silent)
                 with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
                     if output_dir is None:
-                        (marker / file.receipt).touch()
+                        (marker / last.receipt).touch()
             except MesosActorError as error:
                 problems.append(f"{path}: {error}")
     if has_ended and problems:
@@ -151,7 +225,7 @@ def _plan_of(batch: Row) -> Plan:
     """Raises InvalidInput for a label that `submit` has not written."""
     with contextlib.suppress(msgspec.DecodeError):
         plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=Plan)
-        patterns = [one for *both, _ in plan.groups.values() for one in both if one]
+        patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
         if all(one.startswith("/") and not pattern_error(one, 1) for one in patterns) and "\0" not in plan.marker:
             return plan
     raise InvalidInput(f"{batch['framework_id']}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs")
@@ -164,24 +238,51 @@ async def _tasks_of(client: Client, batch: Row) -> list[Row]:
     return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
 
 
-def _files_of(plan: Plan, framework_id: str, tasks: list[Row]) -> tuple[list[tuple[Row, OutputFile]], int]:
-    """Return the files of these tasks, later attempts last, and the number of expected instances without a task."""
-    found: list[tuple[int, Row, OutputFile]] = []
+def _items_of(plan: Plan, framework_id: str) -> Items | None:
+    for marker in (directory / plan.marker for directory in plan.directories()):
+        if plan.items is None and _receipts(marker, framework_id) is not None:
+            with contextlib.suppress(OSError, msgspec.DecodeError):  # another `wait` removes it, or `submit` writes it
+                return msgspec.json.decode((marker / BATCH_FILE).read_bytes().partition(b"\n")[2], type=Items)
+    return plan.items
+
+
+def _parts_of(plan: Plan, items: Items, batch: Row, tasks: list[Row]) -> tuple[list[Part], int]:
+    """Return the parts of these tasks, later attempts last, and the number of expected instances without a task. Until
+    the batch ends, `tasks` lacks unfinished attempts, so the streams of the attempts after them are left out."""
+    found: list[tuple[int, Part]] = []
     seen: dict[str, set[str]] = {group: set() for group in plan.groups}
     for task in tasks:
         for group, *numbers in (task["task_id"].rsplit(".", count) for count in (1, 2)):  # GROUP.INDEX[.ATTEMPT]
             if group in plan.groups and numbers and all(map(str.isdecimal, numbers)):
                 seen[group].add(numbers[0])
-                values = {"index": numbers[0], "framework": framework_id, "task": task["task_id"], "group": group}
-                files = output_files(*plan.groups[group][:2], plan.marker, values)
-                found += ((int([*numbers, "0"][1]), task, file) for file in files)
+                index, attempt = int(numbers[0]), int([*numbers, "0"][1])
+                item = next(iter(items.get(group, ())[index : index + 1]), None)
+                parts = _task_parts(plan, task, name_values(group, index, batch["framework_id"], task["task_id"], item))
+                found += (
+                    (attempt, part) for part in parts if part.source or not attempt or batch["state"] == "removed"
+                )
                 break
     unknown = sum(max(0, plan.groups[group][2] - len(indexes)) for group, indexes in seen.items())
-    return [(task, file) for _, task, file in sorted(found, key=lambda one: one[0])], unknown
+    return [part for _, part in sorted(found, key=lambda one: one[0])], unknown
 
 
-def _has_output(task: Row, file: OutputFile, receipts: set[str] | None) -> bool:
-    return file.receipt in (receipts or ()) or may_have_written(task["state"], task["reason"])
+def _task_parts(plan: Plan, task: Row, values: Mapping[str, str]) -> Iterator[Part]:
+    group = values["group"]
+    is_retried = task["state"] == "FAILED" and group in plan.retrying
+    for file in output_files(*plan.groups[group][:2], plan.marker, values):
+        yield Part(task, file.directory, file.name, file.receipt, file.streams, is_replaced=is_retried)
+    if task["state"] == "FINISHED":
+        yield from declared_parts(task, plan.fetched.get(group, []), values)
+
+
+def _by_file(parts: list[Part], receipts: set[str]) -> list[list[Part]]:
+    """Return the parts that each file consists of."""
+    files: dict[str, list[Part]] = {}
+    for part in parts:
+        if part.receipt in receipts or may_have_written(part.task["state"], part.task["reason"]):
+            earlier = files.get(part.name, [])
+            files[part.name] = [part] if earlier and earlier[-1].is_replaced else [*earlier, part]
+    return list(files.values())
 
 
 def _receipts(marker: Path, framework_id: str) -> set[str] | None:
@@ -189,7 +290,7 @@ def _receipts(marker: Path, framework_id: str) -> set[str] | None:
     try:
         names = {path.name for path in marker.iterdir()}
         is_own = all(path.lstat().st_uid == os.geteuid() for path in (marker, marker / BATCH_FILE))
-        return names if is_own and (marker / BATCH_FILE).read_bytes() == framework_id.encode() else None
+        return names if is_own and (marker / BATCH_FILE).read_bytes().split(b"\n")[0] == framework_id.encode() else None
     except OSError:
         return None
 
@@ -207,18 +308,62 @@ def _is_newer(path: Path, task: Row, marker: Path) -> bool:
     return written_s > max(_ended_s(task) + 0.001, submitted_s)
 
 
-async def _fetch_file(client: Client, task: Row, file: OutputFile, path: Path, within: Path, silent: set[str]) -> None:
-    """Copy a task's streams to `path`, which must be below `within`. `silent` collects the agents that do not answer,
-    so that each is waited for once. Raises MesosActorError."""
-    if task["agent_id"] in silent:
-        raise Unavailable(f"the agent on {task['hostname']} does not answer")
+async def _fetch_attempts(
+    client: Client, parts: list[Part], written: set[str], path: Path, within: Path, silent: set[str]
+) -> None:
+    """Join `parts` in `path`, which holds those already whose receipts are in `written`. Raises MesosActorError if the
+    last one is missing."""
+    if len(parts) > 1:
+        _make_parent(path, within)
+        with _writing(), TemporaryDirectory(prefix=".", dir=path.parent) as folder:
+            joined = Path(folder, "joined")
+            if path.is_file() and not path.is_symlink():
+                joined.touch(path.stat().st_mode & 0o777)
+                if any(part.receipt in written for part in parts):
+                    shutil.copyfile(path, joined)
+            for part in (part for part in parts if part.receipt not in written):
+                piece = Path(folder, "piece")
+                piece.write_bytes(b"")
+                try:
+                    await _fetch_file(client, part, piece, within, silent)
+                except MesosActorError as error:
+                    if part is parts[-1]:
+                        raise
+                    note(f"mesos-actor: {path} lacks output of the earlier attempt {part.task['task_id']}: {error}")
+                with piece.open("rb") as source, joined.open("ab") as target:
+                    shutil.copyfileobj(source, target)
+            os.utime(joined.replace(path), (_ended_s(parts[-1].task),) * 2)
+    else:
+        await _fetch_file(client, parts[0], path, within, silent)
+
+
+def _make_parent(path: Path, within: Path) -> None:
     with _writing():
-        if not Path(os.path.realpath(path.parent)).is_relative_to(os.path.realpath(within)):
+        if (
+            "\0" in str(path)
+            or path.name == ".."
+            or not Path(os.path.realpath(path.parent)).is_relative_to(os.path.realpath(within))
+        ):
             raise MesosActorError(f"it is not below {within}; remove the link, or see: mesos-actor logs")
         path.parent.mkdir(parents=True, exist_ok=True)
+
+
+async def _fetch_file(client: Client, part: Part, path: Path, within: Path, silent: set[str]) -> None:
+    """Copy a part to `path`, which must be below `within`. `silent` collects the agents that do not answer, so that
+    each is waited for once. Raises MesosActorError."""
+    task, lost_bytes = part.task, 0
+    if task["agent_id"] in silent:
+        raise Unavailable(f"the agent on {task['hostname']} does not answer")
+    _make_parent(path, within)
+    with _writing():
+        if path.is_symlink():
+            raise MesosActorError("it is a link; remove that")
         mode = path.stat().st_mode if path.is_file() else 0o666
         try:
-            lost_bytes = await copy_files(SandboxClient(client, task), file.streams, path, mode)
+            if part.source:
+                await copy_out(SandboxClient(client, task), part.source, str(path), is_exact=True)
+            else:
+                lost_bytes = await copy_files(SandboxClient(client, task), part.streams, path, mode)
         except Unavailable:
             silent.add(task["agent_id"])
             raise

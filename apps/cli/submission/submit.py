@@ -9,6 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
+from ....features.jobs.batch.scheduler import Batch
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
@@ -19,6 +20,7 @@ from ....protocol.ids import FrameworkId, id_error, id_number
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
 from ....runtime.connection import Connection
+from ..exit_status import Exit
 from ..names import job_id
 from ..options import AFTER_DASHES, SLOWEST_CLUSTER
 from ..output import note
@@ -107,6 +109,13 @@ def unfinished(
 def _changed(group: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     files = {file["name"]: file for file in (*group.get("files", ()), *changes.get("files", ()))}
     uris = dict.fromkeys((*group.get("uris", ()), *changes.get("uris", ())))
+    own = dict(group.get("item_files", {}))
+    for name in [file["name"] for file in changes.get("files", ())]:
+        if len(paths := [path for path, file in own.items() if file["name"] == name]) > 1:
+            raise InvalidInput(f"--uri: several items have a file {name!r}; submit the batch anew, with --indexes")
+        if paths:
+            own[paths[0]] = files.pop(name)
+    changes = changes | {"item_files": own} if own else changes
     return {**group, **changes, "files": list(files.values()), "uris": list(uris)}
 
 
@@ -159,6 +168,12 @@ def submit(
             "memory, with --uri part.sh a mended file.",
         ),
     ] = "",
+    dry_run: Annotated[
+        bool,
+        typer.Option(
+            "--dry-run", help="Submit nothing: check it, show its commands, and exit with 1 if no host could run one."
+        ),
+    ] = False,
     given: Given,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
@@ -210,6 +225,9 @@ def submit(
     except InvalidInput as error:
         raise (without_spec_location(error, data, "submit") if by_options else error) from None
     _check_others(cluster, spec)
+    if dry_run:
+        Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
+        raise SystemExit(Exit.DONE if advice.preview(cluster, spec, bool(by_options)) else Exit.FAILED)
     advice.warn(cluster, spec.name, spec.role, spec.task, bool(by_options))
     submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
     # The cluster creates only one job for an operation id, so a batch gets only one successor.

@@ -319,7 +319,7 @@ class BatchOrder:
         """Mark the unlaunched instances ready; with `same-index`, only those that wait for no other instance."""
         group.opened, name = True, group.spec.name
         group.ready.extend(group.retries)
-        waiting = (index for index in range(group.spec.instances) if (name, index) not in self.instances)
+        waiting = (index for index in group.spec.all_indexes() if (name, index) not in self.instances)
         if not group.same_index:
             group.ready.extend(waiting)
             return
@@ -329,7 +329,7 @@ class BatchOrder:
     def _close(self, group: Group, result: str) -> None:
         """End the group. Dependencies on its instances that never ran can no longer be met."""
         group.result = result
-        for index in range(group.spec.instances) if group.remaining and self._by_index else ():
+        for index in group.spec.all_indexes() if group.remaining and self._by_index else ():
             record = self.instances.get((group.spec.name, index))
             if record is None or record.state not in OVER:
                 self._notify_same_index(group.spec.name, index)
@@ -394,7 +394,7 @@ class BatchOrder:
             anew = any(one.name in again and one.condition != SAME_INDEX for one in group.dependencies)
             indexes = {
                 index
-                for index in range(group.spec.instances)
+                for index in group.spec.all_indexes()
                 if anew
                 or index in others
                 or (group.result != SKIPPED and self._fate((name, index)) not in ("done", "cancelled"))

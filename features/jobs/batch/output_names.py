@@ -2,6 +2,7 @@
 
 The placeholders follow Slurm: %a is the instance's index, %4a the index zero-padded to four digits, %A and %j the
 framework id, %x the group name. In addition, %t is the task id, which differs for each attempt. %% is a percent sign.
+With `each`, GNU parallel's placeholders work too.
 """
 
 from __future__ import annotations
@@ -11,17 +12,17 @@ from collections.abc import Mapping
 from typing import Literal
 
 from ....protocol.messages.values import OutputFile
+from ..specs.placeholders import PLACEHOLDER, values_of
 
 LETTERS = {"a": "index", "A": "framework", "j": "framework", "t": "task", "x": "group"}
 OF_EACH = frozenset("at")
 """The placeholders that differ for each instance."""
-OF_EACH_GROUP = frozenset("xt")
-"""The placeholders that differ for each group."""
 DISCARD = "/dev/null"
 """The only file that tasks may share."""
 
 _PART = re.compile(r"%(\d{0,2})(.?)", re.DOTALL)
 """A width, and a letter."""
+_ANY_PART = re.compile(f"{_PART.pattern}|{PLACEHOLDER.pattern}", re.DOTALL)
 
 
 def pattern_error(pattern: str, instances: int) -> str | None:
@@ -31,40 +32,57 @@ def pattern_error(pattern: str, instances: int) -> str | None:
         if (letter != "%" and letter not in LETTERS) or (width and letter != "a"):
             known = ", ".join(f"%{known}" for known in LETTERS)
             return f"{pattern!r}: there is no '%{width}{letter}'; write {known}, %4a, or %% for a percent sign"
-    if pattern.endswith("/") or "\0" in pattern:
+    if not pattern or pattern.endswith("/") or "\0" in pattern:
         return f"{pattern!r} names no file"
     if ".." in split_pattern(pattern)[1].split("/"):
         return f"{pattern!r} has '..' after a placeholder; write the path without it"
-    if instances > 1 and is_shared(pattern, OF_EACH):
+    if instances > 1 and OF_EACH.isdisjoint(letter for _, letter in parts) and not PLACEHOLDER.search(pattern):
         return f"{pattern!r}: {instances} instances would write to one file; put %a, their index, into its name"
     return None
 
 
-def is_shared(pattern: str, differing: frozenset[str]) -> bool:
-    """Whether tasks that differ only in the placeholders `differing` would overwrite each other's output."""
-    return pattern != DISCARD and differing.isdisjoint(letter for _, letter in _PART.findall(pattern))
+def name_values(group: str, index: int, framework_id: str, task_id: str, item: str | None) -> dict[str, str]:
+    """Return the `values` of one task for `file_name`."""
+    values = {"index": str(index), "framework": framework_id, "task": task_id, "group": group}
+    return values if item is None else values | values_of(item, index)
 
 
 def file_name(pattern: str, values: Mapping[str, str]) -> str:
-    """The file name for one task. `values` maps each of LETTERS to its value."""
-    return _PART.sub(lambda part: "%" if part[2] == "%" else values[LETTERS[part[2]]].zfill(int(part[1] or 0)), pattern)
+    """The file name for one task. An absolute item that lies in the pattern's directory does not repeat that."""
+
+    def value(part: re.Match[str]) -> str:
+        if part[2] is None:
+            return values.get(part[0], part[0])
+        return "%" if part[2] == "%" else values[LETTERS[part[2]]].zfill(int(part[1] or 0))
+
+    name, directory = _ANY_PART.sub(value, pattern), split_pattern(pattern)[0]
+    return name.removeprefix(f"{directory}/") if name.startswith(f"{directory}/{directory}/") else name
 
 
 def split_pattern(pattern: str) -> tuple[str, str]:
     """Return the deepest directory that all files of an absolute pattern are in, and the pattern below it."""
-    first = next((part.start() for part in _PART.finditer(pattern) if part[2] != "%"), len(pattern))
+    first = next((part.start() for part in _ANY_PART.finditer(pattern) if part[2] != "%"), len(pattern))
     directory = pattern[:first].rpartition("/")[0]
     return directory.replace("%%", "%") or "/", pattern[len(directory) :].lstrip("/")
 
 
-def output_files(stdout: str, stderr: str, marker: str, values: Mapping[str, str]) -> tuple[OutputFile, ...]:
-    """Return the files of one task for a group's two patterns. `values` are as for `file_name`."""
+def locate(pattern: str, values: Mapping[str, str]) -> tuple[str, str]:
+    """Return the directory of an absolute pattern, and the path of one task's file below it."""
+    directory = split_pattern(pattern)[0]
+    parts = file_name(pattern, values).removeprefix(directory).split("/")
+    return directory, "/".join(part for part in parts if part not in ("", "."))
+
+
+def output_files(
+    stdout: str, stderr: str, marker: str, values: Mapping[str, str], failures: int = 0
+) -> tuple[OutputFile, ...]:
+    """Return the files of one task for a group's two patterns. `values` are as for `file_name`. Attempts of an instance
+    continue each other's files while its number of `failures` stays the same."""
     streams: dict[str, list[Literal["stdout", "stderr"]]] = {stdout: ["stdout"]}
     streams.setdefault(stderr, []).append("stderr")
     files = []
     for pattern, some in streams.items():
         if pattern not in ("", DISCARD):
-            directory, below = split_pattern(pattern)
-            name = "/".join(part for part in file_name(below, values).split("/") if part not in ("", "."))
-            files.append(OutputFile(tuple(some), directory, name, marker, f"{values['task']}.{some[0]}"))
+            receipt, series = f"{values['task']}.{some[0]}", f"{values['group']}.{values['index']}.{some[0]}-{failures}"
+            files.append(OutputFile(tuple(some), *locate(pattern, values), marker, receipt, series))
     return tuple(files)

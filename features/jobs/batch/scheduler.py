@@ -238,8 +238,8 @@ def instance_to_cancel(
     if running and task_id in running:
         return running[TaskId(task_id)]
     for group in groups:
-        found = re.fullmatch(rf"{re.escape(group.name)}\.(\d{{1,9}})(\.\d+)?", task_id)
-        if found and int(found[1]) < group.instances:
+        found = re.fullmatch(rf"{re.escape(group.name)}\.(\d{{1,18}})(\.\d+)?", task_id)
+        if found and int(found[1]) in group.all_indexes():
             return group.name, int(found[1])
     raise InvalidInput(f"the batch has no task {task_id!r}; its tasks are called GROUP.INDEX")
 

@@ -92,7 +92,7 @@ class BatchState(BatchOrder):
     def _leave_out(self) -> None:
         """Mark the instances that the spec does not select as done."""
         for name, group in self.groups.items():
-            for index in set(range(group.spec.instances)).difference(group.spec.chosen()):
+            for index in set(group.spec.all_indexes()).difference(group.spec.chosen()):
                 self.instances[name, index] = Kept("done", 0, 0)
                 self.count(group, self.instances[name, index])
 
@@ -211,8 +211,8 @@ class BatchState(BatchOrder):
         task = group.task(task_id, f"{self.spec.name}/{spec.name}{spec.which(index)}", resources, index, queued)
         if not self.spec.output_marker or task.command is None:
             return task
-        values = {"index": str(index), "framework": self.framework_id, "task": task_id, "group": spec.name}
-        files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values)
+        values = spec.name_values(index, self.framework_id, task_id)
+        files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, record.failures)
         return msgspec.structs.replace(task, command=msgspec.structs.replace(task.command, output_files=files))
 
     @staticmethod

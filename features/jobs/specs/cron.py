@@ -84,7 +84,9 @@ def cron_spec(data: Any) -> CronSpec:
     check_text(spec.schedule, "schedule")
     check_text(spec.time_zone, "time_zone")
     for number, group in enumerate(batch.task):
-        for key in (key for key in ("stdout", "stderr") if getattr(group, key) not in ("", DISCARD)):
+        for key in (
+            key for key in ("stdout", "stderr", "output_files") if getattr(group, key) not in ("", (), DISCARD)
+        ):
             raise InvalidInput(f"task[{number}].{key}: a cron job saves no files; read output with: mesos-actor logs")
     if spec.overlap not in OVERLAP_POLICIES:
         raise InvalidInput(f"overlap: {shown(spec.overlap)} is not one of {', '.join(OVERLAP_POLICIES)}")

@@ -35,6 +35,7 @@ def _written(value: Any) -> Any:
         value = {field.encode_name: one for field, one in given if not _is_default(one, field)}
     if isinstance(value, dict):
         written = {key: _written(one) for key, one in value.items() if one is not None}
+        written.pop("item_files", None)
         if isinstance(files := value.get("files"), list | tuple):
             written["files"] = [{"name": file["name"]} for file in msgspec.to_builtins(files[:MAX_ITEMS])]
         return written

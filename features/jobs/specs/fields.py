@@ -5,6 +5,7 @@ from __future__ import annotations
 import difflib
 import re
 from collections.abc import Iterable
+from functools import lru_cache
 from typing import Annotated
 
 import msgspec
@@ -15,19 +16,24 @@ from ....protocol.resources.ranges import canonical
 from ....protocol.resources.text import shown
 
 
-def parse_indexes(items: Iterable[int | str], instances: int, field: str) -> frozenset[int]:
-    """Parse `items`, which are numbers or inclusive ranges. Raises InvalidInput for anything else, and for an index
-    that is out of range for `instances`."""
-    found: set[int] = set()
+@lru_cache(maxsize=16)
+def parse_indexes(items: tuple[int | str, ...], field: str) -> tuple[int, ...]:
+    """Return the sorted numbers of `items`, which are numbers or inclusive ranges with an optional step. Raises
+    InvalidInput for anything else, an empty range, or too many numbers."""
+    found: list[int] = []
     for item in items:
-        match = re.fullmatch(r"([0-9]{1,9})(?:-([0-9]{1,9}))?", str(item).strip())
+        match = re.fullmatch(r"([0-9]{1,18})(?:-([0-9]{1,18})(?::([0-9]{1,18}))?)?", str(item).strip())
         if match is None:
-            raise InvalidInput(f"{field}: cannot read {shown(str(item))}; write numbers and ranges such as 3 and 20-29")
-        first, last = int(match[1]), int(match[2] or match[1])
-        if not first <= last < instances:
-            raise InvalidInput(f"{field}: {item} is not within 0-{instances - 1}, the indexes of {instances} instances")
-        found.update(range(first, last + 1))
-    return frozenset(found)
+            advice = "write numbers and ranges such as 3, 20-29 and 0-100:5"
+            limit = ", and set max_running in place of %" if "%" in str(item) else ""
+            raise InvalidInput(f"{field}: cannot read {shown(str(item))}; {advice}{limit}")
+        first, last, step = int(match[1]), int(match[2] or match[1]), int(match[3] or 1)
+        if first > last or not step:
+            raise InvalidInput(f"{field}: {item} is an empty range; put the lower number first, and step by 1 or more")
+        found += range(first, last + 1, step)[: MAX_INSTANCES + 1]
+        if len(found) > MAX_INSTANCES:
+            raise InvalidInput(f"{field}: has more than {MAX_INSTANCES} numbers; split it")
+    return tuple(sorted(set(found)))
 
 
 def index_texts(indexes: Iterable[int]) -> list[str]:

@@ -6,7 +6,8 @@ names the field, the value and the fix. Specs are plain data; a scheduler stores
 
 from __future__ import annotations
 
-from collections.abc import Collection
+import re
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, Literal
 
 import msgspec
@@ -16,15 +17,17 @@ from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_error
 from ....protocol.messages.bounds import MAX_GANG_TASKS
-from ....protocol.messages.values import Command, VolumeMount
+from ....protocol.messages.clients import Needs
+from ....protocol.messages.values import Command, Uri, VolumeMount
 from ....protocol.priorities import priority_error
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.text import shown
 from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from ....protocol.validation.mounts import mounts_error
 from ....protocol.validation.rules import command_error
+from ....protocol.validation.uris import uri_error
 from ....protocol.variables import ESCAPE
-from ..batch.output_names import DISCARD, OF_EACH_GROUP, is_shared, pattern_error
+from ..batch.output_names import DISCARD, file_name, name_values, pattern_error
 from .conversion import convert
 from .dependencies import SAME_INDEX, Dependency, parse_dependency
 from .fields import (
@@ -38,12 +41,12 @@ from .fields import (
     nearest,
     parse_indexes,
 )
+from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, fill_uri, shell_line, values_of
 from .sidecars import GroupShape
 from .tables import VolumeTable
+from .task_shape import CarriedFile
 from .templates import RESTART
 
-ITEM = "MESOS_ACTOR_ITEM"
-"""The environment variable that holds an instance's item of `each`."""
 SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
 MAX_GROUPS = 1_000
@@ -57,9 +60,13 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """The name of this group of tasks, for `after`. The ids of its tasks begin with it."""
     instances: int = 1
     """How many tasks to run. Each finds its number, from 0, in `MESOS_ACTOR_INDEX`."""
+    array: str = ""
+    """The instances' numbers, in place of `instances`: numbers and ranges with optional steps, joined by commas."""
     each: tuple[str, ...] = ()
-    """Run one instance per item. The item is in `MESOS_ACTOR_ITEM`, and replaces `{}` in `command` or is appended to
-    it."""
+    """Run one instance per item. The item is in `MESOS_ACTOR_ITEM`, and replaces `{}` and the other
+    [placeholders](../work/batches.md#placeholders). It is appended to a `command` that has none."""
+    item_files: dict[str, CarriedFile] = {}
+    """The contents of the relative `uris` that have placeholders, by path, as read on the submitting host."""
     indexes: tuple[int | str, ...] | None = None
     """Run only these instances. The others count as done."""
     after: tuple[str, ...] = ()
@@ -78,7 +85,10 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """The file for standard output, as the submitting host sees it. `%a` is the index, `%4a` the same with four digits,
     `%x` the group, `%j` the job's id, `%t` the task's. By default output stays on the task's host. Not in cron jobs."""
     stderr: str = ""
-    """Like `stdout`, for standard error."""
+    """Like `stdout`, for standard error. The same name gives one file with both streams."""
+    output_files: tuple[str, ...] = ()
+    """Files or directories that each task leaves in its sandbox, and that `wait` fetches: `PATH`, or `PATH=TARGET` for
+    another name on the submitting host. Both are patterns like `stdout`."""
     revocable: bool | Literal["cpus"] = False
     """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when they need them.
     `"cpus"`: its mem is regular."""
@@ -93,16 +103,15 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         GroupShape.check(self, where)
         check_name(self.name, where)
         check_range(self.instances, 1, MAX_INSTANCES, f"{where}.instances")
+        if self.array and (self.each or self.gang or self.instances != len(self.all_indexes(where))):
+            raise InvalidInput(f"{where}.array: says which instances there are; leave out instances, each and gang")
         self.chosen(where)
         self._check_each(where)
         check_range(self.retries, 0, 1_000, f"{where}.retries")
         for field in ("max_running", "max_failures"):
             check_range(getattr(self, field), 0, MAX_INSTANCES, f"{where}.{field}")
         duration_ms(self.time_limit, f"{where}.time_limit")
-        for field in ("stdout", "stderr"):
-            check_text(pattern := getattr(self, field), f"{where}.{field}")
-            if pattern and (problem := pattern_error(pattern, self.instances)):
-                raise InvalidInput(f"{where}.{field}: {problem}")
+        self._check_outputs(where)
         if self.revocable and self.members():
             raise InvalidInput(f"{where}.revocable: a task with sidecars cannot be revocable; leave out one of them")
         if any(one.on_change == RESTART for shape in (self, *self.sidecar) for one in shape.template):
@@ -135,30 +144,128 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             )
         for item in self.each:
             check_text(item, f"{where}.each")
-        longest = max(range(len(self.each)), key=lambda index: len(self.each[index]), default=None)
-        if longest is not None and (problem := command_error(self.with_item(self.to_command(), longest), "a task")):
+        if not self.each:
+            return
+        try:
+            computed = shell_line(self.shell)[1]
+        except InvalidInput as error:
+            raise InvalidInput(f"{where}.shell: {error}") from None
+        for index, item in enumerate(self.each if computed or self.uris != self.common_uris() else ()):
+            values = values_of(item, index)
+            if not all(re.fullmatch(r"-?[0-9]+", values[name]) for name in computed):
+                raise InvalidInput(f"{where}.shell: $(( )) needs whole numbers; leave out the item {shown(item)}")
+            if problem := next(filter(None, map(uri_error, self._item_uris(values))), None):
+                raise InvalidInput(f"{where}.uris: for the item {shown(item)}, {problem}")
+        longest = max(range(len(self.each)), key=lambda index: len(self.each[index]))
+        if problem := command_error(self.with_item(self.to_command(), longest), "a task"):
             raise InvalidInput(f"{where}.each: {problem}")
+
+    def _check_outputs(self, where: str) -> None:
+        sources = [("output_files", source, 1) for source, _ in self.fetched_files()]
+        for field, pattern, writers in (*sources, *((*one, self.instances) for one in self.output_patterns())):
+            check_text(pattern, f"{where}.{field}")
+            if self.each:
+                check_supported(pattern, f"{where}.{field}")
+            elif found := PLACEHOLDER.search(pattern):
+                raise InvalidInput(f"{where}.{field}: {found[0]} needs the items of `each`; write %a for the index")
+            if problem := pattern_error(pattern, writers):
+                example = ", as in: model.pt=out/%a.pt" if field == "output_files" and "%a" in problem else ""
+                raise InvalidInput(f"{where}.{field}: {problem}{example}")
+
+    def check_placeholders(self, where: str) -> None:
+        """Raise InvalidInput for a placeholder that would stay as it is."""
+        replaced = {"command": self.command, "shell": (self.shell,), "uris": self.uris, "cwd": (self.cwd,)}
+        for field, texts in replaced.items():
+            for text in texts:
+                check_supported(text, f"{where}.{field}")
+        kept = {"container": [self.container.image, *self.container.volumes] if self.container else []}
+        for field in ("init", "sidecar", "health_check", "readiness_check"):
+            tables = value if isinstance(value := getattr(self, field), tuple) else (value,)
+            kept[field] = [text for one in tables if one for text in (one.shell, *one.command)]
+        for field, words in kept.items():
+            if found := PLACEHOLDER.search(" ".join(words)):
+                raise InvalidInput(f"{where}.{field}: {found[0]} is not replaced there; let a command read ${ITEM}")
+
+    def needs(self, role: str) -> Needs:
+        return msgspec.structs.replace(GroupShape.needs(self, role), together=len(self.chosen()) if self.gang else 1)
+
+    def common_uris(self) -> tuple[str, ...]:
+        return tuple(text for text in self.uris if not (self.each and PLACEHOLDER.search(text)))
+
+    def _item_uris(self, values: Mapping[str, str]) -> Iterator[Uri]:
+        for text in filter(PLACEHOLDER.search, self.uris):
+            carried = self.item_files.get(fill(text, values))
+            yield carried.to_uri() if carried else fill_uri(text, values)
 
     def with_item(self, command: Command, index: int) -> Command:
         """The command of the instance of this index."""
         if not self.each:
             return command
-        item, argv = self.each[index], command.argv
-        item = item.replace("{{", ESCAPE) if command.expands else item
-        if self.command:  # never in a shell line, where the item could be split into several words
-            has_place = any("{}" in word for word in argv)
-            argv = tuple(word.replace("{}", item) for word in argv) if has_place else (*argv, item)
-        return msgspec.structs.replace(command, argv=argv, env={**command.env, ITEM: item})
+        plain, argv = values_of(self.each[index], index), command.argv
+        values = {name: value.replace("{{", ESCAPE) for name, value in plain.items()} if command.expands else plain
+        if self.shell:
+            argv = (shell_line(self.shell)[0],)
+        elif any(map(PLACEHOLDER.search, argv)):
+            argv = tuple(fill(word, values) for word in argv)
+        elif argv:
+            argv = (*argv, values["{}"])
+        env = command.env | {name: fill(text, values) for name, text in self.env.items() if PLACEHOLDER.search(text)}
+        env |= {VARIABLES[name]: values[name] for name in ("{}", *PLACEHOLDER.findall(self.shell))}
+        uris = (*command.uris, *self._item_uris(plain))
+        return msgspec.structs.replace(command, argv=argv, env=env, uris=uris, cwd=fill(command.cwd, plain))
+
+    def fetched_files(self) -> list[tuple[str, str]]:
+        """For each of `output_files`, the patterns of its path in the sandbox and on the submitting host."""
+        pairs, cwd = (text.partition("=") for text in self.output_files), self.cwd and f"{self.cwd.replace('%', '%%')}/"
+        return [
+            ((path if path.startswith("/") else cwd + path).rstrip("/"), (target or path).rstrip("/"))
+            for path, _, target in pairs
+        ]
+
+    def output_patterns(self) -> list[tuple[str, str]]:
+        """The key and the pattern of each file that an instance leaves on the submitting host."""
+        streams = [("stdout", self.stdout), ("stderr", self.stderr)][: 1 if self.stdout == self.stderr else 2]
+        patterns = (*streams, *(("output_files", target) for _, target in self.fetched_files()))
+        return [one for one in patterns if one[1] not in ("", DISCARD)]
+
+    def name_values(self, index: int, framework_id: str, task_id: str) -> dict[str, str]:
+        """Return what the patterns of output files stand for in one task."""
+        return name_values(self.name, index, framework_id, task_id, self.each[index] if self.each else None)
+
+    def output_paths(self, where: str) -> Iterator[tuple[str, int, str]]:
+        """Yield the key, the index and the path of each output file, with `%j` left in it. Raises InvalidInput."""
+        patterns, fetched = self.output_patterns(), self.fetched_files()
+        for index in sorted(self.chosen()) if patterns else ():
+            values = self.name_values(index, "%j", f"{self.name}.{index}")
+            for path in (file_name(source, values) for source, _ in fetched):
+                if path.startswith("/") or ".." in path.split("/"):
+                    raise InvalidInput(
+                        f"{where}.output_files: {path!r} is outside the sandbox; use a relative path and cwd, or leave "
+                        "it out if the hosts share that directory"
+                    )
+            for field, pattern in patterns:
+                parts = (path := file_name(pattern, values)).split("/")
+                if parts.count("..") > pattern.split("/").count("..") or parts[-1] in ("", "."):
+                    raise InvalidInput(f"{where}.{field}: {path!r} is no file below its directory; use {{/}} or {{#}}")
+                yield field, index, re.sub(r"/(\.?/)+", "/", path)
 
     def which(self, index: int) -> str:
         """` ('ITEM')`, truncated, to identify an instance in messages; empty without `each`."""
         return f" ({shown(self.each[index])})" if self.each else ""
 
+    def all_indexes(self, where: str = "task") -> Sequence[int]:
+        """The indexes of its instances, ascending. Raises InvalidInput."""
+        return parse_indexes(tuple(self.array.split(",")), f"{where}.array") if self.array else range(self.instances)
+
     def chosen(self, where: str = "task") -> Collection[int]:
         """The indexes that are to run. Raises InvalidInput."""
         if self.indexes is None:
-            return range(self.instances)
-        return parse_indexes(self.indexes, self.instances, f"{where}.indexes")
+            return self.all_indexes(where)
+        chosen = frozenset(parse_indexes(self.indexes, f"{where}.indexes"))
+        if others := chosen.difference(self.all_indexes(where)):
+            known = f"{self.array or f'0-{self.instances - 1}'}, the indexes of {self.instances} instances"
+            raise InvalidInput(f"{where}.indexes: {min(others)} is not within {known}")
+        return chosen
 
 
 class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -207,30 +314,36 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
                         f"{where}.after: {other} has {sizes[other]} instances and {group.name} {group.instances}; "
                         f"with {SAME_INDEX} give both the same number"
                     )
+                if condition == SAME_INDEX and [*self.task[names.index(other)].all_indexes()] != [*group.all_indexes()]:
+                    raise InvalidInput(f"{where}.after: with {SAME_INDEX}, give it the same `array` as {other}")
         if (instances := sum(sizes.values())) > MAX_INSTANCES:
             raise InvalidInput(f"task: a batch has at most {MAX_INSTANCES} instances, this one {instances}; split it")
         self.order()
 
     def check_names(self) -> None:
-        """Raise InvalidInput for a group name that would need quotes in a shell, doubtful ports, or an output file that
-        two groups share. Only for new batches: a running batch keeps its names."""
-        writers: dict[str, str] = {}
+        """Raise InvalidInput for a group name that would need quotes in a shell, doubtful ports or placeholders, or
+        an output file with two writers. Only for new batches: a running batch keeps its names."""
+        writers: dict[str, tuple[TaskSpec, int, str]] = {}
         for number, group in enumerate(self.task):
             check_plain(group.name, f"task[{number}]")
-            group.check_ports(f"task[{number}] ({group.name})")
-            for field, pattern in (("stdout", group.stdout), ("stderr", group.stderr)):
-                if not pattern or group.indexes is not None or not is_shared(pattern, OF_EACH_GROUP):
-                    continue  # groups with `indexes` may divide one range of files
-                if (other := writers.setdefault(pattern, group.name)) != group.name:
-                    raise InvalidInput(
-                        f"task[{number}] ({group.name}).{field}: {pattern!r} is also the file of {other}; put %x, the "
-                        "group's name, into it"
-                    )
+            group.check_ports(where := f"task[{number}] ({group.name})")
+            if group.each:
+                group.check_placeholders(where)
+            for field, index, path in group.output_paths(where):
+                if path in writers:
+                    other, its_index, key = writers[path]
+                    whose, part = f"instance {its_index}{other.which(its_index)}", "%a, the index,"
+                    if other is not group:
+                        whose, part = other.name, "%x, the group's name,"
+                    elif key != field or index == its_index:
+                        whose, part = f"{key} of {whose}", "another word"
+                    raise InvalidInput(f"{where}.{field}: {path!r} is also the file of {whose}; put {part} into it")
+                writers[path] = (group, index, field)
 
     @property
     def saves_output(self) -> bool:
         """Whether a group names an output file on the submitting host."""
-        return any({group.stdout, group.stderr} - {"", DISCARD} for group in self.task)
+        return any(group.output_patterns() for group in self.task)
 
     def others(self) -> tuple[Dependency, ...]:
         """The batches that must have ended first, by their frameworks' ids. Raises InvalidInput."""
@@ -425,8 +538,10 @@ def batch_spec(data: Any) -> BatchSpec:
     """Build and validate a batch spec from parsed TOML or JSON. Raises InvalidInput."""
     spec = convert(data, BatchSpec)
     counted = (
-        msgspec.structs.replace(group, instances=len(group.each)) if group.each and group.instances == 1 else group
-        for group in spec.task
+        msgspec.structs.replace(group, instances=len(group.each or group.all_indexes(f"task[{number}] ({group.name})")))
+        if group.instances == 1
+        else group
+        for number, group in enumerate(spec.task)
     )
     spec = msgspec.structs.replace(spec, task=tuple(counted))
     spec.check()

@@ -106,7 +106,7 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             container = replace(container, image=self.image, pull_secret=container.pull_secret * is_same_registry)
         if container is not None and (self.image or self.shell):
             container = replace(container, entrypoint=None)
-        inherited = ("secrets", "uris", "files", "user", "disk", "group_volumes", "kill_grace")
+        inherited = ("secrets", "files", "user", "disk", "group_volumes", "kill_grace")
         return _InitStep(
             name=self.name,
             command=self.command,
@@ -114,6 +114,7 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             cpus=self.cpus,
             mem=self.mem,
             time_limit=self.time_limit,
+            uris=main.common_uris(),
             env=main.env | self.env,
             secret_env={name: secret for name, secret in main.secret_env.items() if name not in self.env},
             template=tuple(replace(one, on_change=NOTHING) for one in main.template),

@@ -214,13 +214,17 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise InvalidInput(f"{where}.limits: {problem}")
         return limits
 
+    def common_uris(self) -> tuple[str, ...]:
+        """Those of `uris` that are the same for all instances."""
+        return self.uris
+
     def to_command(self) -> Command:
         argv = (self.shell,) if self.shell else self.command
         return Command(
             argv=argv,
             shell=bool(self.shell),
             env=self.env,
-            uris=(*map(parse_uri, self.uris), *(file.to_uri() for file in self.files)),
+            uris=(*map(parse_uri, self.common_uris()), *(file.to_uri() for file in self.files)),
             user=self.user,
             secrets=(*self.secrets, *sorted(set(self.secret_env.values()) - set(self.secrets))),
             secret_uses=tuple(SecretUse(secret, variable) for variable, secret in sorted(self.secret_env.items())),
@@ -296,7 +300,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             )
         for text in self.group_volumes:
             parse_group_volume(text, f"{where}.group_volumes")
-        for path in self.uris:
+        for path in self.common_uris():
             check_text(path, f"{where}.uris")
             if problem := uri_error(parse_uri(path, f"{where}.uris")):
                 raise InvalidInput(f"{where}.uris: {problem}")

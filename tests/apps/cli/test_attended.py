@@ -14,7 +14,8 @@ from mesos_actor.apps.cli.submission.attended import Foreground
 from mesos_actor.features.commands import instances
 from mesos_actor.features.commands.instances import INTERRUPT, MAX_FOLLOWED
 from mesos_actor.features.jobs.batch.order import INDEX
-from mesos_actor.features.jobs.specs.jobs import ITEM, batch_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.placeholders import ITEM
 from mesos_actor.protocol.environment import TASK_ID
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator
@@ -136,6 +137,21 @@ def test_a_file_has_the_last_attempts_output_alone(count: int, tmp_path: Path) -
     assert {path.name: path.read_text() for path in (tmp_path / "out").iterdir()} == {
         str(index): f"{index} 1" for index in range(count)
     }
+
+
+def test_an_attempt_that_follows_no_failure_continues_the_file(tmp_path: Path) -> None:
+    bench = Bench(
+        lambda one: Run(duration_us=9_000_000, stdout=b"%d" % attempt_of(one)), agents=2, stdout=f"{tmp_path}/log"
+    )
+    bench.until_running()
+    next(agent for agent in bench.sim.agents if agent.running()).crash()
+
+    assert (bench.status(), (tmp_path / "log").read_text()) == (0, "01")
+
+
+def test_progress_tells_the_time_that_is_left(capfd: Capture) -> None:
+    assert Bench(lambda _: Run(duration_us=2_000_000), array="101-170", max_running=1).status() == 0
+    assert "35 of 70 done, 0 running, about 1m1" in capfd.readouterr().err
 
 
 # -- attempts

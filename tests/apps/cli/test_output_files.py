@@ -33,6 +33,7 @@ class Cluster:
         self.tasks, self.forgotten = [task("t.0")], list[Row]()
         self.copied: list[str] = []
         self.answers, self.lost_bytes = True, 0
+        self.plan: dict[str, Any] = {"retrying": ["t"]}
         self.labels: dict[str, str] = {}
         self.frameworks: list[Row] = []
         self.marker.mkdir(parents=True)
@@ -57,7 +58,7 @@ class Cluster:
         return self.lost_bytes
 
     def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
-        plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}}
+        plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}, **self.plan}
         batch = {"framework_id": framework_id, "state": "removed", "outcome": "finished"}
         row = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
         return asyncio.run(output_files.fetch(cast(Client, self), row, to))
@@ -147,3 +148,28 @@ def test_the_batch_that_was_run_again_is_fetched_too(cluster: Cluster) -> None:
 
     assert cluster.fetch()
     assert cluster.files() == {"0": "t.0", "old-0": "t.0"}
+
+
+def test_attempts_are_joined_since_the_last_failure(cluster: Cluster) -> None:
+    cluster.tasks = [
+        task("t.0", "FAILED"),
+        task("t.0.1", "KILLED"),
+        task("t.0.2"),
+        task("t.1", "KILLED"),
+        task("t.1.1"),
+    ]
+    (cluster.marker / "t.1.stdout").touch()
+    for name in "01":
+        (cluster.directory / name).write_text("here ")
+
+    assert cluster.fetch(count=2)
+    assert cluster.files() == {"0": "t.0.1t.0.2", "1": "here t.1.1"}
+
+
+def test_items_come_from_the_label_or_the_marker_and_lead_nowhere_else(cluster: Cluster) -> None:
+    cluster.plan = {"items": {"t": ["../a.csv"]}}
+    assert not cluster.fetch("{.}") and not cluster.copied
+
+    cluster.plan = {"items": None}
+    (cluster.marker / "batch").write_text('f\n{"t": ["a.csv"]}')
+    assert cluster.fetch("{.}") and cluster.files() == {"a": "t.0"}

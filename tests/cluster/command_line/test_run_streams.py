@@ -8,6 +8,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.real_cluster import LIMIT_S, Cluster
 
 
@@ -55,3 +57,27 @@ def test_output_goes_to_files_of_ours(shared: Cluster, tmp_path: Path) -> None:
     assert (ended.returncode, ended.stdout) == (0, b""), ended
     assert ended.stderr.count(b"] to err\n") == 2
     assert {path.name: path.read_text() for path in (tmp_path / "out").iterdir()} == {"0.txt": "0\n", "1.txt": "1\n"}
+
+
+@pytest.mark.parametrize("verb", ["run", "submit"])
+def test_each_item_brings_its_file_and_its_results_come_back(verb: str, shared: Cluster, tmp_path: Path) -> None:
+    def cli(*words: str) -> str:
+        command = [sys.executable, "-m", "mesos_actor", *words]
+        return subprocess.check_output(command, cwd=tmp_path, env=shared.environment(), timeout=LIMIT_S, text=True)
+
+    for name in ("a b", "c"):
+        (tmp_path / f"{name}.in").write_text(name)
+    files = ("--uri", "{}", "--stdout", "{.}.log", "--stderr", "{.}.log", "--output-file", "copy=out/{#}")
+    line = "cat *.in > copy; echo 1; echo {} >&2; echo 3"
+    said = cli(verb, "--cpus", "0.1", *files, "--each", "--shell", "--", line, ":::", "a b.in", "c.in")
+    if verb == "submit":
+        cli("wait", said.strip())
+
+    assert [(tmp_path / name).read_text() for name in ("out/1", "out/2", "a b.log")] == ["a b", "c", "1\na b.in\n3\n"]
+
+
+def test_a_dry_run_says_whether_the_hosts_could_run_it(shared: Cluster) -> None:
+    words = ("submit", "--dry-run", "--name", "only-tried", "--instances", "400")
+
+    assert [shared.cli(*words, *more, "--", "true").status for more in ((), ("--gang",))] == [0, 1]
+    assert shared.cli("show", "only-tried").status == 1

@@ -46,3 +46,23 @@ def test_redirect(
         assert capfd.readouterr().out == f"mesos-actor: this output is in {directory / name}\n"
     else:
         assert (capfd.readouterr().out, (directory / "old").read_text()) == ("words", "an earlier attempt")
+
+
+def test_a_series_continues_its_file_and_both_streams_keep_their_order(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
+    def attempt(receipt: str, series: str, marker: str = "marker") -> str:
+        own = {descriptor: os.dup(descriptor) for descriptor in (2, 1)}
+        file = {"streams": ["stdout", "stderr"], "directory": str(tmp_path), "name": "log", "marker": marker}
+        redirect([file | {"receipt": receipt, "series": series}])
+        for descriptor, before in own.items():
+            os.write(descriptor, f"{receipt}{descriptor}".encode())
+            os.dup2(before, descriptor)
+            os.close(before)
+        return (tmp_path / "log").read_text()
+
+    (tmp_path / "marker" / "batch").mkdir(parents=True)
+    (tmp_path / "log").write_text("old")
+
+    assert (attempt("a", "s", "unshared"), capfd.readouterr().out) == ("old", "a2a1")
+    assert [attempt("b", "s"), attempt("c", "s"), attempt("d", "t")] == ["b2b1", "b2b1c2c1", "d2d1"]

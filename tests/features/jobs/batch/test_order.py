@@ -273,7 +273,7 @@ def test_only_what_was_chosen_runs() -> None:
     [
         ({"command": ["gzip"]}, [("gzip", "a b"), ("gzip", "c")]),
         ({"command": ["mv", "{}", "{}.old"]}, [("mv", "a b", "a b.old"), ("mv", "c", "c.old")]),
-        ({"shell": "x {}", "command": []}, [("x {}",), ("x {}",)]),
+        ({"shell": "x {}", "command": []}, [('x "${MESOS_ACTOR_ITEM}"',)] * 2),
     ],
 )
 def test_there_is_one_instance_for_each_item(words: dict[str, Any], made: list[tuple[str, ...]]) -> None:

@@ -288,13 +288,13 @@ def test_messages_for_urgent_ports_pass_the_queue_unless_a_stranger_sends_them(
 
 
 @pytest.mark.parametrize("size_bytes", [10_000, 100_000])
-def test_executors_that_read_nothing_share_one_limit_which_the_kernel_does_not_raise(
+def test_executors_that_read_nothing_share_one_limit(
     world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch, size_bytes: int
 ) -> None:
-    """Each is sent less than the limit, and less than a socket's send buffer can grow to."""
+    """Each is sent less than its own limit, but if need be more than the kernel's buffers, whose size varies."""
     monkeypatch.setattr(zmq_sending, "COUNT_EVERY_BYTES", 1 << 16)
-    monkeypatch.setattr(zmq_sending, "EXECUTORS_FACTOR", 1)
-    settings = replace(QUICK, heartbeat_interval_ms=0, max_unsent_bytes=2_000_000)
+    monkeypatch.setattr(zmq_sending, "EXECUTORS_FACTOR", 1 / 32)
+    settings = replace(QUICK, heartbeat_interval_ms=0, max_unsent_bytes=64_000_000, max_unread_bytes=1 << 40)
     agent = world.listening(keys, settings=settings)
     for number in range(8):
         own = agent.transport.authorize_executor(ContainerId(f"c{number}"))
@@ -304,7 +304,9 @@ def test_executors_that_read_nothing_share_one_limit_which_the_kernel_does_not_r
         assert dialled is not None
         world.loop.remove_reader(dialled._descriptor)
     message = FromExecutor(FrameworkId("f"), AgentId("a"), ExecutorId("e"), bytes(size_bytes))
-    for _ in range(1_500_000 // size_bytes):
+    for _ in range(60_000_000 // size_bytes):
+        if agent.transport.counters["cut_off"]:
+            break
         for found in agent.delivered:
             agent.send(found.sender, message)
         world.loop.run_until_complete(asyncio.sleep(0.001))

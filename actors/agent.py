@@ -120,6 +120,7 @@ class Agent(Actor):
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
+        self.tasks.warn, self.reports.on_framework_left = self.sessions.warn, self._report_frameworks
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.configuration = Configuration(
             settings.hostname, self.registration, self.reports, self.tasks, self.sessions, self.workload
@@ -313,7 +314,12 @@ class Agent(Actor):
             self.workload.revocable,
             self.resources.sizes.report(),
             keys_digest=self.keys.digest,
+            leaving=self.workload.serving(leaving=True),
         )
+
+    def _report_frameworks(self, ctx: Context) -> None:
+        if self.registration.connected:
+            ctx.send(self.registration.master, self._pong())  # in order: it counts the reports that went before
 
     def _report_conditions(self, ctx: Context) -> None:
         if self.registration.connected:

@@ -103,6 +103,8 @@ class SchedulingActions(Protocol):
     def order(self, message: SubmitJob | Teardown) -> None: ...
     def stop(self, failover: bool, outcome: str) -> None: ...
     def hurry(self) -> None: ...
+    def set_time_limits(self, limits_ms: Mapping[TaskId, int]) -> None: ...
+    def update_info(self) -> None: ...
 
 
 class Framework(Callbacks):
@@ -244,7 +246,7 @@ class Framework(Callbacks):
         """Launch tasks on offers of several agents, all or none; a `Launch` is a task group. If one is not RUNNING
         after `start_timeout_s`, is unreachable, or ends other than FINISHED, the others are killed. To get the offers
         together, declare a `Demand` with `gang=True`. Commands get their ranks, in this order, and the addresses of all
-        as MESOS_ACTOR_GANG_* (docs/operate/quotas.md).
+        in their environment (docs/work/gangs.md).
 
         Raises LocalError for two offers of one agent, a task id that is in use, or more than 500 tasks.
         """

@@ -63,7 +63,7 @@ def running(framework: Framework) -> int:
 
 def longest_plan_s(tasks: int) -> float:
     each = tasks // HOSTS
-    resources = f"cpus:{each / 1_000};mem:{each * 32}"
+    resources = f"cpus:{each / 1_000};mem:{each * 32};ports:[31000-31009]"
     sim = cluster(HOSTS, resources=resources, invariants=False)
     rules = tuple(AccessRule(team, roles=(Role(team),), users=(":agent",)) for team in ("lab", "ads"))
     sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules))

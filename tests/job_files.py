@@ -32,6 +32,8 @@ _SMALLEST: dict[str, dict[str, Any]] = {
 }
 _NEEDS: dict[str, dict[str, Any]] = {
     "start_timeout": {"gang": True},
+    "warn_before": {"time_limit": "1h"},
+    "warn_signal": {"time_limit": "1h", "warn_before": "1m"},
     "each": {"instances": 1},
     "array": {"instances": 1},
     "headers": {"tcp": False, "http": "/"},

@@ -30,7 +30,10 @@ MAX_PARSED_BYTES = 64 << 10
 """The verb of a longer instruction is not looked up."""
 MAX_NAME_CHARS = 64
 """A job's name in an audit line is cut to this length."""
-CONTROL_VERBS = ("show", "scale", "restart", "retry", "rollback", "remove", "cancel", "trigger", "suspend", "resume")
+CONTROL_VERBS = (
+    *("show", "scale", "restart", "retry", "rollback", "remove"),
+    *("cancel", "requeue", "update", "trigger", "suspend", "resume"),
+)
 """The instructions that start or stop only what the owner has specified."""
 
 

@@ -234,10 +234,22 @@ class ExecSessions:
     def send_signal(
         self, ctx: Context, entry: TaskRun | Executor, number: int, then: OnResult, principal: Principal = LOCAL
     ) -> None:
-        """Like `signal`, without checks."""
+        """Like `signal`, without checks. The agent's own signals are news for the program, and spare its shell."""
         operation_id = self._next_id()
         self.signals[operation_id] = (principal, then)
-        ctx.send(EXEC, SendSignal(operation_id, self.launch_of(entry), entry.pid, number))
+        ctx.send(
+            EXEC, SendSignal(operation_id, self.launch_of(entry), entry.pid, number, to_programs=principal == LOCAL)
+        )
+
+    def warn(self, ctx: Context, run: TaskRun) -> None:
+        """Send a task the signal that announces its time limit."""
+
+        def then(ctx: Context, result: ExecResult) -> None:
+            if result.error:
+                ctx.warn("limit_warning_failed", task=run.task.task_id, text=result.error)
+
+        assert run.task.warning is not None
+        self.send_signal(ctx, run, run.task.warning.signal, then)
 
     def _entered(
         self, ctx: Context, principal: Principal, source: str, request: StartExec | AttachContainer | SignalContainer

@@ -7,6 +7,7 @@ task queue are sent in batches, so that its tasks share their syncs and the wake
 from __future__ import annotations
 
 from collections import Counter, deque
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -17,7 +18,6 @@ from ...protocol.messages.checks import StopChecks
 from ...protocol.messages.containers import ForgetContainer
 from ...protocol.messages.scheduler import ExecutorLost, Update
 from ...protocol.messages.values import CheckState, Status, TaskReport
-from ...protocol.ownership import EVICTORS
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ..actor import Context, handles
@@ -60,6 +60,9 @@ _BATCHED = (TaskState.RUNNING, TaskState.FINISHED)
 
 class StatusUpdates:
     """Connects the agent's update streams to its store, its timers and its master."""
+
+    on_framework_left: Callable[[Context], None]
+    """Called when nothing of a removed framework runs here any more."""
 
     def __init__(
         self,
@@ -147,7 +150,7 @@ class StatusUpdates:
     def record(self, ctx: Context, stream: Stream, status: Status, name: str = "", run: TaskRun | None = None) -> None:
         """Persist a new status of a stream, then forward it in order. `run` is the task, if this agent has it."""
         self.counts[status.state] += 1
-        if run is not None and run.killed_by in EVICTORS and status.state is TaskState.KILLED:
+        if run is not None and run.killed_by and status.state is TaskState.KILLED:
             status = replace(status, killed_by=run.killed_by)  # the next leader would not know
         update = self.streams.add(stream, status, ctx.now_us, name)
         if run is not None and stream.terminal:
@@ -274,6 +277,8 @@ class StatusUpdates:
         if framework.empty and self._workload.remove_framework(framework):
             ctx.persist(framework.record_key, None)
             self._workload.owners.remember(ctx, framework.framework_id, framework.sandbox_info())
+            if framework.leaving:
+                self.on_framework_left(ctx)
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the updates of a removed framework, and forget its ended tasks at once."""

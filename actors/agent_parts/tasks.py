@@ -21,6 +21,7 @@ from ...protocol.messages.containers import (
     LaunchContainer,
 )
 from ...protocol.messages.executors import KillExecutorTask
+from ...protocol.messages.scheduler import SetTimeLimits
 from ...protocol.messages.values import NO_LIMITS, CheckState, Task
 from ...protocol.ownership import TRUSTED
 from ...protocol.resources.ranges import contains
@@ -76,6 +77,8 @@ class Tasks:
     """The tasks of this agent."""
 
     configuration: Configures
+    warn: Callable[[Context, TaskRun], None]
+    """Sends a task its `warning`."""
 
     def __init__(
         self,
@@ -295,13 +298,31 @@ class Tasks:
         if limit_us > 0:
             since_us = run.stream.running_since_us or ctx.now_us
             self._workload.limited[run.stream.run_id] = run
+            if run.task.warning is not None and not run.is_warned:
+                limit_us -= run.task.warning.before_ms * 1_000
             ctx.set_timer(COMPLETION_TIMER + run.stream.run_id, max(0, since_us + limit_us - ctx.now_us))
+
+    @handles(SetTimeLimits, sender=Sender.LEADER)
+    def on_set_time_limits(self, ctx: Context, _sender: Address, message: SetTimeLimits) -> None:
+        for task_id, limit_ms in message.limits_ms:
+            run = self._workload.run(message.framework_id, task_id)
+            if run is None or run.stream.terminal or run.overdue or run.task.max_completion_ms == limit_ms:
+                continue
+            run.task, run.is_warned = replace(run.task, max_completion_ms=limit_ms), False
+            ctx.persist(run.record_key, run.record())
+            if self._workload.limited.pop(run.stream.run_id, None) or run.stream.running_since_us:
+                self.start_time_limit(ctx, run)
 
     @timer(COMPLETION_TIMER)
     def on_completion_timer(self, ctx: Context, name: str) -> None:
         """Kill a task that exceeded its time limit, with its own grace period. The terminal update gives the reason."""
         run = self._workload.limited.pop(ContainerId(name), None)
         if run is None or run.stream.terminal:
+            return
+        if run.task.warning is not None and not run.is_warned:
+            run.is_warned = True
+            self.warn(ctx, run)
+            self.start_time_limit(ctx, run)
             return
         run.overdue = run.kill_grace_ms is None  # an earlier kill remains the reason for the end
         if run.executor is None:

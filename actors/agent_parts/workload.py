@@ -229,6 +229,7 @@ class TaskRun(msgspec.Struct, eq=False):
     """Tasks are queued behind it, so its updates may wait for theirs."""
     overdue: bool = False
     """Its `max_completion_ms` has passed."""
+    is_warned: bool = False
     owes_delay: bool = False
     """Its shutdown delay must pass before the first signal."""
 
@@ -416,9 +417,9 @@ class Workload:
         keepers = (run.group_container for run in runs if run.task.command and run.task.command.group_volumes)
         return tuple(dict.fromkeys((*self.containers, *keepers)))
 
-    def serving(self) -> tuple[FrameworkId, ...]:
-        """The hosted frameworks that are not leaving, at most MAX_REPORTED_FRAMEWORKS."""
-        mine = (name for name, framework in self.frameworks.items() if not framework.leaving)
+    def serving(self, leaving: bool = False) -> tuple[FrameworkId, ...]:
+        """The hosted frameworks that are not leaving, or those that are; at most MAX_REPORTED_FRAMEWORKS."""
+        mine = (name for name, framework in self.frameworks.items() if framework.leaving == leaving)
         return tuple(islice(mine, MAX_REPORTED_FRAMEWORKS))
 
     def abandoned_text(self) -> str:

@@ -73,6 +73,10 @@ class AgentPool:
         resources = Resources(kept)
         return resources, self._kinds.vector(resources)
 
+    def whole(self, vector: Vector) -> Vector:
+        """`vector` with at least all of the agent's cpus and memory, which are the first two kinds."""
+        return (*map(max, vector[:2], self.total_vector), *vector[2:])
+
     def unreserved_vector(self) -> Vector:
         """The free, unreserved scalars."""
         return self._kinds.vector(self.free.unreserved())

@@ -48,6 +48,7 @@ class Wanted:
         self._kinds = kinds
         self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)
+        self.is_exclusive = bool(self.demands) and all(demand.exclusive for demand in self.demands)
         texts = (text for demand in self.demands for text in demand.constraints)
         self.constraint_work = sum(WORK_PER_PATTERN if is_pattern(text) else 1 for text in texts)
         """The cost of all constraints for one agent."""
@@ -117,7 +118,7 @@ class Wanted:
         held = self._held.pop(agent, None)
         if held is not None:
             # With `spread`, one task was expected on this agent, but all may have been launched here.
-            limits = [d.count if d.spread else h for h, d in zip(held, self.demands, strict=True)]
+            limits = [d.count if d.spread and not d.exclusive else h for h, d in zip(held, self.demands, strict=True)]
             counts = self.packed(vector, limits)
             self._missing = [m + h - c for m, h, c in zip(self._missing, held, counts, strict=True)]
 

@@ -83,7 +83,7 @@ def _part(
         for demand, count in zip(wanted.demands, missing, strict=True)
     ]
     counts = wanted.packed(bundle[1], limits)
-    bundle = trimmed(bundle, wanted.size_of(counts), state.kinds)
+    bundle = bundle if wanted.is_exclusive else trimmed(bundle, wanted.size_of(counts), state.kinds)
     if not any(counts) or any(one.resources.contains(bundle[0]) for one in client.filters.get(pool.agent_id, ())):
         return None
     return pool, bundle, counts

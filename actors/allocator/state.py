@@ -201,6 +201,8 @@ class AllocatorState:
                     return "quota"
                 bundle = cut
         resources, vector = bundle
+        if client.wanted is not None and client.wanted.is_exclusive and pool.whole(vector) != vector:
+            return "too-small"
         if self.offer_limit.is_set:
             state = self.frameworks[client.framework_id]
             if self.offer_limit.forbids(state, vector, self.totals):

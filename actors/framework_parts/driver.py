@@ -99,6 +99,7 @@ class FrameworkActor(CallbackActor):
         self.read_file, self.write_file = self.requests.read_file, self.requests.write_file
         self.message, self.query, self.answer = self.requests.message, self.requests.query, self.requests.answer
         self.order, self.hurry = self.requests.order, self.absence.hurry
+        self.set_time_limits = self.known.set_time_limits
 
     def _handle(self, ctx: Context, sender: Address, message: Message) -> None:
         self._parts.on_message(ctx, sender, message)
@@ -175,6 +176,16 @@ class FrameworkActor(CallbackActor):
             self._end(self.ctx, "stopped before it was registered")
         else:
             self._tear_down(self.ctx, outcome)
+
+    def update_info(self) -> None:
+        """Subscribe again after this callback, with the author's present attributes."""
+        self.subscription.info = self.author.info()
+        self.ctx.set_timer("resubscribe", 0)
+
+    @timer("resubscribe")
+    def on_resubscribe_timer(self, ctx: Context, _rest: str) -> None:
+        if self.link.leader:
+            self._disconnect(ctx, at_once=True)
 
     def _resume(self, ctx: Context, returning: bool) -> None:
         """Resend the state that the master, possibly a new one, cannot know."""

@@ -11,7 +11,7 @@ from ...protocol.backoff import Backoff, Repeats
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
 from ...protocol.message_sizes import encoded
-from ...protocol.messages.scheduler import Acknowledge, Kill, Reconcile, Update
+from ...protocol.messages.scheduler import Acknowledge, Kill, Reconcile, SetTimeLimits, Update
 from ...protocol.messages.values import Launch, Status, Task
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, Reason, TaskState
@@ -143,6 +143,12 @@ class TrackedTasks:
         self.kills[task_id] = message
         self.kill_times.expect(task_id, self.link.ctx.now_us)
         self.link.send_to_leader(message)
+
+    def set_time_limits(self, limits_ms: Mapping[TaskId, int]) -> None:
+        self.link.check_running()
+        pairs = tuple(limits_ms.items())
+        for at in range(0, len(pairs), MAX_TASKS_A_MESSAGE):
+            self.link.send_to_leader(SetTimeLimits(self.link.framework_id, pairs[at : at + MAX_TASKS_A_MESSAGE]))
 
     def acknowledge(self, status: Status) -> None:
         self.link.check_running()

@@ -462,6 +462,7 @@ class Frameworks(TermPart):
         while framework.tasks:
             for task in list(islice(framework.tasks.values(), size)):
                 if task.state not in TERMINAL:
+                    self.cluster.stopping.setdefault(task.agent_id, set()).add(framework_id)
                     reason = Reason.FRAMEWORK_REMOVED
                     self.cluster.change(task, TaskState.KILLED, ctx.now_us, reason, "Framework has been removed")
                 self.cluster.forget_task(task)

@@ -16,7 +16,7 @@ from ...protocol.durations import MAX_DURATION_MS
 from ...protocol.ids import Address, FrameworkId, OperationId, Principal, TaskId
 from ...protocol.messages.agents import KillTaken, KillTask
 from ...protocol.messages.clients import KillByOperator
-from ...protocol.messages.scheduler import Kill, OperationResult, Refused, Update
+from ...protocol.messages.scheduler import Kill, OperationResult, Refused, SetTimeLimits, Update
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TaskState
@@ -126,6 +126,15 @@ class Kills(TermPart):
                 ctx.send(
                     agent.address, KillTask(self.term.number, task.framework_id, task.task_id, grace_ms, task.killed_by)
                 )
+
+    @handles(SetTimeLimits, sender=Sender.FRAMEWORK)
+    def on_set_time_limits(self, ctx: Context, framework: FrameworkEntry, message: SetTimeLimits) -> None:
+        parts: dict[Address, dict[TaskId, int]] = {}
+        for task_id, limit_ms in message.limits_ms:
+            if (task := framework.tasks.get(task_id)) and (agent := self.cluster.agents[task.agent_id]).connected:
+                parts.setdefault(agent.address, {})[task_id] = max(0, _bounded(limit_ms))
+        for address, part in parts.items():
+            ctx.send(address, SetTimeLimits(framework.framework_id, tuple(part.items())))
 
     def would_hasten(self, task: TaskEntry, grace_ms: int) -> bool:
         """Whether a kill with this grace period (-1: the task's own) adds anything to the kills sent so far."""

@@ -201,6 +201,10 @@ class Offers(TermPart):
             offer = self.outstanding.issue(
                 allocation, agent.info, executors, ctx.now_us, agent.unavailability, shared, unlisted_ports=ports
             )
+            if framework.demands and framework.demands[0].exclusive:
+                regular = offer.resources - offer.resources.revocable()
+                is_whole = all(regular.scalar(name) >= agent.info.resources.scalar(name) for name in ("cpus", "mem"))
+                offer = replace(offer, is_whole_host=is_whole)
             new.setdefault(allocation.framework_id, []).append(offer)
         for framework_id, offers in new.items():
             where = self.cluster.frameworks[framework_id].address

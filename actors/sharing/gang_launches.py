@@ -56,11 +56,25 @@ def _ranked(accept: Accept, first_rank: int, shared: dict[str, str]) -> Accept:
         for at, task in enumerate(launch.tasks):
             local = before + min(at, count - 1)
             own = {environment.GANG_RANK: str(first_rank + local), environment.GANG_LOCAL_RANK: str(local)}
-            command = task.command and replace(task.command, env=task.command.env | shared | own)
+            standard = _standard_names(shared | own, has_gpus=task.resources.scalar("gpus") > 0)
+            command = task.command and replace(task.command, env=standard | task.command.env | shared | own)
             tasks.append(replace(task, command=command))
         launches.append(replace(launch, tasks=tuple(tasks)))
         before += count
     return replace(accept, operations=tuple(launches))
+
+
+def _standard_names(env: dict[str, str], has_gpus: bool) -> dict[str, str]:
+    """The variables of torch.distributed's `env://`. Programs use LOCAL_RANK as the number of their GPU, and a task
+    sees only its own GPUs, so such a rank is told that it is alone on its host."""
+    port = env.get(environment.GANG_PORTS, "").partition(",")[0]
+    return {
+        "RANK": env[environment.GANG_RANK],
+        "WORLD_SIZE": env[environment.GANG_SIZE],
+        "LOCAL_RANK": "0" if has_gpus else env[environment.GANG_LOCAL_RANK],
+        "LOCAL_WORLD_SIZE": "1" if has_gpus else env[environment.GANG_LOCAL_SIZE],
+        "MASTER_ADDR": env[environment.GANG_HOSTS].partition(",")[0],
+    } | ({"MASTER_PORT": port} if port else {})
 
 
 class GangLaunches(TermPart):

@@ -86,6 +86,10 @@ class Need(NamedTuple):
     shape: Vector
     count: int  # type: ignore[assignment]
 
+    def shape_on(self, site: Site) -> Vector:
+        """What one task takes of this agent."""
+        return site.pool.whole(self.shape) if self.demand.exclusive else self.shape
+
 
 class Planner:
     """Makes one plan for one client. With `evicts` False, any holding may be a victim: the plan only waits for it.
@@ -136,21 +140,21 @@ class Planner:
     def _place_all(self, need: Need, sites: Sequence[Site], room_on: Callable[[Demand, Site], int]) -> int:
         room = {site: room_on(need.demand, site) for site in sites}
         placed = 0
-        for site, with_victims in self._in_order(need.shape, [site for site in sites if room[site] > 0]):
-            while placed < need.count and room[site] > 0 and self._place(site, need.shape, with_victims):
+        for site, with_victims in self._in_order(need, [site for site in sites if room[site] > 0]):
+            while placed < need.count and room[site] > 0 and self._place(site, need.shape_on(site), with_victims):
                 placed += 1
                 room[site] -= 1
             if placed == need.count:
                 break
         return placed
 
-    def _in_order(self, shape: Vector, sites: list[Site]) -> Iterator[tuple[Site, bool]]:
+    def _in_order(self, need: Need, sites: list[Site]) -> Iterator[tuple[Site, bool]]:
         """Yield the sites without victims, and then with victims by their cost for one task."""
         yield from ((site, False) for site in sites if not site.is_unwanted)
-        self._level, costs = self._guaranteeing(shape), {}
+        self._level, costs = self._guaranteeing(need.shape), {}
         for site in sites:
             mark, before = len(self._charges), (site.free, site.reserved)
-            victims = self._choose(site, shape)
+            victims = self._choose(site, need.shape_on(site))
             self._take_back(mark)
             site.free, site.reserved = before
             if victims is not None:

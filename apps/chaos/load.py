@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from ...actors.framework import Framework, command_task
-from ...features.jobs.batch.order import Kept
+from ...features.jobs.batch.attempts import Kept
 from ...features.jobs.batch.scheduler import OUTCOME, Batch
 from ...features.jobs.service.copies import Copy
 from ...features.jobs.service.scheduler import Service

@@ -87,6 +87,10 @@ COMMANDS = {
     "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its id."),
     "wait": Entry("work.wait", "Wait until jobs have ended."),
     "cancel": Entry("work.cancel", "End jobs, with their tasks."),
+    "hold": Entry("work.hold", "Let a batch start no more tasks."),
+    "release": Entry("work.release", "Let a held batch go on."),
+    "update": Entry("work.update", "Change a batch's time limit, priority, max_running or start."),
+    "requeue": Entry("work.requeue", "Stop a batch's running tasks, and run them again."),
     "jobs": Entry("show.jobs", "List the jobs, with their states and progress."),
     "show": Entry("show.show", "Show a job's or a task's definition, addresses and use."),
     "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
@@ -145,7 +149,8 @@ COMMANDS = {
 }
 """Every command. Each can be called by itself, also if `--help` lists it only in its group."""
 GROUPS = {
-    "task": "tasks kill signal attach trace",
+    "batch": "hold release update requeue",
+    "task": "tasks top kill signal attach trace",
     "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
     "cluster": "init invite join context masters keys reload registry events audit endpoints dns",
     "team": "access secret quota weight roles",
@@ -153,15 +158,16 @@ GROUPS = {
 }
 """The members of each group. In its group, `tasks` is `list`."""
 COMMANDS |= {
-    "task": Entry("", "List, kill, signal and trace single tasks."),
+    "batch": Entry("", "Hold, release, update and requeue a submitted batch."),
+    "task": Entry("", "List, watch (top), kill, signal and trace single tasks."),
     "host": Entry("", "Drain hosts, plan maintenance, and manage reservations and volumes."),
     "cluster": Entry("", "Invite and join; manage masters, keys, backups, events and DNS."),
     "team": Entry("", "Manage access, secrets, quotas and shares."),
     "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
 }
 SECTIONS = {
-    "Jobs": "run submit service cron actors jobs show logs wait cancel why exec files",
-    "Cluster": "start stop status top page hosts history " + " ".join(GROUPS),
+    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
+    "Cluster": "start stop status page hosts history task host cluster team dev",
 }
 """What `--help` lists."""
 ELSEWHERE = dict.fromkeys(("ps", "ls", "list", "queue"), "jobs") | dict.fromkeys(("rm", "delete", "remove"), "cancel")

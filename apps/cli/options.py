@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from datetime import datetime, timedelta
 from functools import wraps
 from inspect import Parameter, Signature, signature
 from typing import Annotated, Any
@@ -15,6 +16,7 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperCommand
 
+from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput
 from ...runtime.connection import Connection
 
@@ -200,3 +202,19 @@ class Group:
     def __init__(self, alone: str | Command, *commands: Command) -> None:
         self.alone = alone
         self.commands = {command.__name__.partition("_")[0]: command for command in commands}
+
+
+def unix_time_s(text: str, option: str) -> int:
+    """Return the time that a date, the next such time of day, or a delay names. Raises InvalidInput."""
+    now = datetime.now().replace(microsecond=0)
+    try:
+        if "-" in text:
+            return int(datetime.fromisoformat(text).timestamp())
+        if ":" not in text:
+            return int(now.timestamp()) + duration_ms(text, option) // 1_000
+        today = datetime.fromisoformat(f"{now.date()}T{text.zfill(5)}")
+        return int((today + timedelta(days=today.timestamp() < now.timestamp())).timestamp())
+    except (ValueError, OverflowError):
+        raise InvalidInput(
+            f"{option}: cannot read {text!r}; write 2030-01-31T22:00, 22:00, or a delay such as 2h"
+        ) from None

@@ -1,4 +1,4 @@
-"""Commands for work that has begun: wait, cancel, kill, teardown."""
+"""Commands for work that has begun: wait, cancel, kill, teardown, and those that change a batch."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Annotated
 
 import typer
 
-from ...features.jobs.summary import CANCELLED, has_ended, kind_of, state_of
+from ...features.jobs.summary import CANCELLED, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import FrameworkId
@@ -22,14 +22,14 @@ from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ...runtime.standard_streams import say
 from .exit_status import Exit
-from .names import Target, find_job, find_task, job_id, label, latest_run, resolve, runs_of
-from .options import CLUSTER, FailoverTimeout, OfJob, seconds, seconds_option
+from .names import Target, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
+from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option, unix_time_s
 from .output import fail, note, printable
 from .submission.jobs import OUTPUT_LABEL, POLL_INTERVAL_S, instruct
 from .views.tables import REPORT_AWAY_S, away_s, away_text, ends_in, progress_of
 
 CANCEL_S = 30.0
-"""How long `cancel` waits for the copies of services to stop."""
+"""How long `cancel` waits for the tasks to stop."""
 FETCH_S = 10.0
 """How often `wait` fetches the output files of a batch that still runs."""
 REPORT_S = 10.0
@@ -50,8 +50,8 @@ def wait(
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Wait until these jobs have ended; the exit status is 0 when all of them finished well, 1 when one has not, 75
-    when --for is over before.
+    """Wait until these jobs have ended; the exit status is 0 when all have finished or were skipped, 1 when one has
+    not, 75 when --for is over before.
 
     It fetches the files of --output-file, and those of --stdout and --stderr that tasks could not write themselves;
     it exits with 74 if some are lost. If the scheduler of a batch is not running, a line says why and what to do;
@@ -83,16 +83,16 @@ def wait(
                         note(f"mesos-actor: {shown.text}")
                     shown.fraction = getattr(progress, "fraction", None)
                 if OUTPUT_LABEL in job["labels"] and (
-                    has_ended(job) or time.monotonic() - fetched_s[framework_id] > FETCH_S
+                    is_over(job) or time.monotonic() - fetched_s[framework_id] > FETCH_S
                 ):
                     from .submission.output_files import fetch
 
                     is_whole &= cluster.call(partial(fetch, batch=job, output_dir=output_dir))
                     fetched_s[framework_id] = time.monotonic()
-                if has_ended(job):
+                if is_over(job):
                     waiting.remove(framework_id)
                     outcome = CANCELLED if job["outcome"] in ("", "removed") else job["outcome"]
-                    failed = failed or outcome != "finished"
+                    failed = failed or state_of(job) not in ("finished", "skipped")
                     say(f"{words[framework_id]} {outcome}")
                 elif away_s(job) < REPORT_AWAY_S:
                     missed.discard(framework_id)
@@ -113,7 +113,8 @@ def cancel(
 ) -> None:
     """End jobs for good, with their tasks; a cron job, with its runs. Their output stays for `logs`.
 
-    A cancelled instance of a batch is not run again, and fails nothing.
+    A cancelled instance of a batch has neither finished nor failed: the others go on, and what needs its success
+    is cancelled too.
     """
 
     async def find(client: Client) -> list[Target]:
@@ -133,10 +134,10 @@ def cancel(
     for ending in cancelled:
         job = ending
         with activity(f"waiting for {label(job)} to end"):
-            while not has_ended(job) and time.monotonic() < deadline_s:
+            while not is_over(job) and time.monotonic() < deadline_s:
                 time.sleep(POLL_INTERVAL_S)
                 job = cluster.call(partial(find_job, word=job["framework_id"]))
-        print(printable(f"{label(job)} is {'cancelled' if has_ended(job) else 'being cancelled; its tasks still end'}"))
+        print(printable(f"{label(job)} is {'cancelled' if is_over(job) else 'being cancelled; its tasks still end'}"))
 
 
 def _cancel_job(cluster: Connection, job: Row) -> None:
@@ -164,6 +165,66 @@ def _cancel_instance(cluster: Connection, target: Target) -> None:
     print(printable(f"{label(job)}: {shown['instance']} {told.get(shown['state'], 'has ended already')}"))
 
 
+Batches = Annotated[list[str], typer.Argument(metavar="JOB…", help="Names, numbers or ids of submitted batches.")]
+
+
+def hold(names: Batches, cluster: Connection = CLUSTER) -> None:
+    """Let batches start no more tasks until `release`. Running tasks go on; `requeue` then stops them too."""
+    _update(cluster, names, {"hold": True}, "held")
+
+
+def release(names: Batches, cluster: Connection = CLUSTER) -> None:
+    """Let held batches start their tasks."""
+    _update(cluster, names, {"hold": False}, "released")
+
+
+def update(
+    names: Batches,
+    time_limit: Annotated[str | None, typer.Option(metavar="TIME", help="Also for running tasks; 0: none.")] = None,
+    priority: Annotated[int | None, typer.Option(metavar="N", help="From -1000 to 1000.")] = None,
+    max_running: Annotated[int | None, number_option("Instances of each group at once; 0: as many as fit.", 0)] = None,
+    start_at: Annotated[str | None, typer.Option(metavar="TIME", help="22:00, 2030-01-31T22:00, 2h; 0: now.")] = None,
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Change submitted batches, with all their groups."""
+    start_s = None if start_at is None else unix_time_s(start_at, "--start-at")
+    changes = {"time_limit": time_limit, "priority": priority, "max_running": max_running, "start_at": start_s}
+    if all(value is None for value in changes.values()):
+        raise typer.BadParameter("say what to change: --time-limit, --priority, --max-running or --start-at")
+    _update(cluster, names, changes, "updated")
+
+
+def requeue(
+    names: Annotated[list[str], typer.Argument(metavar="JOB…", help="Submitted batches, or instances: render.7.")],
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Stop the running tasks of batches, and run them again. That uses no retry, whatever they exit with."""
+    for target in _batches(cluster, names):
+        tasks = [task["task_id"] for task in cluster.call(partial(chosen_tasks, target=target, must_run=True))]
+        instruct(cluster, target.job["framework_id"], {"do": "requeue", "tasks": tasks})
+        print(printable(f"{target.part or label(target.job)} is requeued"))
+
+
+def _update(cluster: Connection, names: list[str], changes: Row, told: str) -> None:
+    targets = _batches(cluster, names)
+    for job, part in targets:
+        if part:
+            fail(f"{part} is one task, and only a whole batch can be {told}; give {job['number']}", Exit.WRONG_USE)
+    for job, _ in targets:
+        instruct(cluster, job["framework_id"], {"do": "update", **changes})
+        print(printable(f"{label(job)} is {told}"))
+
+
+def _batches(cluster: Connection, names: list[str]) -> list[Target]:
+    targets = [cluster.call(partial(resolve, word=name, exact=True)) for name in names]
+    for job, _ in targets:
+        if has_ended(job):
+            fail(f"{label(job)} has ended; see: mesos-actor submit --again {job['number']}", Exit.WRONG_USE)
+        if job.get("job", {}).get("kind") != "batch":
+            fail(f"{label(job)} is not a batch that `submit` has started; see: mesos-actor jobs", Exit.WRONG_USE)
+    return targets
+
+
 def kill(
     task: Annotated[str, typer.Argument(metavar="TASK", help="A task's id, or an instance or a copy: web.0.")],
     job: OfJob = "",
@@ -171,7 +232,7 @@ def kill(
         bool,
         typer.Option(
             "--for-good",
-            help="Its batch does not run it again, and takes it for done. Of one that waits: give its --job.",
+            help="Cancel its instance, so that it does not run again. Of one that waits: give its --job.",
         ),
     ] = False,
     grace: Annotated[float | None, seconds_option("From TERM to KILL; by default the task's own.", 0)] = None,
@@ -179,8 +240,7 @@ def kill(
 ) -> None:
     """End one task. Its job is told, and may start another; to end a job, use cancel.
 
-    A batch runs it again. With --for-good it does not: the instance counts as done and fails nothing; what waits for it
-    by index is not run either.
+    A batch runs it again. A gang runs again as a whole.
     """
     if for_good and grace is not None:
         raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")

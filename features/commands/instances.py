@@ -17,10 +17,10 @@ from ...protocol.messages.containers import FileData
 from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
-from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.order import Group
+from ...protocol.task_state import TaskState
+from ..jobs.batch.attempts import End, Kept, after_end, agents_lost, end_of, end_of_gang, is_lost
+from ..jobs.batch.order import Group, outcome_without_failure
 from ..jobs.batch.scheduler import cancel_answer, instance_to_cancel
-from ..jobs.batch.state import MAX_LOSSES, agents_lost, is_lost
 from ..jobs.specs.jobs import BatchSpec
 from .input import FEED, Feeder, InputRead
 from .reads import STREAMS
@@ -43,11 +43,9 @@ class Instance:
     scheduler: InstanceScheduler
     index: int
     run: JobRun | None = None
-    failures: int = 0
-    losses: int = 0
-    """Consecutive ones."""
-    agent_losses: int = 0
-    """How many of those included the loss of the agent."""
+    record: Kept = Kept("launched", 0, 0)  # noqa: RUF009 - frozen
+    end: End | None = None
+    """Of a rank: how its attempt has ended, if it was started."""
 
     def on_state(self, state: JobState, location: JobLocation | None) -> None:
         assert self.run is not None and self.run.attempt is not None
@@ -71,8 +69,9 @@ class InstanceScheduler(CommandScheduler):
         self.labels = {"mesos-actor/kind": "batch"}
         self.tell = tell
         self.group = Group(self.spec)
-        #: The indexes that have neither finished nor were cancelled.
+        #: The indexes that have not finished, and those of them that were cancelled.
         self.unfinished = set(self.spec.chosen())
+        self.cancelled: set[int] = set()
         self.count = len(self.unfinished)
         self.follows = self.count <= MAX_FOLLOWED
         #: The instances that have failed for good: index, last task and result.
@@ -85,8 +84,8 @@ class InstanceScheduler(CommandScheduler):
         self.feeder: Feeder | None = None
         self._unsubmitted = deque(sorted(self.unfinished))
         self._active: dict[int, Instance] = {}
-        #: While a gang's jobs are being ended so that it can run again: those that have ended and not finished.
-        self._regroup: list[Instance] | None = None
+        #: The ranks of a gang that have ended, in that order, with their ends.
+        self._ranks: dict[Instance, End] = {}
 
     def feed(self, read: Callable[[int], None], repeatable: bool, typed: bool) -> None:
         """Give the only instance an input; see Feeder. Call before the run."""
@@ -110,9 +109,8 @@ class InstanceScheduler(CommandScheduler):
 
     def _after_event(self) -> None:
         """Submit further instances, or stop when all jobs have ended and their output has arrived."""
-        if self._regroup is not None and not self._active:
-            again, self._regroup = sorted(self._regroup, key=lambda one: one.index), None
-            self._submit_instances([one for one in again if one.index in self.unfinished and not self.abort])
+        if self._ranks and not self._active:
+            self._end_gang()
         most = min(self.spec.max_running or MAX_SUBMITTED, MAX_SUBMITTED)
         if self._unsubmitted and (self.spec.max_running or len(self._active) <= most // 2):
             indexes = [
@@ -128,8 +126,8 @@ class InstanceScheduler(CommandScheduler):
         for one in instances:
             run = JobRun(f"{self.spec.name}.{one.index}", self.group, one, streams, self.follows, index=one.index)
             run.name = f"{self.name}/{self.spec.name}{self.spec.which(one.index)}"
-            run.launches = one.run.launches if one.run else 0
-            one.run, self._active[one.index] = run, one
+            run.launches, run.attempts = (one.run.launches, one.run.attempts) if one.run else (0, 0)
+            one.run, one.end, self._active[one.index] = run, None, one
             runs.append(run)
         gang = tuple(runs) if self.spec.gang else ()
         for run in runs:
@@ -138,58 +136,69 @@ class InstanceScheduler(CommandScheduler):
 
     @property
     def outcome(self) -> str:
-        """`finished`, or `failed: …` with the first cause."""
+        """`finished`, `cancelled: …`, or `failed: …` with the first cause."""
         if self.abort or not self.failed:
-            return self.abort or "finished"
+            return self.abort or outcome_without_failure(len(self.cancelled))
         index, _, result = self.failed[0]
         more = f"; {len(self.failed)} instances failed" if len(self.failed) > 1 else ""
         return f"failed: {self.spec.name}[{index}]{self.spec.which(index)} {result.state}: {result.message}{more}"
 
     def _may_retry(self, run: JobRun, status: Status) -> bool:
-        """A gang's jobs are not retried one by one: `_conclude` collects them for the next gang."""
+        """A gang's jobs are not retried one by one: see `_end_gang`."""
         assert run.index is not None
-        if run.killed or self._regroup is not None or status.state is TaskState.FINISHED:
+        one, end = self._active[run.index], end_of(status, self.spec)
+        if run.gang or run.killed or end is End.FINISHED:
+            one.end = end
             return False
-        again = self._count_end(self._active[run.index], run, status)
+        if end is End.EVICTED and status.killed_by not in EVICTORS:
+            end = End.FAILED  # whoever kills a command in the foreground means to end it
+        again = self._count_end(one, end)
         if self.feeder is not None and not self.feeder.stop(again, is_failed=status.state is TaskState.FAILED):
             return False
         if again and is_lost(status):
             self.tell(f"{status.task_id} is lost, {status.state}; it is run again elsewhere")
-        if again and run.gang:
-            self._regroup = []
-        return again and not run.gang
+        return again
 
-    def _count_end(self, one: Instance, run: JobRun, status: Status) -> bool:
-        """Count an end that is not FINISHED, and return whether the instance may run again."""
-        is_killed = status.state is TaskState.KILLED
-        if is_killed and status.killed_by in EVICTORS:
-            return True
-        if not is_lost(status) and not (
-            run.gang and is_killed and not status.killed_by and status.healthy is not False
-        ):
-            one.failures, one.losses, one.agent_losses = one.failures + 1, 0, 0
-            return one.failures <= self.spec.retries and status.state is not TaskState.ERROR
-        one.losses += 1  # also of a gang that has not started in time
-        one.agent_losses += status.state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN
-        if 0 < self.spec.max_agent_losses <= one.agent_losses:
-            self.tell(agents_lost(run.job_id, one.agent_losses, status))
-            return False
-        return one.losses <= MAX_LOSSES
+    def _count_end(self, one: Instance, end: End) -> bool:
+        """Count an end, and return whether the instance may run again."""
+        one.record = after_end(one.record, end, self.spec)
+        if one.run and one.run.attempt and 0 < self.spec.max_agent_losses <= one.record.agent_losses:
+            self.tell(agents_lost(one.run.job_id, one.record.agent_losses, one.run.attempt.location.agent_id))
+        return one.record.awaits_retry
 
     def _conclude(self, run: JobRun, result: JobResult) -> None:
         assert run.index is not None
         one = self._active.pop(run.index)
-        if self.feeder is not None:
+        if self.feeder is not None and not run.gang:
             self.feeder.stop()
-        if run.gang and run in self._queues and self._regroup is None and result.state is JobState.KILLED:
-            self._regroup = []  # its launch was dropped, and the rest of the gang has run without it
         super()._conclude(run, result)
-        if result.ok:
+        if run.gang:
+            self._ranks[one] = one.end or (End.WITH_GANG if result.state is JobState.KILLED else End.INVALID)
+        elif result.ok:
             self.unfinished.discard(one.index)
-        elif self._regroup is not None:
-            self._regroup.append(one)
-        elif not self.abort and one.index in self.unfinished and not run.killed:
-            self.failed.append((one.index, run.attempt.location.task_id if run.attempt else run.job_id, result))
+        elif not run.killed:
+            self._fail(one)
+
+    def _end_gang(self) -> None:
+        ranks, self._ranks = self._ranks, {}
+        end = end_of_gang(ranks.values())
+        first = next(one for one in ranks if ranks[one] is end)
+        again = not (self.abort or self.cancelled) and self._count_end(first, end)
+        if (self.feeder is None or self.feeder.stop(again, is_failed=end is End.FAILED)) and again:
+            self.tell(f"rank {first.index}: {end}; the whole gang runs again")
+            for one in ranks:
+                one.record = first.record
+            self._submit_instances(sorted(ranks, key=lambda one: one.index))
+        elif end is End.FINISHED:
+            self.unfinished.clear()
+        elif not self.cancelled:
+            self._fail(first)
+
+    def _fail(self, one: Instance) -> None:
+        run = one.run
+        assert run is not None and run.result is not None
+        if not self.abort:
+            self.failed.append((one.index, run.attempt.location.task_id if run.attempt else run.job_id, run.result))
             if len(self.failed) > self.spec.max_failures:
                 self._give_up(self.outcome)
 
@@ -247,20 +256,17 @@ class InstanceScheduler(CommandScheduler):
     def on_instruction(self, instruction: Instruction) -> None:
         """Cancel an instance for good, as a batch does."""
         try:
-            name, index = instance_to_cancel(instruction, (self.spec,))
+            _, index = instance_to_cancel(instruction, (self.spec,))
         except InvalidInput as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
             return
-        state, one = "done", self._active.get(index)
-        if one is not None and one.run is not None:
-            self.unfinished.discard(index)
-            if self.spec.gang:
-                self._regroup = self._regroup or []
-            self._kill(one.run, None)
-            state = "cancelling" if index in self._active else "cancelled"
-        elif index in self._unsubmitted:
-            self.unfinished.discard(index)
+        for chosen in list(self._active) if self.spec.gang else (index,):
+            if (one := self._active.get(chosen)) is not None and one.run is not None:
+                self.cancelled |= self.unfinished if self.spec.gang else {index}
+                self._kill(one.run, None)
+        if index in self._unsubmitted:
+            self.cancelled.add(index)
             self._unsubmitted.remove(index)
-            state = "cancelled"
-        self.answer(instruction, data=cancel_answer((name, index), state))
+        state = "cancelling" if index in self._active else "cancelled" if index in self.cancelled else "done"
+        self.answer(instruction, data=cancel_answer(self.spec, index, state))
         self._after_event()

@@ -79,7 +79,9 @@ class Queues:
         kind = self._kinds[run.number]
         if kind not in self._groups:
             spec = TaskSpec(name="job", ports=run.spec.ports, container=run.spec.container, gang=bool(run.gang))
-            group = self._groups[kind] = Group(replace(spec, placement=run.spec.placement))
+            group = self._groups[kind] = Group(
+                replace(spec, placement=run.spec.placement, exclusive=run.spec.exclusive)
+            )
             group.resources, group.constraints, group.placement = kind[0], kind[-1][0], self._placements[kind[-1]]
         return self._groups[kind]
 

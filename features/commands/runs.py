@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
+from ..jobs.batch.attempts import is_lost
 from ..jobs.batch.order import Group
-from ..jobs.batch.state import is_lost
 from ..jobs.specs.jobs import TaskSpec
 from .results import JobLocation, JobResult, JobState
 

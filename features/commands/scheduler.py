@@ -24,8 +24,8 @@ from ...protocol.messages.scheduler import OperationResult
 from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
+from ..jobs.batch.attempts import DETAILS_WAIT_S, MAX_LOSSES, is_lost, lacks_details
 from ..jobs.batch.order import Group
-from ..jobs.batch.state import MAX_LOSSES, is_lost
 from ..jobs.placement import HostPorts
 from . import reads, runs
 from .queues import WAITS, Queues, Waits
@@ -35,8 +35,6 @@ from .runs import Attempt, Chunk, JobRun
 
 HOST_IP = "MESOS_ACTOR_HOST_IP"
 """The variable that tells a job with ports at which address they are expected: `JobLocation.ip`."""
-DETAILS_WAIT_S = 30.0
-"""How long to wait for the agent's update, which has the exit status, after the master has reported a task's end."""
 CLOSE_WAIT_S = 10.0
 """How long a closing scheduler waits for killed jobs beyond their grace period, before it reports them as lost."""
 
@@ -302,7 +300,7 @@ class CommandScheduler(Framework):
             attempt.started = True
             run.listener.on_state(JobState.RUNNING, attempt.location)
             self._reads.wake(run)
-        if status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED):
+        if lacks_details(status):
             if self._undetailed.setdefault(status.task_id, status) is status:
                 self.set_timer(_DETAILS + status.task_id, DETAILS_WAIT_S)
         elif runs.is_unknown_to_agent(attempt, status) and attempt.session == self.session:
@@ -420,7 +418,7 @@ def _task_of(
 ) -> tuple[Task, JobLocation]:
     """The task of a job's next launch, and where it will run."""
     task_id = TaskId(f"{run.job_id}.{run.launches}" if run.launches else run.job_id)
-    task = run.group.task(task_id, run.name or run.spec.name, resources, run.index, queued)
+    task = run.group.task(task_id, run.name or run.spec.name, resources, run.index, queued, run.attempts)
     ip, ports = host_of(offer.agent_address), run.spec.held_ports(resources)
     if ports and task.command is not None:
         task.command.env[HOST_IP] = ip

@@ -22,7 +22,7 @@ from .batch.scheduler import Batch
 from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
 from .specs.jobs import batch_spec
-from .summary import CANCELLED, CRON_LABEL
+from .summary import CANCELLED, CRON_LABEL, is_over
 
 SCHEDULED_TIME = "MESOS_ACTOR_SCHEDULED_TIME"
 """The environment variable that holds the time of a run, in ISO 8601."""
@@ -188,7 +188,7 @@ class Cron(Framework):
             return
         row: dict[str, Any] = json.loads(result.rows[0]) if result.rows else {"state": "removed"}
         before = self.active()
-        if row["state"] == "removed":
+        if is_over(row):
             self._end(run, row.get("outcome") or "ended with an unknown outcome", row.get("since_us", 0) // 1_000_000)
         else:
             self._seen_s[run.number] = self.now_s
@@ -200,7 +200,7 @@ class Cron(Framework):
     def _replace_if_unstarted(self, run: Run, row: dict[str, Any]) -> None:
         """Let a new run take the place of an outdated one that has started no task: it may never fit on a host."""
         progress = row.get("progress")
-        if row["tasks"] or progress is None or any(progress[name] for name in ("running", "done", "failed")):
+        if progress is None or row["tasks"] or any(progress[name] for name in ("running", "done", "failed")):
             self._unstarted_s.pop(run.number, None)
             return
         # A batch reports its progress up to a second late, so one look could miss a short task.

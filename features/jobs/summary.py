@@ -11,7 +11,7 @@ from typing import Any, Literal, get_args
 
 Row = Mapping[str, Any]
 
-JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled"]
+JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled", "skipped"]
 JOB_STATES: tuple[JobState, ...] = get_args(JobState)
 CANCELLED = "cancelled"
 """The outcome of a job that somebody ended, or its beginning: `cancelled: interrupted`."""
@@ -26,8 +26,13 @@ def kind_of(job: Row) -> str:
 
 
 def has_ended(job: Row) -> bool:
-    """Whether the job is finished, failed or cancelled."""
+    """Whether the job is finished, failed, cancelled or skipped. Its tasks may still be stopping; see `is_over`."""
     return bool(job["state"] == "removed")
+
+
+def is_over(job: Row) -> bool:
+    """Whether the job has ended, and so has its last task. Whatever follows a job waits for this."""
+    return has_ended(job) and not job.get("stopping")
 
 
 def state_of(job: Row) -> JobState:
@@ -46,12 +51,20 @@ def state_of_outcome(outcome: str) -> JobState:
     """Return the state of a job that has ended. A teardown through Mesos' API gives no outcome."""
     if outcome == "finished":
         return "finished"
+    if outcome.startswith("skipped: "):
+        return "skipped"
     return "cancelled" if outcome in ("", "removed") or outcome.startswith(CANCELLED) else "failed"
 
 
 def count_waiting(progress: Mapping[str, int]) -> int:
     """Return how many instances or copies have not started, given the `progress` of a batch's or a service's row."""
     return max(0, progress["wanted"] - sum(progress[name] for name in ("running", "done", "failed", "skipped")))
+
+
+def task_id_of(instance: str, attempt: int) -> str:
+    """Return the id of an attempt of `GROUP.INDEX`. The first has no number, unless the group's name ends with one:
+    `v1.1.2` is always an attempt of `v1.1`, and never an instance of that group."""
+    return f"{instance}.{attempt}" if attempt or instance_of(instance) != instance else instance
 
 
 def instance_of(task_id: str) -> str:

@@ -34,6 +34,7 @@ from ...protocol.messages.exec_sessions import (
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from ..confinement.wait_loops import INPUT, TERMINAL
+from ..launcher.stopping import programs
 from ..output.files import STREAMS
 from ..pipeline.command import CommandError
 from ..sandbox import ReadError, read_piece
@@ -149,7 +150,11 @@ class ExecPort:
                 sent.add_done_callback(lambda done: send(done.result()))
             else:
                 with targets.open(request.launch, request.pid) as target:
-                    signal.pidfd_send_signal(target.pidfd, request.signal)
+                    for pid in programs(target.pid, request.signal) if request.to_programs else (target.pid,):
+                        if pid == target.pid:
+                            signal.pidfd_send_signal(target.pidfd, request.signal)
+                        else:
+                            os.kill(pid, request.signal)
                 send(ExecResult(request.operation_id, name))
         except (MesosActorError, OSError) as error:
             send(ExecResult(request.operation_id, name, error=f"cannot {action}: {error!s:.1000}"))

@@ -29,6 +29,21 @@ def receivers(pid: int, number: int) -> dict[int, tree.Stat]:
     return found
 
 
+def programs(pid: int, number: int) -> list[int]:
+    """Return the processes for a signal that is not meant to end them: the command or, in place of a shell that the
+    signal would kill, the programs that it runs."""
+    found, waiting = [], [pid]
+    for _ in range(MAX_RECEIVERS):
+        if not waiting:
+            break
+        pid = waiting.pop()
+        if _is_plain_shell(pid, number, any_line=False) and (children := tree.children_of(pid)):
+            waiting += children
+        else:
+            found.append(pid)
+    return found
+
+
 def helpers_and_command(pid: int) -> tuple[dict[int, tree.Stat], int]:
     """Return the forks of the launcher that stand between a container's first process and its command, and that."""
     helpers: dict[int, tree.Stat] = {}
@@ -47,13 +62,13 @@ def is_any_alive(processes: dict[int, tree.Stat]) -> bool:
     )
 
 
-def _is_plain_shell(pid: int, number: int) -> bool:
-    """Whether the process is a shell that runs a line, or a script without a trap for the signal."""
+def _is_plain_shell(pid: int, number: int, any_line: bool = True) -> bool:
+    """Whether the process is a shell without a trap for the signal or, with `any_line`, one that runs a line."""
     try:
         program, *arguments = tree.read(f"/proc/{pid}/cmdline", 256).split(b"\0")
         if os.path.basename(program) not in SHELLS:  # noqa: PTH119
             return False
-        if any(word.startswith(b"-") and word.endswith(b"c") for word in arguments[:2]):
+        if any_line and any(word.startswith(b"-") and word.endswith(b"c") for word in arguments[:2]):
             return True
         status = tree.read(f"/proc/{pid}/status")
         masks = (int(status.partition(key)[2].split()[0], 16) for key in (b"\nSigCgt:", b"\nSigIgn:"))

@@ -104,6 +104,8 @@ class Pong(Message, frozen=True):
     sent when a volume's writer has ended, and when the volume has then been measured."""
     keys_digest: Id[str] = ""
     """That of the last UpdateKeys; empty: this agent takes none."""
+    leaving: All[Id[FrameworkId]] = ()
+    """Removed frameworks whose tasks are still stopping. A Pong is also sent when the last of one has stopped."""
 
 
 class KillTaken(Message, frozen=True):

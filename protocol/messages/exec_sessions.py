@@ -135,6 +135,8 @@ class SendSignal(Message, frozen=True):
     launch: LaunchContainer
     pid: int
     signal: int
+    to_programs: bool = False
+    """If the command is a shell without a trap for the signal, the programs that it runs get it instead."""
 
 
 class CloseExec(Message, frozen=True):

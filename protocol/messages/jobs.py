@@ -191,6 +191,7 @@ class Progress(Value, frozen=True):
     done: int = 0
     failed: int = 0
     skipped: int = 0
+    """Instances that ended neither done nor failed: cancelled ones, and those that another's failure stopped."""
     version: int = 0
     """The version that a service is to run."""
     outdated: int = 0
@@ -198,9 +199,11 @@ class Progress(Value, frozen=True):
     can_roll_back: bool = False
     schedule: Id[str] = ""
     next_run_us: int = 0
-    """When a cron job runs next; 0: it is suspended."""
+    """When a cron job runs next; 0: it is suspended. Of a batch, its start time."""
     pending: Few[Pending] = ()
     faults: Few[Fault] = ()
+    paused: Id[str] = ""
+    """Why a batch starts nothing now, if that is its own wish: `held`, `starts later`, `waits for job 7`."""
 
 
 class ReportProgress(Message, frozen=True):

@@ -107,6 +107,14 @@ class Kill(Message, frozen=True):
     operation_id: Id[OperationId] = OperationId("")
 
 
+class SetTimeLimits(Message, frozen=True):
+    """Change `Task.max_completion_ms` of these tasks. The master passes it on to their agents. There is no answer, so
+    the framework repeats it."""
+
+    framework_id: Id[FrameworkId]
+    limits_ms: Many[tuple[Id[TaskId], int]]
+
+
 class Acknowledge(Message, frozen=True):
     """The framework has safely recorded this reliable update; the next one may be sent."""
 

@@ -447,6 +447,13 @@ class ExecutorInfo(Value, frozen=True):
     """Like `name` and `source`, only passed on to the executor."""
 
 
+class LimitWarning(Value, frozen=True):
+    """A signal for a command task before its time limit. An agent that restarts meanwhile sends it again."""
+
+    signal: int
+    before_ms: int
+
+
 class Task(Value, frozen=True):
     """One task to launch. Exactly one of `command` and `executor` is set. (Mesos: TaskInfo)"""
 
@@ -487,6 +494,7 @@ class Task(Value, frozen=True):
     init: bool = False
     """The sidecar is an init step: the steps of a group run in order, and its other tasks start when the last has
     finished. (Kubernetes: initContainers)"""
+    warning: LimitWarning | None = None
 
     @property
     def has_checks(self) -> bool:
@@ -557,6 +565,8 @@ class Offer(Value, frozen=True):
     """How many tasks may be queued behind one task (`Task.queued`)."""
     unlisted_ports: Many[tuple[int, int]] = ()
     """For batches and services: the ranges of ports that are neither resources of the agent nor taken by its tasks."""
+    is_whole_host: bool = False
+    """For a framework whose demands are exclusive: the offer has all of the agent's cpus and memory."""
 
 
 class Launch(Value, frozen=True):
@@ -757,3 +767,5 @@ class Demand(Value, frozen=True):
     """How many of `count` are not tasks, but ask for more agents to choose from. Nothing is preempted for them."""
     constraints: Few[Id[str]] = ()
     """What an agent must meet (docs/work/placement.md). Agents that suit no demand of the role are rarely offered."""
+    exclusive: bool = False
+    """True: each task needs all cpus and memory of an agent that has at least `shape`. Set `spread` too."""

@@ -98,6 +98,8 @@ def task_error(
         return _duration_error("Task's 'kill_grace_ms'", task.kill_grace_ms)
     if not 0 <= task.max_completion_ms <= MAX_DURATION_MS:
         return _duration_error("Task's 'max_completion_ms'", task.max_completion_ms)
+    if (warning := task.warning) and not (task.command and 0 < warning.signal < 65 and warning.before_ms > 0):
+        return "Task's 'warning' needs a command, a signal from 1 to 64, and a time before the limit"
     if task.shutdown_delay_ms and (problem := shutdown_delay_error(task)):
         return problem
     if task.discovery is not None and (problem := discovery_error(task.discovery)):

@@ -6,9 +6,9 @@ from __future__ import annotations
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.constraints import Operator, Site, site_of
 from ...features.commands.runs import JobRun
-from ...features.jobs.batch.order import INDEX, Kept
+from ...features.jobs.batch.attempts import LOST
+from ...features.jobs.batch.order import INDEX
 from ...features.jobs.batch.scheduler import Batch
-from ...features.jobs.batch.state import LOST
 from ...features.jobs.cron import SCHEDULED_TIME
 from ...features.jobs.hosting.log import JobLog
 from ...features.jobs.hosting.submission import read_state
@@ -79,6 +79,39 @@ class JobsOfAGangGoTogether(ClusterInvariant):
                 gang = {member.job_id for member in run.gang}
                 if gang & launched and not (isinstance(message, AcceptGang) and gang == launched):
                     self.fail_later(f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}")
+
+
+class GangsHaveOneFate(ClusterInvariant):
+    """A batch launches a gang only at its full size, and takes it for finished only if all ranks of one attempt have
+    finished. It does not fail a gang whose last attempt lost a rank to a preemption, a drain or an operator."""
+
+    name = "gangs-have-one-fate"
+
+    def __init__(self, sim: SimCluster) -> None:
+        super().__init__(sim)
+        #: gang -> the ranks of its latest attempt
+        self._attempts: dict[GroupKey, set[str]] = {}
+        sim.world.listen(AcceptGang, self._sent)
+
+    def _sent(self, host: str, message: object) -> None:
+        assert isinstance(message, AcceptGang)
+        if (mine := self.framework_on(host)) is not None and isinstance(mine.framework, Batch):
+            ranks = [task for task in tasks_of(message) if not task.sidecar]
+            spec = mine.framework.state.groups[ranks[0].name.partition("/")[2].partition(" ")[0]].spec
+            self._attempts[message.framework_id, spec.name] = {task.task_id for task in ranks}
+            if len(ranks) != spec.instances:
+                self.fail_later(f"{host} has launched {len(ranks)} of the {spec.instances} ranks of {spec.name}")
+
+    def finish(self) -> None:
+        for mine in self.sim.frameworks:
+            for name, group in mine.framework.state.groups.items() if isinstance(mine.framework, Batch) else ():
+                ranks = self._attempts.get((mine.framework_id, name), set())
+                told = [status for status in mine.statuses if status.task_id in ranks]
+                unfinished = ranks - {status.task_id for status in told if status.state is TaskState.FINISHED}
+                if group.result == FINISHED and unfinished:
+                    self.fail(f"the gang {name} of {mine.name} counts as finished without {min(unfinished)}")
+                if group.failed and any(status.killed_by for status in told):
+                    self.fail(f"the gang {name} of {mine.name} has failed because a rank was taken away")
 
 
 class EveryJobEnds(ClusterInvariant):
@@ -374,9 +407,7 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
         if condition == SAME_INDEX:
             return index in finished
         spec: BatchSpec = mine.framework.spec
-        known: dict[tuple[str, int], Kept] = mine.framework.state.instances
-        awaited = set(next(one.chosen() for one in spec.task if one.name == name)) - finished
-        all_finished = all((name, one) in known and known[name, one].state == "cancelled" for one in awaited)
+        all_finished = finished.issuperset(next(one.chosen() for one in spec.task if one.name == name))
         return {FINISHED: all_finished, FAILED: not all_finished and not live, ENDED: not live}[condition]
 
 

@@ -816,7 +816,8 @@ def test_a_removed_framework_ends_silently(bench: Bench) -> None:
     (pong,) = bench.tell(M1, Ping(Term(3)))
     assert isinstance(pong, Pong) and isinstance(told, RecalledTasks) and pong.reports == told.number == 1
     assert updates(bench.tell(M1, run(command("new")))) == [("new", "DROPPED", "FRAMEWORK_REMOVED")]
-    told, *orders = bench.port(ContainerExited(live, None, 15, killed=True))
+    pong, told, *orders = bench.port(ContainerExited(live, None, 15, killed=True))
+    assert isinstance(pong, Pong) and not pong.leaving
     assert (recalled(told), orders) == (("live", "KILLED"), [ForgetContainer(live)])
     assert bench.disk == before | bench.ended()
     assert [(task.task_id, task.state.value) for task in bench.agent.workload.ended] == [
@@ -1022,7 +1023,7 @@ def test_a_removed_framework_takes_its_executors_along(bench: Bench) -> None:
     assert bench.tell(M1, ShutdownFramework(Term(3), F)) == [ShutdownYourself(5_000)]
     told, *answers = bench.tell(EXECUTOR, news("a", TaskState.KILLED, "1"))
     assert (recalled(told), answers) == (("a", "KILLED"), [ExecutorAcknowledged(TaskId("a"), "1")])
-    assert bench.port(ContainerExited(container, 0)) == [ForgetContainer(container)]
+    assert bench.port(ContainerExited(container, 0)) == [ForgetContainer(container), Pong(AgentId("c-S1"), reports=1)]
     assert bench.disk == before | bench.ended()
 
 

@@ -160,7 +160,7 @@ def test_an_agent_names_whom_it_serves_in_its_answer_to_a_ping(bench: Bench) -> 
 
     assert bench.tell(M1, Ping(Term(3))) == [Pong(AgentId("c-S1"), (F,))]
     bench.tell(M1, ShutdownFramework(Term(3), F))
-    assert bench.tell(M1, Ping(Term(3))) == [Pong(AgentId("c-S1"))]
+    assert bench.tell(M1, Ping(Term(3))) == [Pong(AgentId("c-S1"), leaving=(F,))]
 
 
 def test_an_agent_that_was_written_off_ends_its_tasks_and_then_itself(bench: Bench) -> None:

@@ -42,6 +42,8 @@ MAX_ROW_BYTES = 1 << 20
 """A longer row is shown without its labels: old ones may have any length."""
 TASKS_PER_CANDIDATE = 16
 """Summing the resources of this many tasks costs as much as one row."""
+REPORTS_DUE_US = 30_000_000
+"""A new leader waits this long for its agents before it says that the tasks of a removed framework have stopped."""
 PROGRESS_FIELDS = ("wanted", "running", "ready", "done", "failed", "skipped")
 _NUMBER_OF = attrgetter("number")
 Row = dict[str, Any]
@@ -252,7 +254,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
     if isinstance(framework, FrameworkRecord):
         row["outcome"] = framework.outcome
         row["since_us"] = framework.since_us
-        return row
+        return row | {"stopping": True} if _is_stopping(view, framework) else row
     row["state"] = "active" if framework.connected else "disconnected"
     if not framework.connected:
         row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000  # until it is removed
@@ -260,10 +262,20 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
     row["tasks"] = len(framework.tasks)
     if framework.progress is not None:
         row["progress"] = {name: getattr(framework.progress, name) for name in PROGRESS_FIELDS}
+        if framework.progress.paused:
+            row |= {"paused": framework.progress.paused, "start_us": framework.progress.next_run_us}
         row["ends_in_ms"] = _ends_in_ms(framework, view.now_us)
     row["offers"] = view.offers.count_of(framework.framework_id)
     row["used"] = amounts(total(task.resources for task in framework.tasks.values() if task.held))
     return row
+
+
+def _is_stopping(view: View, removed: FrameworkRecord) -> bool:
+    """Whether tasks of a removed framework may still be using their grace periods."""
+    cluster = view.cluster
+    if cluster.not_reregistered and removed.outcome != "finished" and view.now_us < view.elected_us + REPORTS_DUE_US:
+        return True
+    return any(removed.framework_id in some for some in cluster.stopping.values())
 
 
 def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:

@@ -498,6 +498,7 @@ class Agents(TermPart):
         for framework_id in joined.named:
             if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):
                 ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
+                self.cluster.stopping.setdefault(entry.agent_id, set()).add(framework_id)
         for double in joined.doubles:
             ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0))
         self._repeat_kills(ctx, sender, entry)

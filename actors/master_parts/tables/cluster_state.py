@@ -107,6 +107,8 @@ class ClusterState:
         self.awaited = UnreachableTasks()
         self.frameworks: dict[FrameworkId, FrameworkEntry] = {}
         self.removed: dict[FrameworkId, FrameworkRecord] = {}
+        #: agent -> the removed frameworks whose tasks still use their grace periods there
+        self.stopping: dict[AgentId, set[FrameworkId]] = {}
         #: agents that have not reported their tasks yet
         self.not_reregistered: dict[AgentId, None] = {}
         self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
@@ -214,6 +216,7 @@ class ClusterState:
         self._unbind_agent(entry)
         entry.connected = False
         del self.agents[entry.agent_id]
+        self.stopping.pop(entry.agent_id, None)
         self.vacating.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)
         if self.agent_with.get(entry.registration) is entry:

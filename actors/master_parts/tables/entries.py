@@ -42,7 +42,7 @@ from ....protocol.messages.values import (
     TaskSummary,
     Unavailability,
 )
-from ....protocol.ownership import EVICTORS, may_act_for
+from ....protocol.ownership import may_act_for
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.ranges import Ranges, canonical, subtract
 from ....protocol.task_state import TERMINAL, TaskState
@@ -153,7 +153,7 @@ class TaskEntry(msgspec.Struct, eq=False):
         """The status to send to the framework. If another principal killed the task, it names that principal."""
         if status.state is not TaskState.KILLED:
             return status
-        if status.killed_by in EVICTORS:
+        if status.killed_by:
             self.killed_by = status.killed_by
         if not self.killed_by:
             return status

@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Sequence
-from datetime import datetime
 from typing import Annotated
 
 import typer
@@ -27,7 +25,7 @@ from ....protocol.validation.hosts import check_maintenance, is_ip
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ..events import agents_named, holder_text, local_time, poll
-from ..options import CLUSTER, AsJson, Group
+from ..options import CLUSTER, AsJson, Group, unix_time_s
 from ..output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
@@ -140,7 +138,10 @@ def schedule(
     cluster: Connection = CLUSTER,
 ) -> None:
     """Announce maintenance to the frameworks that use these hosts. No task is stopped: use drain for that."""
-    period = Unavailability(_start_ns(start), duration_ms(duration, "--duration") * 1_000_000 if duration else None)
+    period = Unavailability(
+        unix_time_s(start, "--start") * 1_000_000_000,
+        duration_ms(duration, "--duration") * 1_000_000 if duration else None,
+    )
     windows = (MaintenanceWindow(tuple(MachineId(ip=one) if is_ip(one) else MachineId(one) for one in hosts), period),)
     check_maintenance(Maintenance(windows))
     cluster.order(ChangeMaintenance(new_id(), "add", windows))
@@ -148,15 +149,6 @@ def schedule(
     for row in cluster.query("maintenance"):
         if (name := row["hostname"] or row["ip"]) in hosts and not row["agents"]:
             note(f"mesos-actor: no agent runs on {name} now; see: mesos-actor agents")
-
-
-def _start_ns(text: str) -> int:
-    if "-" not in text and ":" not in text:  # 22:00:00 is not meant as a delay
-        return time.time_ns() + duration_ms(text, "--start") * 1_000_000
-    try:
-        return round(datetime.fromisoformat(text).timestamp()) * 1_000_000_000
-    except ValueError:
-        raise InvalidInput(f"--start: cannot read {text!r}; write 2030-01-31T22:00, or a delay such as 2h") from None
 
 
 @listing

@@ -149,7 +149,7 @@ class Foreground(InstanceScheduler):
                 _tell(f"{task_id} on {attempt.location.hostname}")
         elif state is JobState.RUNNING:
             for name in {self._file(index, task_id, stream) for stream in STREAMS} - {"", DISCARD}:
-                if self._begun.get(name) != (failures := self._active[index].failures):
+                if self._begun.get(name) != (failures := self._active[index].record.failures):
                     self._begun[name], self._writers[name] = failures, {task_id}
                     self._save(name, b"", "wb")
                 elif self._writers[name]:

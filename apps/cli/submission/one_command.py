@@ -90,6 +90,9 @@ CHANGEABLE = {
     "time_limit": "time_limit",
     "kill_grace": "kill_grace",
     "retries": "retries",
+    "requeues": "requeues",
+    "warn_before": "warn_before",
+    "warn_signal": "warn_signal",
     "max_running": "max_running",
     "max_failures": "max_failures",
     "placement": "placement",
@@ -272,6 +275,10 @@ def one_command(
     ] = "",
     shell: Annotated[bool, typer.Option("--shell", help="CMD is one line for /bin/sh.")] = False,
     time_limit: Annotated[str, typer.Option(metavar="TIME", help="End a task after so long: 30s, 10m.")] = "0",
+    warn_before: Annotated[str, typer.Option(metavar="TIME", help="Signal it so long before its time limit.")] = "0",
+    warn_signal: Annotated[str, typer.Option(metavar="SIGNAL", help="The signal of --warn-before.")] = "USR1",
+    requeues: Annotated[int, number_option("Run it again so often after its time limit, or exit status 75.", 0)] = 0,
+    exclusive: Annotated[bool, typer.Option("--exclusive", help="Give each task a whole host.")] = False,
     kill_grace: Annotated[str, typer.Option(metavar="TIME", help="From SIGTERM to SIGKILL when it is killed.")] = "3s",
     health_cmd: Annotated[
         str, typer.Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
@@ -338,13 +345,7 @@ def one_command(
         raise typer.BadParameter("give what to run after --, or an --image that says so itself")
     if revocable and revocable_cpus:
         raise typer.BadParameter("--revocable borrows memory, and --revocable-cpus does not; give only one of them")
-    if shell and len(command) != 1:
-        raise typer.BadParameter("with --shell, give the whole line as one word, in quotes")
-    if command and not shell and re.search(r"\s", command[0]) and "/" not in command[0]:
-        raise typer.BadParameter(
-            f"{command[0]!r} is one word, and no program's name; leave out the quotes, or give --shell for one line, "
-            f"--each {ITEMS} for a list"
-        )
+    _check_words(command, shell)
     program = _of_image(image) if not command else "run" if command == [RUN_ITEM] else _program(command[0])
     group: dict[str, Any] = {
         # A random suffix lets `logs` and `kill` distinguish runs of the same program.
@@ -378,6 +379,10 @@ def one_command(
         "placement": placement,
         "time_limit": time_limit,
         "kill_grace": kill_grace,
+        "warn_before": warn_before,
+        "warn_signal": warn_signal,
+        "requeues": requeues,
+        "exclusive": exclusive,
         **({"health_check": {"shell": health_cmd}} if health_cmd else {}),
         **({"container": container} if container else {}),
         **({} if items is None else {"each": items}),
@@ -385,6 +390,16 @@ def one_command(
         **({"shell": command[0]} if shell else {"command": command}),
     }
     return {"name": name or program, "role": role, "task": [group]} | ({"priority": priority} if priority else {})
+
+
+def _check_words(command: Sequence[str], shell: bool) -> None:
+    if shell and len(command) != 1:
+        raise typer.BadParameter("with --shell, give the whole line as one word, in quotes")
+    if command and not shell and re.search(r"\s", command[0]) and "/" not in command[0]:
+        raise typer.BadParameter(
+            f"{command[0]!r} is one word, and no program's name; leave out the quotes, or give --shell for one line, "
+            f"--each {ITEMS} for a list"
+        )
 
 
 def _items(words: Sequence[str]) -> tuple[Sequence[str], list[str]]:

@@ -33,6 +33,7 @@ from ....features.jobs.batch.output_names import (
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import BatchSpec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
+from ....features.jobs.summary import is_over
 from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
 from ....runtime.agent_client import SandboxClient
 from ....runtime.client import Client, Row, new_id
@@ -129,7 +130,7 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
     }
     encoded, retrying = (
         msgspec.json.encode(items),
-        tuple(one.name for one in spec.task if one.retries and one.name in groups),
+        tuple(one.name for one in spec.task if one.retries and not (one.requeues or one.gang) and one.name in groups),
     )
     plan = Plan(
         f".mesos-actor-{new_id()}", groups, fetched, retrying, items if len(encoded) <= MAX_LABEL_ITEMS_BYTES else None
@@ -166,14 +167,14 @@ async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
     `output_dir` they go there, and replace nothing. Returns False, after a note, if it has ended and files are lost.
     At its end, it also fetches those of the batches that it runs `--again`. Raises Unavailable if no master answers."""
     is_whole = await _fetch_batch(client, batch, output_dir)
-    if batch["state"] == "removed" and (before := batch["labels"].get(AGAIN_LABEL)):
+    if is_over(batch) and (before := batch["labels"].get(AGAIN_LABEL)):
         for row in await client.query("frameworks", {"framework_id": before}):
             is_whole &= OUTPUT_LABEL not in row["labels"] or await fetch(client, row, output_dir)
     return is_whole
 
 
 async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> bool:
-    framework_id, has_ended = batch["framework_id"], batch["state"] == "removed"
+    framework_id, has_ended = batch["framework_id"], is_over(batch)
     plan = _plan_of(batch)
     if (items := _items_of(plan, framework_id)) is None:
         if has_ended:
@@ -233,7 +234,7 @@ def _plan_of(batch: Row) -> Plan:
 
 async def _tasks_of(client: Client, batch: Row) -> list[Row]:
     """Return the batch's tasks; before its end, the finished ones. The history has those that the leader forgot."""
-    if batch["state"] == "removed":
+    if is_over(batch):
         return await tasks_of(client, Target(batch))
     return await client.query("tasks", {"framework_id": batch["framework_id"], "state": "FINISHED"})
 
@@ -252,15 +253,13 @@ def _parts_of(plan: Plan, items: Items, batch: Row, tasks: list[Row]) -> tuple[l
     found: list[tuple[int, Part]] = []
     seen: dict[str, set[str]] = {group: set() for group in plan.groups}
     for task in tasks:
-        for group, *numbers in (task["task_id"].rsplit(".", count) for count in (1, 2)):  # GROUP.INDEX[.ATTEMPT]
+        for group, *numbers in (task["task_id"].rsplit(".", count) for count in (2, 1)):  # GROUP.INDEX[.ATTEMPT]
             if group in plan.groups and numbers and all(map(str.isdecimal, numbers)):
                 seen[group].add(numbers[0])
                 index, attempt = int(numbers[0]), int([*numbers, "0"][1])
                 item = next(iter(items.get(group, ())[index : index + 1]), None)
                 parts = _task_parts(plan, task, name_values(group, index, batch["framework_id"], task["task_id"], item))
-                found += (
-                    (attempt, part) for part in parts if part.source or not attempt or batch["state"] == "removed"
-                )
+                found += ((attempt, part) for part in parts if part.source or not attempt or is_over(batch))
                 break
     unknown = sum(max(0, plan.groups[group][2] - len(indexes)) for group, indexes in seen.items())
     return [part for _, part in sorted(found, key=lambda one: one[0])], unknown

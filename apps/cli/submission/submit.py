@@ -9,7 +9,7 @@ from typing import Annotated, Any
 
 import typer
 
-from ....features.jobs.batch.scheduler import Batch
+from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
@@ -22,7 +22,7 @@ from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ..exit_status import Exit
 from ..names import job_id
-from ..options import AFTER_DASHES, SLOWEST_CLUSTER
+from ..options import AFTER_DASHES, SLOWEST_CLUSTER, unix_time_s
 from ..output import note
 from . import advice, jobs
 from . import local_files as spec_files
@@ -42,7 +42,7 @@ from .one_command import (
 )
 from .output_files import submit_batch
 
-NOTHING_LEFT = "every instance has finished, or was ended for good; to run it anew, submit it"
+NOTHING_LEFT = "every instance has finished; to run it anew, submit it"
 
 
 def rest_of(cluster: Connection, framework_id: str, changes: dict[str, Any]) -> tuple[dict[str, Any], str]:
@@ -81,13 +81,13 @@ def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict
     if row["outcome"] == "finished":
         raise InvalidInput(f"--again {framework_id}: {NOTHING_LEFT}")
     submission, kept = jobs.read(cluster, framework_id)
-    return submission.spec, kept
+    return with_changes(submission.spec, kept) | {"hold": False}, kept
 
 
 def unfinished(
     cluster: Connection, known: dict[str, Row], framework_id: str, changes: dict[str, Any]
 ) -> dict[str, Any]:
-    """Return the spec of a batch, with finished and cancelled instances marked as done.
+    """Return the spec of a batch, with finished instances marked as done.
 
     The spec depends on the latest run of each of the original dependencies. `changes` overrides task fields; its files
     are added, replacing those of the same name. Raises InvalidInput if there is nothing to run or the batch has not
@@ -103,6 +103,7 @@ def unfinished(
     ]
     newest = [(other, newest_run(known, other.name)) for other in before.others]
     after = [f"{name}:{other.condition}" for other, name in newest if name != other.name or not before.is_met(other)]
+    after += [f"{framework_id}:ended"] if known[framework_id].get("stopping") else []
     return {**data, "after": after, "task": groups}
 
 
@@ -174,6 +175,8 @@ def submit(
             "--dry-run", help="Submit nothing: check it, show its commands, and exit with 1 if no host could run one."
         ),
     ] = False,
+    hold: Annotated[bool, typer.Option("--hold", help="Start nothing until `mesos-actor release`.")] = False,
+    start_at: Annotated[str, typer.Option(metavar="TIME", help="Not before: 22:00, 2030-01-31T22:00, or in 2h.")] = "",
     given: Given,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
@@ -219,6 +222,8 @@ def submit(
         data = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
     if after := [_with_id(cluster, text) for text in after or ()]:
         data = {**data, "after": after if again else [*data.get("after", []), *after]}
+    data |= {"hold": True} if hold else {}
+    data |= {"start_at": unix_time_s(start_at, "--start-at")} if start_at else {}
     try:
         spec = batch_spec(data)
         spec.check_names()

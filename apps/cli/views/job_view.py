@@ -39,7 +39,8 @@ def _took(job: Shown) -> str:
 
 
 def _cause(job: Shown) -> str:
-    return str(job.get("outcome", "").removeprefix("failed: ")) if state_of(job) == "failed" else ""
+    state, outcome = state_of(job), job.get("outcome", "")
+    return str(job.get("paused") or (outcome.removeprefix(f"{state}: ") if ":" in outcome or state == "failed" else ""))
 
 
 JOBS = (
@@ -111,6 +112,7 @@ async def describe(client: Client, target: Target) -> Row:
 
 def read_definition(cluster: Connection, job: Row) -> str:
     """Return the job's definition as TOML, a comment that says why there is none, or "" if it never had one."""
+    from ....features.jobs.batch.scheduler import with_changes
     from ....features.jobs.specs.definition import definition_text
     from ..submission import jobs
 
@@ -118,7 +120,8 @@ def read_definition(cluster: Connection, job: Row) -> str:
         return ""
     try:
         if kind == "batch":
-            return definition_text(kind, jobs.read(cluster, job["framework_id"])[0].spec)
+            submission, kept = jobs.read(cluster, job["framework_id"])
+            return definition_text(kind, with_changes(submission.spec, kept))
         if not has_ended(job):
             (shown,) = jobs.describe(cluster, [job])
             return definition_text(kind, shown["spec"]) if "spec" in shown else f"# {shown.get('away')}"
@@ -167,6 +170,7 @@ def _job_fields(job: Row) -> dict[str, str]:
         "owner": f"{job['principal']}, in the role {', '.join(job['roles'])}",
         "submitted": f"{age(job['submitted_us'])} ago" if job.get("submitted_us") else "",
         "took": _took(job) if has_ended(job) else "",
+        "starts in": duration(left_s) if (left_s := job.get("start_us", 0) / 1e6 - time.time()) > 0 else "",
         "ends in": ends_in(job),
         "holds": _amounts(job.get("used")),
     }

@@ -62,7 +62,9 @@ def _progress(framework: Row, is_content: bool) -> Iterator[str]:
     counts, left = framework["progress"], ends_in(framework)
     yield f"Progress: {text}, {counts['running']} running." + (f" At this speed it ends in {left}." if left else "")
     waiting = counts["wanted"] - sum(counts[name] for name in ("running", "done", "failed", "skipped"))
-    if is_content and waiting > 0 and framework["job"]["kind"] == "batch":
+    if paused := framework.get("paused"):
+        yield f"It is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
+    elif is_content and waiting > 0 and framework["job"]["kind"] == "batch":
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
 
 

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Sequence
 import msgspec
 
 from ....protocol.durations import duration_ms
-from ....protocol.ids import AgentId, FrameworkId, Role, TaskId
+from ....protocol.ids import FrameworkId, Role, TaskId
 from ....protocol.messages.values import Command, Demand, Offer, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
@@ -21,6 +21,8 @@ from ..placement import fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec, TaskSpec
+from ..summary import CANCELLED, state_of_outcome
+from .attempts import End, Kept
 
 # -- how many short tasks are queued behind each launched task (`Task.queued`) -----------------------------------------
 # A queue is sized by time, from the measured time a task. It also takes at most half of its part of the waiting work,
@@ -83,25 +85,12 @@ class QueueSizer:
             self._pause_tasks = max(0, self._pause_tasks - count)
 
 
-class Kept(msgspec.Struct, frozen=True, array_like=True):
-    """The persisted record of one instance."""
-
-    state: str
-    """`launched`, `done`, `failed`; `skipped`: not completed because of another failure; `cancelled`: ended permanently
-    by an operator; `cancelling`: cancelled, but its task may still be running."""
-    attempt: int
-    failures: int
-    agent_id: AgentId = AgentId("")
-    losses: int = 0
-    """Consecutive losses."""
-    agent_losses: int = 0
-    """How many of those losses included the loss of the agent."""
-    awaits_retry: bool = False
-    """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
-
-
 INDEX = "MESOS_ACTOR_INDEX"
 """The environment variable that holds an instance's index."""
+RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
+"""How often the instance has run before; absent in its first run."""
+WHOLE_HOST = ("cpus", "mem", "gpus")
+"""What an exclusive task gets all of."""
 
 OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 """States of an instance that is not run again."""
@@ -114,6 +103,11 @@ END = "end"
 
 ENCODER = msgspec.msgpack.Encoder()
 DECODER = msgspec.msgpack.Decoder(Kept)
+
+
+def outcome_without_failure(cancelled: int) -> str:
+    """Return the outcome of a batch in which nothing has failed, given the number of its cancelled instances."""
+    return f"{CANCELLED}: {cancelled} of its instances" if cancelled else FINISHED
 
 
 class Group:
@@ -131,6 +125,7 @@ class Group:
         self.grace_ms = duration_ms(spec.kill_grace, where)
         self.limits = spec.task_limits(where)
         self.limit_ms = duration_ms(spec.time_limit, where)
+        self.warning = spec.warning(where)
         self.dependencies = dependencies
         #: The groups whose instance of the same index must be done first.
         self.same_index = tuple(one.name for one in dependencies if one.condition == SAME_INDEX)
@@ -142,12 +137,14 @@ class Group:
         self.ready: deque[int] = deque()
         #: Indexes that awaited a retry when the scheduler started.
         self.retries: list[int] = []
-        #: Numbers of instances that have not ended, that failed, and that were skipped.
+        #: Numbers of instances that have not ended, that failed, that were skipped, and that were cancelled.
         self.remaining = spec.instances
-        self.failed = self.skipped = 0
+        self.failed = self.skipped = self.cancelled = 0
+        #: Of a gang: index -> end, for the ranks that have ended while others still run.
+        self.ends: dict[int, End] = {}
         #: Number of instances whose task is believed to be running.
         self.running = 0
-        #: How it ended: `finished`, `failed` or `skipped`; empty before.
+        #: How it ended: `finished`, `failed`, `cancelled` or `skipped`; empty before.
         self.result = ""
         #: None if its tasks are never queued: their number or their places matter, or they listen on ports.
         is_bound = spec.gang or spec.max_running or spec.members() or spec.ports or self.placement.relations
@@ -160,13 +157,13 @@ class Group:
 
     def launchable(self) -> int:
         """How many instances could be launched now, if there were room for them."""
-        if self.spec.gang and self.running:
-            return 0  # the rest of the last attempt must end first
         most = self.spec.max_running
         return len(self.ready) if not most else min(len(self.ready), max(0, most - self.running))
 
     def refusal(self, offer: Offer) -> str | None:
         """Why this group cannot use the offer, or None."""
+        if self.spec.exclusive and not offer.is_whole_host:
+            return "it needs the whole host"
         return self.placement.refusal(offer)
 
     def distribute(self, offers: Sequence[Offer], free: Sequence[Resources]) -> list[int]:
@@ -204,15 +201,21 @@ class Group:
 
     def demand(self, role: Role) -> Demand:
         """The demand of the instances that could be launched now."""
+        if self.spec.exclusive:
+            return Demand(role, self.resources, self.launchable(), True, self.spec.gang, exclusive=True)
         if self.spec.gang:
             return Demand(role, self.resources, self.launchable(), spread=bool(self.placement.relations), gang=True)
         if self.placement.relations:
             return Demand(role, self.resources, self.launchable() + EXTRA_CANDIDATES, True, spare=EXTRA_CANDIDATES)
         return Demand(role, self.resources, self.launchable(), self.spec.placement == SPREAD)
 
-    def task(self, task_id: TaskId, name: str, resources: Resources, index: int | None, queued: bool) -> Task:
+    def task(
+        self, task_id: TaskId, name: str, resources: Resources, index: int | None, queued: bool, restarts: int
+    ) -> Task:
         """Return the task of the instance `index`; with None, of a single command."""
         command, ports = self.spec.port_command(self.command, resources)
+        if restarts:
+            command.env[RESTART_COUNT] = str(restarts)
         if index is not None:
             command.env[INDEX] = str(index)
             command = self.spec.with_item(command, index)
@@ -224,6 +227,7 @@ class Group:
             kill_grace_ms=self.grace_ms,
             discovery=self.spec.discovery(ports) if ports else None,
             max_completion_ms=self.limit_ms,
+            warning=self.warning,
             limits=self.limits,
             queued=queued,
         )
@@ -231,7 +235,12 @@ class Group:
 
     def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:
         """Return the resources of up to `most` instances that fit in `available`, and the remainder."""
-        return fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
+        most = min(most, 1) if self.spec.exclusive else most
+        bundles, rest = fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
+        if bundles and self.spec.exclusive:
+            more = Resources(tuple(one for one in rest - rest.revocable() if one.name in WHOLE_HOST))
+            return [bundles[0] + more], rest - more
+        return bundles, rest
 
 
 class BatchOrder:
@@ -277,10 +286,11 @@ class BatchOrder:
                 elif fate:
                     self._close(group, fate)
             if not group.result and not (group.running if group.given_up else group.remaining):
-                self._close(group, FAILED if group.remaining or group.failed or group.skipped else FINISHED)
+                has_failed = group.remaining or group.failed or group.skipped
+                self._close(group, FAILED if has_failed else CANCELLED if group.cancelled else FINISHED)
             results[name] = group.result
         if not self.outcome and all(results.values()):
-            self.outcome = self._failure() or "finished"
+            self.outcome = self._failure() or outcome_without_failure(sum(g.cancelled for g in self.groups.values()))
 
     def awaited(self) -> list[FrameworkId]:
         """The other batches whose end is not known yet."""
@@ -294,21 +304,18 @@ class BatchOrder:
 
     def _must_wait(self) -> bool:
         """Whether other batches block this one. If they block it permanently, the batch ends."""
-        results = {name: self.ends.get(name, "") and self._result_of(name) for name, _ in self.others}
+        results = {name: state_of_outcome(self.ends[name]) if name in self.ends else "" for name, _ in self.others}
         fate = verdict(self.others, results)
-        if fate == FAILED and not self.outcome:
-            name = next(name for name, condition in self.others if condition == FINISHED and results[name] == FAILED)
-            self.abandon(f"failed: it was to run after the success of {name}, which ended as: {self.ends[name]}")
-        elif fate == SKIPPED:
-            self.abandon("finished")
+        if fate not in ("", FINISHED):
+            name, condition = next(one for one in self.others if verdict((one,), results) == fate)
+            event = "success" if condition == FINISHED else "failure"
+            self.abandon(f"{fate}: it was to run after the {event} of {name}, which ended as: {self.ends[name]}")
         return fate != FINISHED
 
     def is_met(self, other: Dependency) -> bool:
         """Whether another batch is known to have ended with the required outcome."""
-        return other.name in self.ends and verdict((other,), {other.name: self._result_of(other.name)}) == FINISHED
-
-    def _result_of(self, name: str) -> str:
-        return FINISHED if self.ends[name] == "finished" else FAILED
+        outcome = self.ends.get(other.name)
+        return outcome is not None and verdict((other,), {other.name: state_of_outcome(outcome)}) == FINISHED
 
     def _failure(self) -> str:
         """Describe the first failure and the number of failures; empty if there were none."""
@@ -363,11 +370,20 @@ class BatchOrder:
         record = self.instances.get(instance)
         if record is not None and record.state in OVER:
             return record.state if record.state in ("done", "cancelled") else "skipped"
-        return "skipped" if self.groups[instance[0]].result else ""
+        result = self.groups[instance[0]].result
+        return result and ("cancelled" if result == CANCELLED else "skipped")
 
     def cancel(self, instance: tuple[str, int]) -> None:
-        """Cancel an instance permanently, unless it has ended. It counts as done for the batch and for groups that
-        depend on its group. Instances that depend on it by index are cancelled too."""
+        """Cancel an instance permanently, unless it has ended; a rank, with its whole gang. What waits for its success
+        is cancelled too."""
+        name, group = instance[0], self.groups[instance[0]]
+        group.ends.clear()
+        for index in group.spec.chosen() if group.spec.gang else instance[1:]:
+            self._cancel((name, index))
+        if self.unsettled:
+            self.settle()
+
+    def _cancel(self, instance: tuple[str, int]) -> None:
         record, group = self.instances.get(instance, Kept("launched", 0, 0)), self.groups[instance[0]]
         if record.state in OVER or record.state == "cancelling":
             return
@@ -381,11 +397,15 @@ class BatchOrder:
         record = Kept("cancelled", record.attempt, record.failures)
         self.keep(instance, record)
         self.over(instance, record)
-        if self.unsettled:
-            self.settle()
+
+    def requeue(self, task_id: TaskId) -> None:
+        """End a current attempt, and run its instance again at no cost, whatever the command exits with."""
+        if (instance := self.running.get(task_id)) is not None and self.instances[instance].state == "launched":
+            self.keep(instance, msgspec.structs.replace(self.instances[instance], state="requeueing"))
+            self.unwanted.append(task_id)
 
     def unfinished(self) -> dict[str, set[int]]:
-        """The instances that a rerun must run: those that neither finished nor were cancelled, and those that waited
+        """The instances that a rerun must run: those that have not finished, and those that waited
         for the end of a group with such instances. Omits groups with nothing to run, and groups that waited for a
         failure that did not occur."""
         again: dict[str, set[int]] = {}
@@ -395,9 +415,7 @@ class BatchOrder:
             indexes = {
                 index
                 for index in group.spec.all_indexes()
-                if anew
-                or index in others
-                or (group.result != SKIPPED and self._fate((name, index)) not in ("done", "cancelled"))
+                if anew or index in others or (group.result != SKIPPED and self._fate((name, index)) != "done")
             }
             if indexes:
                 again[name] = indexes
@@ -413,8 +431,6 @@ class BatchOrder:
             if name not in going_on or group.failed > group.spec.max_failures:
                 group.given_up = True
                 group.ready.clear()
-        if not any(group.result == "" and not group.given_up for group in self.groups.values()):
-            self.abandon(self._failure())
         self.unwanted += [task_id for task_id, (name, _) in self.running.items() if self.groups[name].given_up]
         self.unsettled = True
 
@@ -423,6 +439,7 @@ class BatchOrder:
         group.remaining -= 1
         group.failed += record.state == "failed"
         group.skipped += record.state == "skipped"
+        group.cancelled += record.state == "cancelled"
         self.unsettled = self.unsettled or group.remaining == 0
 
     def over(self, instance: tuple[str, int], record: Kept, why: str = "") -> None:

@@ -6,6 +6,9 @@ import json
 import re
 from collections import deque
 from collections.abc import Mapping, Sequence
+from typing import Any
+
+import msgspec
 
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
@@ -18,8 +21,12 @@ from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.task_state import must_be_killed
 from ..placement import HostPorts
+from ..specs.conversion import convert
+from ..specs.fields import Duration
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
+from ..summary import CANCELLED, is_over
+from .attempts import DETAILS_WAIT_S, End, lacks_details
 from .state import BatchState
 
 OUTCOME = "outcome"
@@ -28,6 +35,32 @@ OUTCOME = "outcome"
 OTHERS = "others"
 """The timer that polls other batches."""
 ASK_AGAIN_S = 1.0
+START, LIMITS, DETAILS = "start", "limits", "details/"
+REPEAT_LIMITS_S = 10.0
+"""The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
+CHANGES = "changes"
+"""Record key of what operators have changed in the spec."""
+
+
+class Changes(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
+    """The keys of a submitted batch that can be changed; None: unchanged. The last two apply to all its groups."""
+
+    hold: bool | None = None
+    start_at: int | None = None
+    priority: int | None = None
+    time_limit: Duration | None = None
+    max_running: int | None = None
+
+
+def with_changes(spec: dict[str, Any], kept: Mapping[str, bytes]) -> dict[str, Any]:
+    """Return a batch's spec, as parsed TOML or JSON, with the changes in its scheduler's records."""
+    changes = json.loads(kept.get(CHANGES, b"{}"))
+    of_groups = {key: changes.pop(key) for key in ("time_limit", "max_running") if key in changes}
+    return {**spec, **changes, "task": [group | of_groups for group in spec["task"]]}
+
+
+def _changed(spec: BatchSpec, kept: Mapping[str, bytes]) -> BatchSpec:
+    return msgspec.convert(with_changes(msgspec.to_builtins(spec), kept), BatchSpec) if CHANGES in kept else spec
 
 
 class Batch(Framework):
@@ -50,6 +83,10 @@ class Batch(Framework):
         self.suppressed = False
         self.host_ports = HostPorts()
         self.has_fixed_ports = any(group.fixed_ports() for group in spec.task)
+        #: Ends that are known only from the master, while the agents' updates are awaited.
+        self._undetailed: dict[str, Status] = {}
+        #: The tasks that may have been launched with another time limit than their group has now.
+        self._outdated: list[TaskId] = []
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -65,13 +102,15 @@ class Batch(Framework):
     # -- the framework ----------------------------------------------------------------------------------------------
 
     def on_start(self) -> None:
-        self.state = BatchState(self.spec, self.kept)
+        self.spec = _changed(self.spec, self.kept)
+        self.state, self.priority = BatchState(self.spec, self.kept), self.spec.priority
+        self._outdated = list(self.state.running) if CHANGES in self.kept else []
         if OUTCOME in self.kept:
             self.state.outcome = self.kept[OUTCOME].decode()
         for name, group in self.state.groups.items():
             if group.spec.gang and group.running:
                 members = [task_id for task_id, instance in self.state.running.items() if instance[0] == name]
-                if group.ready:  # one has ended, and the process before may not have killed the others
+                if set(group.ends.values()) - {End.FINISHED}:  # the process before may not have killed the others
                     self.state.unwanted += members
                 else:
                     self.watch_gang(members, duration_ms(group.spec.start_timeout, name) / 1000)
@@ -85,8 +124,25 @@ class Batch(Framework):
         if launched:
             self.reconcile(launched)
         self.declared, self.suppressed = ((), 0), False
+        self._update_pause()
+        self._send_limits()
         self._proceed()
         self._ask_about_others()
+
+    def _update_pause(self) -> None:
+        left_s = self.spec.start_at - self.now_s
+        self.state.is_paused = self.spec.hold or left_s > 0
+        if left_s > 0:
+            self.set_timer(START, min(left_s + 0.001, 3_600))
+
+    def _send_limits(self) -> None:
+        running = self.state.running
+        self._outdated = [task_id for task_id in self._outdated if task_id in running]
+        if self._outdated:
+            self._driving().set_time_limits(
+                {one: self.state.groups[running[one][0]].limit_ms for one in self._outdated}
+            )
+            self.set_timer(LIMITS, REPEAT_LIMITS_S)
 
     def _ask_about_others(self) -> None:
         """Poll the outcomes of the batches that this one depends on, which may take days."""
@@ -99,14 +155,21 @@ class Batch(Framework):
     def on_timer(self, name: str) -> None:
         if name == OTHERS:
             self._ask_about_others()
+        elif name == LIMITS:
+            self._send_limits()
+        elif name == START:
+            self._update_pause()
+            self._proceed()
+        elif (status := self._undetailed.pop(name.removeprefix(DETAILS), None)) is not None:
+            self._note(status)
 
     def on_rows(self, result: QueryResult) -> None:
         other = FrameworkId(result.operation_id)
         if other not in self.state.awaited():
             return
         row = json.loads(result.rows[0]) if result.rows else {"state": "removed", "outcome": "not known to the cluster"}
-        if row["state"] == "removed":
-            self.state.note_end(other, row["outcome"] or "ended without saying how")
+        if is_over(row):
+            self.state.note_end(other, row["outcome"] or CANCELLED)
             self._keep()
             self._proceed()
 
@@ -156,6 +219,15 @@ class Batch(Framework):
         self.host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
+        if lacks_details(status) and (instance := self.state.running.get(status.task_id)) is not None:
+            spec = self.state.groups[instance[0]].spec
+            if spec.gang or spec.requeues:  # what follows depends on who killed the task, or on its exit status
+                self._undetailed[status.task_id] = status
+                self.set_timer(DETAILS + status.task_id, DETAILS_WAIT_S)
+                return
+        self._note(status)
+
+    def _note(self, status: Status) -> None:
         known = self.state.note(status, self.now_s)
         self._keep()
         if known:
@@ -203,22 +275,55 @@ class Batch(Framework):
     # -- operators --------------------------------------------------------------------------------------------------
 
     def on_instruction(self, instruction: Instruction) -> None:
-        """`{"do": "cancel", "task": …}` cancels an instance permanently; the reply names the instance."""
+        """Carry out `{"do": "cancel", "task": ID}`, whose reply names the instance, `{"do": "requeue", "tasks": [ID]}`
+        or `{"do": "update", …}` with keys of `Changes`. Repeating one changes nothing."""
         try:
-            instance = instance_to_cancel(instruction, self.spec.task, self.state.running)
-        except InvalidInput as error:
+            data = self._execute(instruction)
+        except (ValueError, RecursionError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
             return
-        self.state.cancel(instance)
         self._keep()
-        self.answer(instruction, data=cancel_answer(instance, self.state.instances[instance].state))
+        self.answer(instruction, data=data)
         self._proceed()
+
+    def _execute(self, instruction: Instruction) -> bytes:
+        match json.loads(instruction.data):
+            case {"do": "requeue", "tasks": [*task_ids]}:
+                for task_id in task_ids:
+                    self.state.requeue(TaskId(str(task_id)))
+            case {"do": "update", **changes}:
+                self._update(convert(changes, Changes))
+            case _:
+                instance = instance_to_cancel(instruction, self.spec.task, self.state.running)
+                self.state.cancel(instance)
+                spec = self.state.groups[instance[0]].spec
+                return cancel_answer(spec, instance[1], self.state.instances[instance].state)
+        return b"{}"
+
+    def _update(self, changes: Changes) -> None:
+        record = json.dumps(json.loads(self.kept.get(CHANGES, b"{}")) | msgspec.to_builtins(changes)).encode()
+        spec = _changed(self.spec, {CHANGES: record})
+        spec.check()
+        self.persist(CHANGES, record)
+        self.spec, self.declared = spec, ((), -1)
+        for one in spec.task:
+            group = self.state.groups[one.name]
+            group.spec, group.limit_ms = one, duration_ms(one.time_limit, one.name)
+            group.queues = None if one.max_running else group.queues
+        if changes.time_limit is not None:
+            self._outdated = list(self.state.running)
+            self._send_limits()
+        if self.priority != spec.priority:
+            self.priority = spec.priority
+            self._driving().update_info()
+        self._update_pause()
 
     # -- questions --------------------------------------------------------------------------------------------------
 
     def where(self, task_id: str) -> AgentId:
         """The agent of a task that is believed to be running; otherwise empty."""
-        return dict(self.state.launched()).get(TaskId(task_id), AgentId(""))
+        instance = self.state.running.get(TaskId(task_id))
+        return AgentId("") if instance is None else self.state.instances[instance].agent_id
 
 
 def instance_to_cancel(
@@ -234,16 +339,20 @@ def instance_to_cancel(
         or wanted.get("do") != "cancel"
         or not isinstance(task_id := wanted.get("task"), str)
     ):
-        raise InvalidInput("a batch takes one instruction, cancel, with the id of a task")
+        raise InvalidInput(
+            "a batch takes the instruction cancel with the id of a task; a submitted one also requeue and update"
+        )
     if running and task_id in running:
         return running[TaskId(task_id)]
-    for group in groups:
+    for group in sorted(groups, key=lambda one: len(one.name), reverse=True):  # `v1.1.0` names an instance of `v1.1`
         found = re.fullmatch(rf"{re.escape(group.name)}\.(\d{{1,18}})(\.\d+)?", task_id)
         if found and int(found[1]) in group.all_indexes():
             return group.name, int(found[1])
     raise InvalidInput(f"the batch has no task {task_id!r}; its tasks are called GROUP.INDEX")
 
 
-def cancel_answer(instance: tuple[str, int], state: str) -> bytes:
+def cancel_answer(group: TaskSpec, index: int, state: str) -> bytes:
     """Return the answer to `cancel`; `state` is one of Kept's."""
-    return json.dumps({"instance": "{}[{}]".format(*instance), "state": state}).encode()
+    return json.dumps(
+        {"instance": f"the gang {group.name}" if group.gang else f"{group.name}[{index}]", "state": state}
+    ).encode()

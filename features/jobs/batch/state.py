@@ -13,45 +13,23 @@ from itertools import groupby, product
 from typing import TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from ....protocol.messages.values import Offer, Status, Task
-from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
-from ....protocol.task_state import Reason, TaskState, is_terminal
-from ....protocol.validation.network import taken_port
+from ....protocol.task_state import TaskState, is_terminal
 from ....protocol.validation.task_queue import is_queue_drop
 from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
-from .order import DECODER, END, FAILURE, OVER, BatchOrder, Group, Kept
+from ..summary import task_id_of
+from .attempts import End, Kept, after_end, end_of, end_of_gang, failure_text, is_lost
+from .order import DECODER, END, FAILURE, OVER, BatchOrder, Group
 from .output_names import output_files
-
-LOST = frozenset(
-    {
-        TaskState.DROPPED,
-        TaskState.GONE,
-        TaskState.GONE_BY_OPERATOR,
-        TaskState.UNKNOWN,
-        TaskState.UNREACHABLE,
-    }
-)
-"""States that are not the task's fault: it is retried without counting a failure. KILLED is treated the same way,
-because a running batch does not request it: the kill was external, to drain a host or by mistake."""
-
-
-def is_lost(status: Status) -> bool:
-    """Whether a task has ended or is unreachable, with no evidence that it was at fault."""
-    return status.state in LOST or status.reason is Reason.EXIT_STATUS_UNKNOWN
-
 
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
 """States of a task whose agent has not returned."""
-
-MAX_LOSSES = 50
-"""Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
-that never ends would hide it."""
-
 
 MAX_AWAY = 10_000
 """Limit on tasks remembered in case their lost agents return; beyond it the oldest is evicted."""
@@ -65,14 +43,6 @@ def remember(away: dict[TaskId, T], task_id: TaskId, place: T) -> None:
     away[task_id] = place
 
 
-def agents_lost(name: str, count: int, status: Status) -> str:
-    """The message that explains why `name` is not relaunched; `status` reports the last agent loss."""
-    return (
-        f"{name} is not launched again: {count} agents in a row were lost while they ran it, last {status.agent_id}; "
-        "see what it does to its host, or raise max_agent_losses"
-    )
-
-
 class BatchState(BatchOrder):
     """The whole state of one batch."""
 
@@ -84,6 +54,8 @@ class BatchState(BatchOrder):
         self.away: dict[TaskId, tuple[str, int]] = {}
         #: Whether the last `place` stopped at the message size limit, so that the rest of the offer is still useful.
         self.cut_short = False
+        #: Whether a hold or a start time keeps the batch from launching; the scheduler sets it.
+        self.is_paused = False
         self.sites = Sites(kept or {})
         self._leave_out()
         self._restore(kept or {})
@@ -110,6 +82,8 @@ class BatchState(BatchOrder):
             self.instances[instance] = record
             if record.state in OVER:
                 self.count(group, record)
+            elif record.end is not None:
+                group.ends[instance[1]] = record.end
             elif record.awaits_retry:
                 group.retries.append(instance[1])
             else:
@@ -117,7 +91,7 @@ class BatchState(BatchOrder):
                 self.running[task_id] = instance
                 group.placement.add(task_id, self.sites[record.agent_id])
                 group.running += 1
-                self.unwanted += [task_id] * (record.state == "cancelling")
+                self.unwanted += [task_id] * (record.state != "launched")
             if record.state == "failed":
                 self.failure = self.failure or f"failed: {name}[{index}] failed before"
         self.failure = kept[FAILURE].decode() if FAILURE in kept else self.failure
@@ -133,12 +107,12 @@ class BatchState(BatchOrder):
         tasks: list[Task] = []
         available, room = offer.resources, MAX_TASKS_BYTES
         self.cut_short = False
-        for group in self.groups.values():
+        for group in map(self.groups.__getitem__, self.waiting()):
             if group.spec.gang and group.spec.name not in shares:
                 continue
             if not group.ready or (group.spec.name not in shares and group.refusal(offer) is not None):
                 continue
-            most = len(group.ready) if group.spec.gang else group.launchable()
+            most = group.launchable()
             bundles, available = group.fill(available, min(most, shares.get(group.spec.name, most)))
             if bundles and (group.placement.relations or has_zone(offer)):
                 self.sites.note(offer)
@@ -197,7 +171,7 @@ class BatchState(BatchOrder):
         before = self.instances.get(instance)
         if before is None:
             return Kept("launched", 0, 0, agent_id)
-        return Kept("launched", before.attempt + 1, before.failures, agent_id, before.losses, before.agent_losses)
+        return replace(before, attempt=before.attempt + 1, agent_id=agent_id, awaits_retry=False)
 
     def _never_fits(self, instance: tuple[str, int], record: Kept, size: int) -> None:
         self.groups[instance[0]].ready.popleft()
@@ -208,7 +182,9 @@ class BatchState(BatchOrder):
 
     def _task(self, group: Group, instance: tuple[str, int], record: Kept, resources: Resources, queued: bool) -> Task:
         task_id, spec, index = self._task_id(instance, record.attempt), group.spec, instance[1]
-        task = group.task(task_id, f"{self.spec.name}/{spec.name}{spec.which(index)}", resources, index, queued)
+        task = group.task(
+            task_id, f"{self.spec.name}/{spec.name}{spec.which(index)}", resources, index, queued, record.restarts
+        )
         if not self.spec.output_marker or task.command is None:
             return task
         values = spec.name_values(index, self.framework_id, task_id)
@@ -218,7 +194,7 @@ class BatchState(BatchOrder):
     @staticmethod
     def _task_id(instance: tuple[str, int], attempt: int) -> TaskId:
         name, index = instance
-        return TaskId(f"{name}.{index}" if attempt == 0 else f"{name}.{index}.{attempt}")
+        return TaskId(task_id_of(f"{name}.{index}", attempt))
 
     # -- news ------------------------------------------------------------------------------------------------------
 
@@ -234,96 +210,76 @@ class BatchState(BatchOrder):
         if instance is None:
             self._on_returned(status)
             return False
-        record, group = self.instances[instance], self.groups[instance[0]]
+        group = self.groups[instance[0]]
         # After a restart, only the reason says that the task was queued.
         was_queued = is_queue_drop(status.state, status.reason) or (
             group.queues is not None and status.task_id in group.queues.queued
         )
         if group.queues is not None:
             group.queues.note(status, now_s)
-        if status.state is TaskState.FINISHED:
-            self._ended(status.task_id, instance, Kept("done", record.attempt, record.failures))
-        elif record.state == "cancelling" and (is_lost(status) or is_terminal(status.state)):
-            self._ended(status.task_id, instance, Kept("cancelled", record.attempt, record.failures))
-        elif (self.outcome or group.given_up) and (is_lost(status) or is_terminal(status.state)):
-            self._ended(status.task_id, instance, Kept("skipped", record.attempt, record.failures))
-        elif status.state is TaskState.DROPPED and (
-            was_queued or status.reason is Reason.TASK_UNAUTHORIZED or taken_port(status)
-        ):
-            self._ended(status.task_id, instance, record)  # not a loss; its principal may have too many tasks
-            self._again(instance)
-        elif group.spec.gang and status.state is TaskState.KILLED and not (status.killed_by or status.healthy is False):
-            self._killed_with_gang(status, instance, record)
-        elif is_lost(status):
-            self._lost(status, instance, record)
-        elif status.state is TaskState.KILLED and (status.killed_by in EVICTORS or not status.is_killed_as_unhealthy):
-            self._ended(status.task_id, instance, record)
-            self._again(instance)
-        elif status.state in (TaskState.FAILED, TaskState.KILLED, TaskState.ERROR):
-            self._failed(status, instance, record)
+        if is_terminal(status.state) or is_lost(status):
+            self._on_ended(status, instance, end_of(status, group.spec, was_queued))
         if self.unsettled:
             self.settle()
         return True
 
-    def _killed_with_gang(self, status: Status, instance: tuple[str, int], record: Kept) -> None:
-        """Run again an instance that the driver killed. If it is the first of its gang to end, the gang did not start
-        in time, which counts as a loss."""
-        if self.groups[instance[0]].ready:
-            self._ended(status.task_id, instance, record)
-            self._again(instance)
+    def _on_ended(self, status: Status, instance: tuple[str, int], end: End) -> None:
+        record, group = self.instances[instance], self.groups[instance[0]]
+        del self.running[status.task_id]
+        group.running -= 1
+        group.placement.remove(status.task_id)
+        self.unsettled = self.unsettled or (group.given_up and not group.running)
+        if group.ready and group.spec.max_running:
+            self.returned += 1  # there is room for another one
+        if status.state is TaskState.UNREACHABLE:
+            remember(self.away, status.task_id, instance)
+        end, why = (
+            End.EVICTED if record.state == "requeueing" else end,
+            f"{status.state}: {status.message or status.reason}",
+        )
+        if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
+            self._conclude(instance, Kept("cancelled", record.attempt, record.failures))
+        elif not group.spec.gang:
+            self._conclude(instance, after_end(record, end, group.spec), why)
         else:
-            self._lost(status, instance, record)
+            self.keep(instance, replace(record, end=end, why="" if end in group.ends.values() else why))
+            group.ends[instance[1]] = end
+            if not group.running:
+                self._end_gang(group)
 
-    def _lost(self, status: Status, instance: tuple[str, int], record: Kept) -> None:
-        # If a host goes down and returns quickly, the only sign is the unknown exit status of its tasks.
-        losses, is_away = record.losses + 1, status.state is TaskState.UNREACHABLE
-        with_agent = is_away or status.reason is Reason.EXIT_STATUS_UNKNOWN
-        agent_losses, most = record.agent_losses + with_agent, self.groups[instance[0]].spec.max_agent_losses
-        if losses <= MAX_LOSSES and not (most and agent_losses >= most):
-            lost = msgspec.structs.replace(record, losses=losses, agent_losses=agent_losses)
-            self._ended(status.task_id, instance, lost)
-            if is_away:
-                remember(self.away, status.task_id, instance)
-            self._again(instance)
-            return
-        name = self.named(instance)
-        why = f"{name} was lost {losses} times in a row; last {status.state}: {status.message or status.reason}"
-        if losses <= MAX_LOSSES:
-            why = agents_lost(name, agent_losses, status)
-        self._ended(status.task_id, instance, Kept("failed", record.attempt, record.failures), why)
+    def _end_gang(self, group: Group) -> None:
+        """Give all ranks the fate of the first that ended in the decisive way. If that fails, the rest are skipped."""
+        end, name = end_of_gang(group.ends.values()), group.spec.name
+        records = {index: self.instances[name, index] for index in group.ends}
+        first = next(index for index, record in records.items() if record.end is end and record.why)
+        fate = after_end(records[first], end, group.spec)
+        group.ends.clear()
+        for index in sorted(records, key=lambda one: one != first):
+            self._conclude((name, index), fate, records[first].why)
+
+    def _conclude(self, instance: tuple[str, int], record: Kept, why: str = "") -> None:
+        """Store the record that follows an attempt, which ended as `why` says."""
+        group = self.groups[instance[0]]
+        if (self.outcome or group.given_up) and record.state not in ("done", "cancelled"):
+            record = Kept("skipped", record.attempt, record.failures)
+        self.keep(instance, record)
+        if record.state in OVER:
+            self.over(
+                instance, record, failure_text(self.named(instance), record, why) if record.state == "failed" else ""
+            )
+        else:
+            group.ready.append(instance[1])
+            self.returned += 1
 
     def _on_returned(self, status: Status) -> None:
         """A lost agent reports an earlier attempt, or that it never had it. So that attempt did not crash the agent."""
         instance = self.away.pop(status.task_id, None) if status.state not in _STILL_AWAY else None
-        if instance is not None and (record := self.instances[instance]).agent_losses:
-            self.keep(instance, msgspec.structs.replace(record, agent_losses=record.agent_losses - 1))
-
-    def _failed(self, status: Status, instance: tuple[str, int], record: Kept) -> None:
-        group = self.groups[instance[0]]
-        failures = record.failures + 1
-        if failures <= group.spec.retries and status.state is not TaskState.ERROR:
-            self._ended(status.task_id, instance, Kept("launched", record.attempt, failures))
-            self._again(instance)
+        if instance is None:
             return
-        why = f"{self.named(instance)} {status.state}: {status.message or status.reason}"
-        self._ended(status.task_id, instance, Kept("failed", record.attempt, failures), why)
-
-    def _ended(self, task_id: TaskId, instance: tuple[str, int], record: Kept, why: str = "") -> None:
-        """Store an instance's `record` after its task has ended. `why` is the reason for a permanent failure."""
-        del self.running[task_id]
-        group = self.groups[instance[0]]
-        group.running -= 1
-        group.placement.remove(task_id)
-        self.unsettled = self.unsettled or (group.given_up and not group.running)
-        if group.ready and group.spec.max_running:
-            self.returned += 1  # there is room for another one
-        self.keep(instance, record if record.state in OVER else msgspec.structs.replace(record, awaits_retry=True))
-        if record.state in OVER:
-            self.over(instance, record, why)
-
-    def _again(self, instance: tuple[str, int]) -> None:
-        self.groups[instance[0]].ready.append(instance[1])
-        self.returned += 1
+        name, spec = instance[0], self.groups[instance[0]].spec
+        for index in spec.chosen() if spec.gang else instance[1:]:
+            if (record := self.instances[name, index]).agent_losses:
+                self.keep((name, index), replace(record, agent_losses=record.agent_losses - 1))
 
     def named(self, instance: tuple[str, int]) -> str:
         """`GROUP[INDEX]`, followed by the instance's item."""
@@ -337,10 +293,11 @@ class BatchState(BatchOrder):
         return [(task_id, self.instances[instance].agent_id) for task_id, instance in self.running.items()]
 
     def waiting(self) -> tuple[str, ...]:
-        """The names of the groups with instances that could be launched now; none when the batch is over. A gang waits
-        alone, and goes first."""
-        names = () if self.outcome else tuple(name for name, group in self.groups.items() if group.launchable())
-        return next(((name,) for name in names if self.groups[name].spec.gang), names)
+        """The names of the groups with instances that could be launched now; none when the batch is over or paused. A
+        gang waits alone and goes first, and so does a group that needs whole hosts."""
+        groups = () if self.outcome or self.is_paused else self.groups.values()
+        specs = [group.spec for group in groups if group.launchable()]
+        return next(((one.name,) for one in specs if one.gang or one.exclusive), tuple(one.name for one in specs))
 
     def progress(self) -> list[tuple[str, int, int, int]]:
         """(group, done, running, instances) for each group, in the order of the spec."""

@@ -18,7 +18,7 @@ from ....actors.framework import Framework
 from ....actors.framework_parts.driver import USER_KEY, FrameworkActor
 from ....actors.framework_parts.subscription import SUBSCRIPTION
 from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.ids import Address, FrameworkId, Node, OperationId
+from ....protocol.ids import Address, FrameworkId, Node, OperationId, id_number
 from ....protocol.messages.base import Message
 from ....protocol.messages.bounds import MAX_ID_CHARS
 from ....protocol.messages.jobs import (
@@ -107,7 +107,7 @@ def _of_copies(state: ServiceState, now_us: int) -> Iterator[Fault]:
 def _of_batch(batch: Batch) -> Progress:
     groups, waiting = batch.state.groups.values(), [batch.state.groups[name] for name in batch.state.waiting()]
     wanted, running = sum(group.spec.instances for group in groups), sum(group.started for group in groups)
-    failed, skipped = sum(group.failed for group in groups), sum(group.skipped for group in groups)
+    failed, skipped = sum(group.failed for group in groups), sum(group.skipped + group.cancelled for group in groups)
     return Progress(
         wanted=wanted,
         running=running,
@@ -119,7 +119,15 @@ def _of_batch(batch: Batch) -> Progress:
             for one in waiting[:MAX_PENDING]
         ),
         faults=(Fault("starved", sum(one.launchable() for one in waiting)),) if waiting and not running else (),
+        next_run_us=batch.spec.start_at * 1_000_000,
+        paused=_cut(_pause_of(batch)),
     )
+
+
+def _pause_of(batch: Batch) -> str:
+    if batch.state.is_paused:
+        return "held" if batch.spec.hold else "starts later"
+    return next((f"waits for job {id_number(other)}" for other in batch.state.awaited()), "")
 
 
 def _of_cron(cron: Cron, now_us: int) -> Progress:
@@ -240,7 +248,7 @@ class HostedScheduler(Actor):
         if message.operation_id in self._instructions:
             message = replace(message, data=SHOW)
         driver.on_message(ctx, self._master, message)
-        # The only instruction of a batch, cancel, is idempotent, and those for actors have tokens of their own.
+        # The instructions of a batch are idempotent, and those for actors have tokens of their own.
         if self._submission.kind in ("service", "cron") and any(isinstance(effect, Persist) for effect in ctx.effects):
             self._instructions = [*self._instructions, message.operation_id][-MAX_INSTRUCTIONS:]
             self._changes[INSTRUCTIONS] = msgspec.json.encode(self._instructions)

@@ -20,7 +20,8 @@ from ....protocol.ids import AgentId, TaskId
 from ....protocol.messages.values import Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Reason, TaskState, is_terminal
-from ..batch.state import agents_lost, remember
+from ..batch.attempts import agents_lost
+from ..batch.state import remember
 from ..scoring import Sites
 from ..specs.jobs import STOP_FIRST, ServiceSpec
 from .version import MAIN, Version
@@ -401,7 +402,7 @@ class ServiceCopies:
             copy.agent_losses = 1 if lived_us > HARMLESS_US else copy.agent_losses + 1
             remember(self.away, copy.task_id, copy)
             if 0 < self.spec.max_agent_losses <= copy.agent_losses:
-                copy.given_up = agents_lost(f"copy {copy.index}", copy.agent_losses, status)
+                copy.given_up = agents_lost(f"copy {copy.index}", copy.agent_losses, status.agent_id)
         copy.task_id, copy.agent_id, copy.running_since_us, copy.ending = TaskId(""), AgentId(""), 0, False
         copy.ports, copy.is_stale = (), False
         self._keep(copy)

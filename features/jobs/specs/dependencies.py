@@ -1,6 +1,6 @@
 """Dependencies of a batch's group: other groups, and the results that they must have.
 
-`map`: every instance of `map` has finished. `map:failed`: `map` has ended, and an instance did not finish. `map:ended`:
+`map`: every instance of `map` has finished. `map:failed`: `map` has ended, and an instance has failed. `map:ended`:
 `map` has ended with any result. `map:same-index`: instance N waits only for instance N of `map` to succeed. (Slurm's
 afterok, afternotok, afterany and aftercorr.)
 """
@@ -11,11 +11,12 @@ from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
 from ....protocol.errors import InvalidInput
+from ..summary import CANCELLED
 
 FINISHED = "finished"
-"""The group or instance succeeded. Instances that an operator cancelled are ignored."""
+"""The group or instance succeeded."""
 FAILED = "failed"
-"""It did not finish, or never ran because a dependency did not finish."""
+"""It failed, or never ran because a dependency failed. What was cancelled has neither finished nor failed."""
 SKIPPED = "skipped"
 """It waited for a failure that did not occur."""
 ENDED = "ended"
@@ -44,9 +45,9 @@ def parse_dependency(text: str, field: str) -> Dependency:
 
 def verdict(dependencies: Collection[Dependency], results: Mapping[str, str]) -> str:
     """Evaluate the dependencies of a group that has not started: empty while it must wait, FINISHED if it may run,
-    FAILED or SKIPPED if it never will. `same-index` dependencies are evaluated per instance, not here."""
+    else the result with which it never will. `same-index` dependencies are evaluated per instance, not here."""
     found = {_met(dependency, results[dependency.name]) for dependency in dependencies}
-    return next((one for one in ("", FAILED, SKIPPED) if one in found), FINISHED)
+    return next((one for one in ("", FAILED, CANCELLED, SKIPPED) if one in found), FINISHED)
 
 
 def _met(dependency: Dependency, result: str) -> str:

@@ -18,7 +18,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_error
 from ....protocol.messages.bounds import MAX_GANG_TASKS
 from ....protocol.messages.clients import Needs
-from ....protocol.messages.values import Command, Uri, VolumeMount
+from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
 from ....protocol.priorities import priority_error
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.text import shown
@@ -45,7 +45,7 @@ from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, f
 from .sidecars import GroupShape
 from .tables import VolumeTable
 from .task_shape import CarriedFile
-from .templates import RESTART
+from .templates import RESTART, SIGNALS
 
 SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
@@ -81,6 +81,14 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     continues after failures still ends as failed."""
     time_limit: Duration = 0
     """An instance that runs longer fails; 0: no limit."""
+    warn_before: Duration = 0
+    """This long before its time limit the program gets `warn_signal`, so that it can save its work; 0: never."""
+    warn_signal: str = "USR1"
+    """The signal of `warn_before`."""
+    requeues: int = 0
+    """How often an instance runs again, without using a retry, after its time limit or the exit status 75."""
+    exclusive: bool = False
+    """Each task gets a host to itself, with all its cpus, memory and GPUs. Its requests are then the host's minimum."""
     stdout: str = ""
     """The file for standard output, as the submitting host sees it. `%a` is the index, `%4a` the same with four digits,
     `%x` the group, `%j` the job's id, `%t` the task's. By default output stays on the task's host. Not in cron jobs."""
@@ -93,8 +101,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Run on cpus and mem that other tasks hold but do not use. An instance is preempted when they need them.
     `"cpus"`: its mem is regular."""
     gang: bool = False
-    """All instances start together or not at all. If one does not finish, the others are killed, and those that have
-    not finished run again together."""
+    """All instances start together or not at all. If one does not finish, the others are killed, and a retry runs
+    all of them again."""
     start_timeout: Duration = "5m"
     """A gang whose instances are not all running this long after their launch is killed, and placed again."""
 
@@ -110,7 +118,12 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         check_range(self.retries, 0, 1_000, f"{where}.retries")
         for field in ("max_running", "max_failures"):
             check_range(getattr(self, field), 0, MAX_INSTANCES, f"{where}.{field}")
-        duration_ms(self.time_limit, f"{where}.time_limit")
+        check_range(self.requeues, 0, 100_000, f"{where}.requeues")
+        self.warning(where)
+        if self.exclusive and (self.revocable or self.limits.keys() & {"cpus", "mem"}):
+            raise InvalidInput(
+                f"{where}.exclusive: it gets the whole host; leave out revocable, and limits of cpus and mem"
+            )
         self._check_outputs(where)
         if self.revocable and self.members():
             raise InvalidInput(f"{where}.revocable: a task with sidecars cannot be revocable; leave out one of them")
@@ -121,7 +134,24 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         elif self.start_timeout != TaskSpec(name="").start_timeout:
             raise InvalidInput(f"{where}.start_timeout: applies to a gang only; set gang = true, or leave it out")
 
+    def warning(self, where: str) -> LimitWarning | None:
+        """The signal before its time limit, if any. Raises InvalidInput."""
+        limit_ms, before_ms = (
+            duration_ms(getattr(self, key), f"{where}.{key}") for key in ("time_limit", "warn_before")
+        )
+        if (number := SIGNALS.get(self.warn_signal.upper().removeprefix("SIG"))) is None:
+            raise InvalidInput(f"{where}.warn_signal: {shown(self.warn_signal)} is not one of {', '.join(SIGNALS)}")
+        if number != SIGNALS["USR1"] and not before_ms:
+            raise InvalidInput(f"{where}.warn_signal: would never be sent; say when with warn_before")
+        if before_ms and before_ms >= limit_ms:
+            raise InvalidInput(
+                f"{where}.warn_before: needs a time limit of more than {shown(self.warn_before)}; set one"
+            )
+        return LimitWarning(number, before_ms) if before_ms else None
+
     def _check_gang(self, where: str) -> None:
+        if len(self.chosen()) not in (0, self.instances):
+            raise InvalidInput(f"{where}.indexes: a gang runs as a whole; leave them out")
         if not duration_ms(self.start_timeout, f"{where}.start_timeout"):
             raise InvalidInput(f"{where}.start_timeout: 0 is too short; write a time such as 5m")
         if (tasks := self.instances * (1 + len(self.members()))) > MAX_GANG_TASKS:
@@ -281,6 +311,10 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
     after: tuple[str, ...] = ()
     """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
+    hold: bool = False
+    """Start nothing until `mesos-actor release`."""
+    start_at: int = 0
+    """Start nothing before this Unix time. `submit --start-at` also takes a date, a time of day or a delay."""
     failover_timeout: Duration = "1h"
     """How long the tasks keep running if the job's scheduler is down. The cluster waits at least 10 minutes."""
     output_marker: str = ""
@@ -293,6 +327,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         _check_priority(self.priority)
         duration_ms(self.failover_timeout, "failover_timeout")
         self.others()
+        check_range(self.start_at, 0, 1 << 33, "start_at")
         if self.output_marker and (problem := id_error(self.output_marker)):
             raise InvalidInput(f"output_marker: {problem}; leave it out")
         if not 1 <= len(self.task) <= MAX_GROUPS:
@@ -543,9 +578,15 @@ def batch_spec(data: Any) -> BatchSpec:
         else group
         for number, group in enumerate(spec.task)
     )
-    spec = msgspec.structs.replace(spec, task=tuple(counted))
+    spec = msgspec.structs.replace(spec, task=tuple(map(_with_master_port, counted)))
     spec.check()
     return spec
+
+
+def _with_master_port(group: TaskSpec) -> TaskSpec:
+    """Give the ranks of a gang a port each, unless they have some: MASTER_PORT is that of rank 0."""
+    needs_port = group.gang and not group.ports and (group.container is None or group.container.network == "host")
+    return msgspec.structs.replace(group, ports=1) if needs_port else group
 
 
 def service_spec(data: Any) -> ServiceSpec:

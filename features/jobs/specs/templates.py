@@ -12,7 +12,7 @@ from ....protocol.validation.templates import templates_error
 from .fields import check_text
 
 RESTART, NOTHING = "restart", "nothing"
-_SIGNALS = {"HUP": 1, "INT": 2, "QUIT": 3, "USR1": 10, "USR2": 12, "TERM": 15, "WINCH": 28}
+SIGNALS = {"HUP": 1, "INT": 2, "QUIT": 3, "USR1": 10, "USR2": 12, "TERM": 15, "WINCH": 28}
 READ_BY_COMMANDS = "only mesos-actor's commands read files; give the file's content"
 
 
@@ -29,7 +29,7 @@ class TemplateTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """What follows a change of the text: a signal such as `HUP`, `nothing`, or a service's default, `restart`."""
 
     def to_template(self) -> Template:
-        number = _SIGNALS.get(self.on_change.upper().removeprefix("SIG"), 0)
+        number = SIGNALS.get(self.on_change.upper().removeprefix("SIG"), 0)
         return Template(self.path, self.text, number, restarts=self.on_change in ("", RESTART))
 
     def check(self, where: str) -> None:
@@ -46,5 +46,5 @@ class TemplateTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
         if problem := templates_error([template]):
             raise InvalidInput(f"{where}.path: {problem}")
         if not (template.signal or template.restarts or self.on_change == NOTHING):
-            choices = ", ".join((*_SIGNALS, RESTART, NOTHING))
+            choices = ", ".join((*SIGNALS, RESTART, NOTHING))
             raise InvalidInput(f"{where}.on_change: {shown(self.on_change)} is not one of {choices}")

@@ -37,7 +37,7 @@ class Bench:
     ) -> None:
         self.run = Foreground(batch_spec({"name": "b", "task": [{"name": "t", "command": ["x"], **fields}]}), 60)
         self.run.failover_timeout_s = 600
-        self.sim = cluster(agents=agents, runs=runs, plan=plan)
+        self.sim = cluster(agents=agents, runs=runs, plan=plan, resources="cpus:4;mem:1024;ports:[31000-31009]")
         self.host = self.sim.add_framework(lambda: self.run)
 
     def running(self) -> int:
@@ -216,8 +216,8 @@ def test_short_instances_are_queued_on_the_agent_and_each_runs_once(monkeypatch:
     assert any(task.queued for accept in accepts for launch in accept.operations for task in launch.tasks)
 
 
-@pytest.mark.parametrize(("retries", "status", "launches"), [(0, 3, 3), (1, 0, 5)])
-def test_the_unfinished_part_of_a_gang_runs_again_together(retries: int, status: int, launches: int) -> None:
+@pytest.mark.parametrize(("retries", "status", "launches"), [(0, 3, 3), (1, 0, 6)])
+def test_a_gang_runs_again_as_a_whole(retries: int, status: int, launches: int) -> None:
     def runs(launch: LaunchContainer) -> Run:
         first = [Run(), Run(duration_us=2_000_000, exit_status=3), LONG]
         return Run() if attempt_of(launch) else first[index_of(launch)]
@@ -227,7 +227,17 @@ def test_the_unfinished_part_of_a_gang_runs_again_together(retries: int, status:
     assert (bench.status(), bench.launches()) == (status, launches)
 
 
-def test_instances_that_are_cancelled_count_as_done() -> None:
+@pytest.mark.parametrize("peer_status", [0, 1])
+def test_a_gang_that_loses_a_rank_runs_again_whatever_its_peer_exits_with(peer_status: int) -> None:
+    first = [Run(duration_us=None, ignores_term=True), Run(duration_us=5_000_000, exit_status=peer_status)]
+    bench = Bench(lambda one: Run() if attempt_of(one) else first[index_of(one)], instances=2, gang=True, kill_grace=20)
+    bench.until_running()
+    bench.sim.clients.ask(lambda operation_id: KillByOperator(operation_id, task_id=TaskId("t.0")))
+
+    assert (bench.status(), bench.launches()) == (0, 4)
+
+
+def test_instances_that_are_cancelled_have_neither_finished_nor_failed() -> None:
     bench = Bench(lambda _: LONG, instances=2, max_running=1)
     bench.until_running()
     for task in ("t.1", "t.0"):
@@ -235,7 +245,8 @@ def test_instances_that_are_cancelled_count_as_done() -> None:
         bench.sim.clients.ask(lambda operation_id, data=data: Instruct(operation_id, bench.run.framework_id, data))  # type: ignore[misc]
         bench.sim.run(1)
 
-    assert (bench.status(), bench.launches()) == (0, 1)
+    assert (bench.status(), bench.launches()) == (Exit.NO_STATUS, 1)
+    assert bench.run.outcome == "cancelled: 2 of its instances"
 
 
 # -- interruptions

@@ -64,7 +64,7 @@ def test_what_failed_is_run_again_and_nothing_else(shared: Cluster, tmp_path: Pa
     assert task["resources"] == {"cpus": 0.1, "mem": 17}
     assert sorted((tmp_path / "ran").read_text().split()) == ["a", "b", "b", "c"]
     assert f"{again}: every instance has finished" in shared.cli("submit", "--again", framework_id).err
-    assert "the cluster knows no batch 'x'" in shared.cli("submit", "--after", "x", "--", "true").err
+    assert "no job 'x'" in shared.cli("submit", "--after", "x", "--", "true").err
 
 
 def test_an_instance_is_ended_for_good(shared: Cluster, tmp_path: Path) -> None:
@@ -74,7 +74,7 @@ def test_an_instance_is_ended_for_good(shared: Cluster, tmp_path: Path) -> None:
     assert shared.ok("kill", "--for-good", "endless.0", "--framework", framework_id) == (
         f"endless ({shared.framework(framework_id)['number']}): endless[0] is ended for good\n"
     )
-    assert shared.cli("wait", framework_id).out == f"{framework_id} finished\n"
+    assert shared.cli("wait", framework_id).out == f"{framework_id} cancelled: 1 of its instances\n"
 
 
 def test_wait_works_from_another_home_with_the_same_keys(shared: Cluster, tmp_path: Path) -> None:
@@ -132,3 +132,24 @@ def test_wait_fetches_the_output_of_an_agent_whose_directory_only_has_the_same_n
     for top in (out, tmp_path / "copy"):
         files = {str(path.relative_to(top)): path.read_text() for path in top.rglob("*") if path.is_file()}
         assert files == {"0.txt": "0\n", "1.txt": "1\n", "t/0.err": "to err\n", "t/1.err": "to err\n"}
+
+
+def test_long_work_is_held_warned_through_its_shell_and_requeued(shared: Cluster, tmp_path: Path) -> None:
+    (tmp_path / "work.sh").write_text(
+        'trap "exit 75" USR1; touch "run$MESOS_ACTOR_RESTART_COUNT"; [ -e run2 ] || { sleep 600 & wait; }'
+    )
+    options = ("--hold", "--cpus", "0.1", "--time-limit", "9h", "--warn-before", "1h", "--requeues", "1")
+    job = shared.ok("submit", *options, "--cwd", str(tmp_path), "--shell", "--", "sh work.sh && true").strip()
+    until(lambda: "waiting: held" in shared.ok("show", job), "the hold is shown")
+    shared.ok("release", job)
+    until((tmp_path / "run").exists, "the first run")
+    shared.ok("requeue", job)
+    until((tmp_path / "run1").exists, "the second run")
+    shared.ok("hold", job)
+
+    shared.ok("update", job, "--time-limit", "3600001ms")  # the warning is overdue
+    until(lambda: "status 75" in shared.ok("tasks", job, "--json"), "the program has got the signal")
+    shared.ok("update", job, "--time-limit", "2h")
+    shared.ok("release", job)
+
+    assert shared.ok("wait", job) == f"{job} finished\n"

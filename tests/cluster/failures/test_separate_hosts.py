@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.daemon.addresses import own_address
+from tests.cluster import gangs
 from tests.cluster.ledger import audit
 from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until, why_impossible
 
@@ -166,3 +167,7 @@ def test_of_two_interfaces_the_one_towards_the_masters_is_announced(network: Net
 )
 def test_the_audit_of_the_ledger_finds_each_kind_of_loss(entry: str, effects: str, verdicts: set[str]) -> None:
     assert set(audit(entry, effects)[0][entry.split()[0]]) == {"asked", *verdicts}
+
+
+def test_a_gang_resumes_whole_after_a_kill_a_drain_and_a_preemption(network: Network, tmp_path: Path) -> None:
+    gangs.disturb_often(gangs.start(network), tmp_path, 3)

@@ -184,6 +184,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "exec-stays-within-task",
         "executors-speak-for-themselves",
         "gangs-are-whole",
+        "gangs-have-one-fate",
         "gangs-know-their-peers",
         "gangs-preempt-for-all",
         "groups-share-their-fate",

@@ -6,6 +6,7 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any
 
+import msgspec
 import pytest
 
 from mesos_actor.actors.allocator import run
@@ -19,7 +20,7 @@ from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.actors.sharing.victims import Planner
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.features.jobs.specs.jobs import BatchSpec, service_spec
 from mesos_actor.protocol.ids import ExecutorId, Role
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
@@ -36,7 +37,8 @@ def submit(
     sim: SimCluster, instances: int, seconds: float, role: str = "*", priority: int = 0, by: str = "", **group: Any
 ) -> SimFramework:
     task = {"name": f"t{len(sim.frameworks)}", "command": ["sleep", str(seconds)], "mem": 32, "instances": instances}
-    spec = batch_spec({"name": "b", "role": role, "priority": priority, "task": [task | group]})
+    # Not by batch_spec, which gives a gang ports: these agents have none.
+    spec = msgspec.convert({"name": "b", "role": role, "priority": priority, "task": [task | group]}, BatchSpec)
     return sim.add_framework(lambda: Batch(spec), principal=by)
 
 

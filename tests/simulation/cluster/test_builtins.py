@@ -124,7 +124,7 @@ def test_a_batch_comes_after_another_whoever_leads_meanwhile(exit_status: int, c
             + second.framework.state.outcome.rpartition("FAILED: ")[2]
         )
     elif not exit_status:
-        assert second.framework.state.outcome == "finished"
+        assert second.framework.state.outcome.split(":")[0] == ("skipped" if condition == ":failed" else "finished")
 
 
 def test_an_instance_is_ended_for_good_by_its_operator() -> None:
@@ -137,7 +137,7 @@ def test_an_instance_is_ended_for_good_by_its_operator() -> None:
     assert json.loads(answer.data) == {"instance": "map[3]", "state": "cancelling"}
     assert not instruct(sim, mine.framework_id, do="cancel", task="mop.3").ok
     sim.until(lambda: mine.ended, 200)
-    assert mine.framework.state.outcome == "finished"
+    assert mine.framework.state.outcome == "cancelled: 1 of its instances"
     assert mine.states("map.3")[-1] is TaskState.KILLED and mine.states("map.3.1") == []
     sim.settle()
 

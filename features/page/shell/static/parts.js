@@ -76,6 +76,7 @@ const SIGNS = {
   pending: ["waiting", "warn"],
   scheduled: ["waiting"],
   idle: ["good"],
+  skipped: ["good"],
   stopped: ["good"],
   gone: ["failed"],
   running: ["running"],

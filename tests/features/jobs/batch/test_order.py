@@ -149,8 +149,10 @@ def test_one_failure_more_gives_the_batch_up() -> None:
     batch = state(*groups, kept=dict(batch.take_changes()))
     batch.note(status(tasks[1], FAILED, "status 2"))
 
+    assert (batch.outcome, batch.unwanted) == ("", ids(tasks[2:]))
+    for task in tasks[2:]:
+        batch.note(status(task, TaskState.KILLED))
     assert batch.outcome == "failed: t[0] FAILED: status 1; 2 instances failed"
-    assert batch.unwanted == ids(tasks[2:])
 
 
 @pytest.mark.parametrize(
@@ -239,8 +241,8 @@ def test_what_is_ended_for_good_is_not_run_again_and_fails_nothing() -> None:
     for task in tasks:
         batch.note(status(task, TaskState.KILLED if task.task_id == "a.0" else FINISHED))
 
-    assert sorted(play(batch)) == ["a.2", "b.1", "b.2", "c.0"]
-    assert batch.outcome == "finished"
+    assert sorted(play(batch)) == ["a.2", "b.1", "b.2"]
+    assert batch.outcome == "cancelled: 4 of its instances"
 
 
 def test_a_task_is_ended_for_good_between_two_attempts() -> None:
@@ -250,7 +252,7 @@ def test_a_task_is_ended_for_good_between_two_attempts() -> None:
 
     batch.cancel(find(batch, "a.0"))
 
-    assert (batch.outcome, place(batch)) == ("finished", [])
+    assert (batch.outcome, place(batch)) == ("cancelled: 1 of its instances", [])
 
 
 @pytest.mark.parametrize("task_id", ["b.0", "a.1", "a.x", "a", "a.0.x", ""])

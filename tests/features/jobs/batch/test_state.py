@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from mesos_actor.features.jobs.batch import state as batch_state
+from mesos_actor.features.jobs.batch.attempts import MAX_LOSSES
 from mesos_actor.features.jobs.batch.order import INDEX
-from mesos_actor.features.jobs.batch.state import MAX_LOSSES, BatchState
+from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status, Task
@@ -291,7 +292,9 @@ def test_a_task_that_no_message_holds_fails_the_batch_by_name(monkeypatch: pytes
     monkeypatch.setattr(batch_state, "MAX_TASKS_BYTES", 10_000)
     batch = state({"name": "s"}, {"name": "t", "command": ["x", "y" * 10_001]})
 
-    assert ids(batch.place(offer())) == ["s.0"]
+    (task,) = batch.place(offer())
+    assert batch.unwanted == ["s.0"]
+    batch.note(status(task, TaskState.KILLED))
     assert batch.outcome.startswith("failed: t[0] ERROR: its task takes 10")
     assert batch.outcome.endswith("put large arguments into files that the agents can read")
     assert not batch.waiting()
@@ -320,8 +323,8 @@ def test_a_task_under_which_agents_are_lost_does_not_travel_on() -> None:
         batch.note(status(task, TaskState.DROPPED))  # it never ran there
     batch = BatchState(batch.spec, dict(batch.take_changes()))
     assert batch.outcome == ""
-    (last,) = batch.place(offer())
-    batch.note(msgspec.structs.replace(status(last, TaskState.UNREACHABLE), agent_id=AgentId("c-S7")))
+    (last,) = batch.place(msgspec.structs.replace(offer(), agent_id=AgentId("c-S7")))
+    batch.note(status(last, TaskState.UNREACHABLE))
 
     assert batch.outcome.startswith("failed: t[0] is not launched again: 3 agents in a row were lost while they ran it")
     assert "last c-S7" in batch.outcome

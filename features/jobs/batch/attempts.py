@@ -1,0 +1,140 @@
+"""What follows the end of an attempt: the instance is done, runs again, or has failed. `submit` and `run` share this.
+
+A gang has one fate. It is decided when all ranks have ended, because a rank that loses its peer often exits before the
+peer does, with any status.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable
+
+import msgspec
+from msgspec.structs import replace
+
+from ....protocol.ids import AgentId
+from ....protocol.messages.values import Status
+from ....protocol.ownership import EVICTORS
+from ....protocol.task_state import Reason, TaskState
+from ....protocol.validation.network import taken_port
+from ..specs.jobs import TaskSpec
+
+LOST = frozenset(
+    {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}
+)
+"""States that are not the task's fault."""
+MAX_LOSSES = 50
+"""Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
+that never ends would hide it."""
+REQUEUE_STATUS = 75
+"""The exit status with which a command asks to run again: EX_TEMPFAIL of sysexits.h."""
+DETAILS_WAIT_S = 30.0
+"""How long to wait for the agent's update, which has the exit status, after the master has reported a task's end."""
+
+
+class End(enum.StrEnum):
+    """How an attempt ended. Among the ranks of a gang, an earlier member explains the later ones."""
+
+    INVALID = "invalid"
+    EVICTED = "evicted"
+    """By a preemption, a drain or an operator."""
+    HOST_LOST = "host-lost"
+    LOST = "lost"
+    DROPPED = "dropped"
+    """It never ran, for a reason that passes: its queue was dropped, or its port or its user's share was taken."""
+    UNFINISHED = "unfinished"
+    """It reached its time limit, or exited with REQUEUE_STATUS."""
+    FAILED = "failed"
+    WITH_GANG = "with-gang"
+    """Its scheduler killed it. If no other rank explains that, the gang did not start in time."""
+    FINISHED = "finished"
+
+
+class Kept(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+    """The persisted record of one instance."""
+
+    state: str
+    """`launched`, `done`, `failed`; `skipped`: not completed because of another failure; `cancelled`: ended permanently
+    by an operator; `cancelling` and `requeueing`: its task is being killed for that."""
+    attempt: int
+    failures: int
+    agent_id: AgentId = AgentId("")
+    losses: int = 0
+    """Consecutive losses."""
+    agent_losses: int = 0
+    """How many of those losses included the loss of the agent."""
+    awaits_retry: bool = False
+    """Whether the end of this attempt has been counted. A restarted scheduler must not count the end again."""
+    restarts: int = 0
+    """Ended attempts in which the command may have run."""
+    requeues: int = 0
+    end: End | None = None
+    """Set while a rank that has ended waits for the rest of its gang."""
+    why: str = ""
+    """Describes that end, if the rank was the first to end so."""
+
+
+def is_lost(status: Status) -> bool:
+    """Whether a task has ended or is unreachable, with no evidence that it was at fault."""
+    return status.state in LOST or status.reason is Reason.EXIT_STATUS_UNKNOWN
+
+
+def lacks_details(status: Status) -> bool:
+    """Whether this end is known only from the master, which has neither its exit status nor its reason."""
+    return status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED)
+
+
+def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> End:
+    """Classify a status that is terminal or lost."""
+    state = status.state
+    if state is TaskState.FINISHED:
+        return End.FINISHED
+    if state is TaskState.DROPPED and (was_queued or status.reason is Reason.TASK_UNAUTHORIZED or taken_port(status)):
+        return End.DROPPED
+    # If a host goes down and returns quickly, the only sign is the unknown exit status of its tasks.
+    if state is TaskState.UNREACHABLE or status.reason is Reason.EXIT_STATUS_UNKNOWN:
+        return End.HOST_LOST
+    if state in LOST:
+        return End.LOST
+    if state is TaskState.KILLED and (status.killed_by in EVICTORS or not status.is_killed_as_unhealthy):
+        return End.WITH_GANG if spec.gang and not status.killed_by else End.EVICTED
+    if status.reason is Reason.MAX_COMPLETION_TIME_REACHED or status.exit_status == REQUEUE_STATUS:
+        return End.UNFINISHED
+    return End.INVALID if state is TaskState.ERROR else End.FAILED
+
+
+def end_of_gang(ends: Iterable[End]) -> End:
+    """Return the end that counts for all ranks of one attempt."""
+    return min(set(ends), key=list(End).index)
+
+
+def after_end(record: Kept, end: End, spec: TaskSpec) -> Kept:
+    """Return the instance's record with this end counted. It is `done`, `failed`, or awaits a retry."""
+    if end is End.FINISHED:
+        return Kept("done", record.attempt, record.failures)
+    restarts, again = record.restarts + (end is not End.DROPPED), True
+    if end is End.UNFINISHED and record.requeues < spec.requeues:
+        record = replace(record, requeues=record.requeues + 1, losses=0, agent_losses=0)
+    elif end in (End.UNFINISHED, End.FAILED, End.INVALID):
+        record = replace(record, failures=record.failures + 1, losses=0, agent_losses=0)
+        again = record.failures <= spec.retries and end is not End.INVALID
+    elif end in (End.HOST_LOST, End.LOST, End.WITH_GANG):
+        record = replace(record, losses=record.losses + 1, agent_losses=record.agent_losses + (end is End.HOST_LOST))
+        again = record.losses <= MAX_LOSSES and not 0 < spec.max_agent_losses <= record.agent_losses
+    state = "launched" if again else "failed"
+    return replace(record, state=state, awaits_retry=again, restarts=restarts, end=None, why="")
+
+
+def failure_text(name: str, record: Kept, why: str) -> str:
+    """Explain a failed instance. `why` describes the end of its last attempt."""
+    if record.losses > MAX_LOSSES:
+        return f"{name} was lost {record.losses} times in a row; last {why}"
+    return agents_lost(name, record.agent_losses, record.agent_id) if record.agent_losses else f"{name} {why}"
+
+
+def agents_lost(name: str, count: int, last: AgentId) -> str:
+    """The message that explains why `name` is not relaunched."""
+    return (
+        f"{name} is not launched again: {count} agents in a row were lost while they ran it, last {last}; "
+        "see what it does to its host, or raise max_agent_losses"
+    )

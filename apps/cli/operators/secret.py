@@ -73,6 +73,8 @@ def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
                 shown = {} if kind == "batch" else jobs.describe(cluster, [row])[0]
                 if name in secrets_of(kind, shown.get("spec") or jobs.read(cluster, row["framework_id"])[0].spec):
                     users.append(f"the {kind} job {row['name']}")
+                elif name in shown.get("rollback_secrets", ()):
+                    users.append(f"the version to which the service {row['name']} would roll back")
             except InvalidInput:
                 users.append(f"perhaps the {kind} job {row['name']} (you may not read it)")
     return users

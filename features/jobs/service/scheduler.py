@@ -418,6 +418,7 @@ class Service(Framework):
 
     def show(self, now_us: int, brief: bool = False) -> dict[str, Any]:
         """The service's current state, as rows for display and for programs. `brief` omits the settled copies."""
+        target = self.state.rollback_target()
         listed = (
             sorted(self.state.members | self.state.surplus) if not brief else [c.index for c in self.state.watched()]
         )
@@ -434,6 +435,7 @@ class Service(Framework):
             "removing": self.state.removing,
             "refusal": self.refusal,
             "spec": msgspec.to_builtins(self.state.spec),
+            "rollback_secrets": sorted(target.spec.secret_names()) if target else [],
             "copies": [
                 {
                     "index": copy.index,

@@ -156,5 +156,8 @@ def test_a_secret_reaches_a_step_and_a_check_and_is_not_removed_while_in_use(sha
     shared.ok("service", "apply", "--wait", spec(shared, "shop", "v1", **fields))
     refused = shared.cli("secret", "remove", "shop-token")
     assert refused.status == 1 and "the service job shop" in refused.err
+    shared.ok("service", "apply", spec(shared, "shop", "v2"))
+    refused = shared.cli("secret", "remove", "shop-token")
+    assert refused.status == 1 and "shop would roll back" in refused.err
     shared.ok("secret", "remove", "shop-token", "--force")
     shared.ok("service", "remove", "shop")

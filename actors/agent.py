@@ -118,7 +118,7 @@ class Agent(Actor):
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
         self.requests = ClientRequests(self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
-        self.sessions = ExecSessions(self.registration, self.workload, settings.http_endpoint)
+        self.sessions = ExecSessions(self.registration, self.workload, settings)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.tasks.warn, self.reports.on_framework_left = self.sessions.warn, self._report_frameworks
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)

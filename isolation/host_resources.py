@@ -13,12 +13,14 @@ from __future__ import annotations
 
 import os
 import shutil
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
 
 import msgspec
 
+from ..protocol.environment import VISIBLE_GPUS
+from ..protocol.errors import ConfigError
 from ..protocol.resources.bundle import MIB, MILLI, Resource, Resources
 
 DEFAULT_CPUS = 1
@@ -106,3 +108,15 @@ def measure(work_dir: Path) -> Measured:
         nearest = next(path for path in (work_dir, *work_dir.absolute().parents) if path.exists())
         disk_bytes = shutil.disk_usage(nearest).total
     return Measured(cpus=os.cpu_count(), usable_cpus=usable_cpus, mem_bytes=mem_bytes, disk_bytes=disk_bytes)
+
+
+def visible_gpus(declared: Resources, environ: Mapping[str, str]) -> tuple[str, ...]:
+    """Return the GPUs to which `environ` restricts the agent; empty if it does not. Raises ConfigError if they are
+    fewer than `declared`."""
+    variable = next((name for name in ("ROCR_VISIBLE_DEVICES", *VISIBLE_GPUS) if name in environ), None)
+    if variable is None:
+        return ()
+    names = tuple(dict.fromkeys(name for name in environ[variable].replace(",", " ").split() if name != "-1"))
+    if len(names) < (count := declared.scalar("gpus") / 1_000):
+        raise ConfigError(f"resources: gpus is {count:g}, but {variable} names {len(names)}; declare fewer or unset it")
+    return names

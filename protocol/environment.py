@@ -64,6 +64,21 @@ EXECUTOR_TOKEN = "MESOS_EXECUTOR_AUTHENTICATION_TOKEN"
 SECRETS = "MESOS_ACTOR_SECRETS"
 """The directory with one file for each of the command's secrets. Absent if it has none."""
 
+HOST_IP = "MESOS_ACTOR_HOST_IP"
+"""The address at which the cluster reaches this host."""
+
+MASTERS = "MESOS_ACTOR_MASTERS"
+"""`host:port` of each master that the agent knows, separated by commas."""
+
+THREADS = "OMP_NUM_THREADS"
+"""The task's whole cpus, at least 1."""
+
+LIBRARY_THREADS = tuple(f"{name}_NUM_THREADS" for name in ("MKL", "OPENBLAS", "BLIS", "NUMEXPR", "NUMBA", "JULIA"))
+"""These follow THREADS, also where the command sets that, because their libraries prefer them to it."""
+
+VISIBLE_GPUS = ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK")
+"""The task's GPUs. ROCR_VISIBLE_DEVICES is left out: it renumbers the devices before HIP applies these."""
+
 GANG_RANK, GANG_SIZE = "MESOS_ACTOR_GANG_RANK", "MESOS_ACTOR_GANG_SIZE"
 """This task's number in its gang, from 0, and the number of the gang's tasks. The master sets these and the next."""
 

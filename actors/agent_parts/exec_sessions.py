@@ -42,8 +42,10 @@ from ...protocol.validation.container import DOCKER
 from ..access.exec_audit import ExecAudit
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
+from ..settings import AgentSettings
 from .launches import as_user, with_mesos_environment
 from .registration import Registration
+from .shares import with_share
 from .workload import Executor, TaskRun, Workload
 
 EXEC = local("exec")
@@ -105,8 +107,8 @@ def end_of(exited: ContainerExited, session: str = "") -> ExecResult:
 class ExecSessions:
     """The sessions of one agent."""
 
-    def __init__(self, registration: Registration, workload: Workload, http_endpoint: str) -> None:
-        self._http_endpoint = http_endpoint
+    def __init__(self, registration: Registration, workload: Workload, settings: AgentSettings) -> None:
+        self._settings = settings
         self._registration = registration
         self._workload = workload
         self._running: dict[str, ExecSession] = {}
@@ -184,7 +186,7 @@ class ExecSessions:
         elif request.input and not launch.command.terminal:
             raise ExecRefused("invalid", "input: the task has no terminal; attach without input, or launch it with one")
         else:
-            order = OpenAttachment(NO_ID, request.session, launch, entry.pid, request.input)
+            order = OpenAttachment(NO_ID, request.session, launch, entry.pid, request.input, request.from_start)
             session.attached_to = entry.container_id
         team_of = self._workload.access.team_of
         own = sum(team_of(other.account) == team_of(session.account) for other in self._running.values())
@@ -292,8 +294,9 @@ class ExecSessions:
         launch = LaunchContainer(
             entry.container_id, entry.framework_id, as_user(command, framework), Resources(), env | {variable: name}
         )
-        if self._http_endpoint and (isinstance(entry, Executor) or framework.capabilities is not None):
-            return with_mesos_environment(launch, self._http_endpoint, name, entry.role, grace_ms)
+        launch = with_share(launch, entry, self._settings, self._registration)
+        if self._settings.http_endpoint and (isinstance(entry, Executor) or framework.capabilities is not None):
+            return with_mesos_environment(launch, self._settings.http_endpoint, name, entry.role, grace_ms)
         return launch
 
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:

@@ -37,6 +37,7 @@ from ...protocol.messages.executors import (
 from ...protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
 from ...protocol.messages.values import CheckStatus, ExecutorInfo, Status, Task
 from ...protocol.ownership import PREEMPTION, TRUSTED, may_act_for
+from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.task_state import TELLABLE, Reason, Source, TaskState
 from ..actor import Context, handles
@@ -56,6 +57,7 @@ from .launches import (
     with_mesos_environment,
 )
 from .registration import Registration
+from .shares import choose_gpus, with_share
 from .status_updates import RESIZE_TIMER, StatusUpdates
 from .update_streams import UpdateVerdict
 from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
@@ -148,7 +150,7 @@ class Executors:
     # -- launch -----------------------------------------------------------------------------------------------------
 
     def find_or_launch(
-        self, ctx: Context, framework: HostedFramework, order: RunTasks, info: ExecutorInfo
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, info: ExecutorInfo, first_task: Resources
     ) -> Executor | str:
         """Return the executor for a new task, or the reason why there is none. Launches its container if needed."""
         executor, role = framework.executors.get(info.executor_id), order.role
@@ -158,12 +160,15 @@ class Executors:
             name = run_id(info.executor_id, ctx.rng.getrandbits(48))
             executor = Executor.new(framework.framework_id, role, info, name)
             executor.has_published_ports = self._workload.access.is_kept_off_host_network(framework.info.principal)
+            share = info.resources + first_task
+            executor.gpus = choose_gpus(share, self._workload, self._settings)
             self._workload.add_executor(framework, executor)
             ctx.persist(executor.record_key, executor.record(self._settings.boot_id))
             mailbox = address(ctx.node, ctx.name)
             agent_id = self._registration.agent_id
             command = as_user(info.command, framework.info)
             launch = executor_container(executor.framework_id, info, command, name, agent_id, mailbox)
+            launch = with_share(launch, executor, self._settings, self._registration, share)
             if self._resources.volumes:
                 launch = self._resources.bind(launch)
             if endpoint := self._settings.http_endpoint:

@@ -105,6 +105,7 @@ class Recovery:
             return
         executor = Executor.new(record.framework_id, record.role, record.executor, record.container_id)
         executor.must_stop, executor.has_published_ports = record.must_stop, record.has_published_ports
+        executor.gpus = record.gpus
         self._workload.add_executor(framework, executor)
 
     def _load_task(self, ctx: Context, record: TaskRecord) -> None:
@@ -121,7 +122,7 @@ class Recovery:
         elif not stream.history:
             stream.history.append((stream.running_since_us or launched_us, stream.state, "", ""))
         run = TaskRun(record.framework_id, record.role, record.task, record.container_id, stream)
-        run.group_container, run.origin = record.group_container, record.origin
+        run.group_container, run.origin, run.gpus = record.group_container, record.origin, record.gpus
         self._workload.add_run(framework, run)
         if record.task.executor is None:
             if stream.terminal:

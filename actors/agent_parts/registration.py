@@ -70,6 +70,7 @@ class Registration:
         #: The newest term seen; orders of an older one are refused.
         self.term = Term(0)
         self.master = Address("")
+        self.node = Node("")
         self.connected = False
         self.is_searching = False
         self._settings = settings
@@ -99,11 +100,16 @@ class Registration:
         self._search = LeaderSearch(masters)
 
     @property
+    def masters(self) -> KnownMasters:
+        return self._search.masters
+
+    @property
     def agent_id(self) -> AgentId:
         return self.identity.agent_id
 
     def load(self, ctx: Context, identity: AgentIdentityRecord | None) -> None:
         """Load the identity. Without a record, generate a registration id and persist it before it is sent."""
+        self.node = ctx.node
         before = AgentIdentityRecord(f"{ctx.rng.getrandbits(128):032x}") if identity is None else identity
         self.identity = msgspec.structs.replace(before, location=known(before.location, self._settings.location))
         if self.identity != identity:

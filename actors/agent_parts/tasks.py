@@ -46,6 +46,7 @@ from .launches import (
     with_mesos_environment,
 )
 from .registration import Registration
+from .shares import choose_gpus, with_share
 from .status_updates import COMPLETION_TIMER, StatusUpdates
 from .task_kills import TaskKills, sidecar_failure
 from .task_queues import TaskQueues
@@ -212,11 +213,14 @@ class Tasks:
         if task.group:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
         self._reports.extensions.emit("task_launched", ctx, run, order)
+        run.gpus = choose_gpus(task.resources, self._workload, self._settings)
+        recorded = None if run.gpus else recorded  # a queued task's record lacks them
         if not recorded:
             ctx.persist(run.record_key, run.record())
         command = as_user(task.command, framework.info)
         agent_id = self._registration.identity.agent_id
         launch = command_container(framework_id, task, command, name, agent_id)
+        launch = with_share(launch, run, self._settings, self._registration)
         if self._resources.volumes:
             launch = self._resources.bind(launch)
         if task.group or command.uris or command.container or command.templates:
@@ -238,7 +242,7 @@ class Tasks:
     ) -> Executor | None:
         """Add a task to its custom executor, and return that; None if the task is dropped instead."""
         assert task.executor is not None
-        executor = self._executors.find_or_launch(ctx, framework, order, task.executor)
+        executor = self._executors.find_or_launch(ctx, framework, order, task.executor, task.resources)
         if isinstance(executor, str):
             known = framework.executors.get(task.executor.executor_id)
             stopping = known is not None and known.stopping

@@ -232,6 +232,8 @@ class TaskRun(msgspec.Struct, eq=False):
     is_warned: bool = False
     owes_delay: bool = False
     """Its shutdown delay must pass before the first signal."""
+    gpus: tuple[str, ...] = ()
+    """The names of its container's GPUs."""
 
     def __post_init__(self) -> None:
         self.owes_delay = self.task.shutdown_delay_ms > 0
@@ -252,6 +254,7 @@ class TaskRun(msgspec.Struct, eq=False):
             launched_us,
             self.group_container,
             self.origin,
+            gpus=self.gpus,
         )
 
     def report(self, whole: bool = False) -> TaskReport:
@@ -302,6 +305,8 @@ class Executor(msgspec.Struct, eq=False):
     """The size last requested for its container; None if unknown since the agent started."""
     runs: dict[TaskId, TaskRun] = {}
     """Its tasks that have not ended; changed by `add_task` and `remove_task` alone."""
+    gpus: tuple[str, ...] = ()
+    """The names of its container's GPUs."""
 
     @classmethod
     def new(cls, framework_id: FrameworkId, role: Role, info: ExecutorInfo, container_id: ContainerId) -> Executor:
@@ -331,7 +336,7 @@ class Executor(msgspec.Struct, eq=False):
 
     def record(self, boot_id: str) -> ExecutorRecord:
         record = ExecutorRecord(self.framework_id, self.role, self.info, self.container_id, boot_id, self.must_stop)
-        return replace(record, has_published_ports=self.has_published_ports)
+        return replace(record, has_published_ports=self.has_published_ports, gpus=self.gpus)
 
     def report(self) -> ExecutorReport:
         return ExecutorReport(self.framework_id, self.info, self.role, self.container_id)

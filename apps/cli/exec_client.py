@@ -150,6 +150,18 @@ async def attach(client: Client, task_id: str, job: str, interactive: bool, is_r
     return 0 if keys.are_typed else status
 
 
+async def type_into(client: Client, task: Row, shown: Filter) -> None:
+    """Pass keys and window sizes to the task's terminal, and all its output to `shown`, until the task ends. Raises
+    like `run_session`."""
+    session = _Session(client, agent_of(task), shown)
+    start = AttachContainer(new_id(), session.name, task["container_id"], input=True, from_start=True)
+    with loop_signals([signal.SIGWINCH], session.signals.put_nowait):
+        await session.ask(start, client.timeout_s)
+        await session.ask(ControlExec(new_id(), session.name, _window()), client.timeout_s)
+        with _raw_terminal():
+            await session.run(interactive=True)
+
+
 @contextlib.asynccontextmanager
 async def _opened(client: Client, task: Row, is_raw: bool) -> AsyncIterator[_Session]:
     async with output_filter(client, task["framework_id"], (1, 2), is_raw) as shown:
@@ -242,7 +254,9 @@ class _Session:
         offset_bytes = 0
         while self.keys is None or not self.keys.are_typed:
             try:
-                data = await _on_thread(_read_input)
+                # A thread that waited in `read` would outlive this session, and take the next one's input.
+                await _on_thread(select.select, [0], [], [])
+                data = await _on_thread(os.read, 0, CHUNK_BYTES)
             except OSError as error:
                 await self._kill()
                 raise MesosActorError(f"standard input cannot be read: {error.strerror}") from None
@@ -284,11 +298,6 @@ def _on_thread(work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
 
     threading.Thread(target=run, daemon=True).start()
     return asyncio.wrap_future(future)
-
-
-def _read_input() -> bytes:
-    select.select([0], [], [])  # the descriptor may be inherited in non-blocking mode
-    return os.read(0, CHUNK_BYTES)
 
 
 def _write_all(descriptor: int, data: bytes) -> None:

@@ -21,7 +21,7 @@ from ...isolation.composing import ComposingContainerizer, find
 from ...isolation.containerizer import Containerizer, ContainerizerConfig
 from ...isolation.disk.volumes import VolumesPort, check_disks
 from ...isolation.exec_sessions.port import ExecPort
-from ...isolation.host_resources import detect, measure
+from ...isolation.host_resources import detect, measure, visible_gpus
 from ...isolation.launcher.container import running_in
 from ...isolation.launcher.process_tree import boot_id
 from ...isolation.output.watch import BoundedOutput, OutputWatch
@@ -180,6 +180,7 @@ class AgentAssembly:
                 unenforced=lacking,
                 location=location_of(work_dir),
                 boot_id=boot_id(),
+                visible_gpus=visible_gpus(detected.resources, os.environ),
                 has_keys=has_keys,
             )
             if self._has_master:

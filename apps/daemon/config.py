@@ -43,7 +43,7 @@ MAX_FILE_BYTES = 1 << 20
 """Larger configuration and resource files are refused."""
 _NOT_SETTINGS = environment.RESERVED | {
     *(CONFIG_VARIABLE, "MESOS_ACTOR_CONTEXT", "MESOS_ACTOR_INDEX", "MESOS_ACTOR_CHAOS_OUTSIDE"),
-    *("MESOS_ACTOR_VENVS", "MESOS_ACTOR_PYTHON", "MESOS_ACTOR_IN_VM", "MESOS_ACTOR_VM_KVM"),
+    *("MESOS_ACTOR_VENVS", "MESOS_ACTOR_PYTHON", "MESOS_ACTOR_IN_VM", "MESOS_ACTOR_VM_KVM", environment.HOST_IP),
 }
 """Variables with our prefix that are not settings: those that an agent sets for tasks, and those our scripts use."""
 
@@ -251,7 +251,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
 
 _AGENTS_OWN = (
     *("isolation", "isolation_warning", "unenforced", "location"),
-    *("boot_id", "has_keys", "moved", "http_endpoint", "docker_volumes"),
+    *("boot_id", "visible_gpus", "has_keys", "moved", "http_endpoint", "docker_volumes"),
 )
 """Fields of AgentSettings that the daemon fills in itself."""
 

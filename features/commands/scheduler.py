@@ -33,8 +33,6 @@ from .reads import Cursor, Reads
 from .results import JobLocation, JobResult, JobState
 from .runs import Attempt, Chunk, JobRun
 
-HOST_IP = "MESOS_ACTOR_HOST_IP"
-"""The variable that tells a job with ports at which address they are expected: `JobLocation.ip`."""
 CLOSE_WAIT_S = 10.0
 """How long a closing scheduler waits for killed jobs beyond their grace period, before it reports them as lost."""
 
@@ -420,6 +418,4 @@ def _task_of(
     task_id = TaskId(f"{run.job_id}.{run.launches}" if run.launches else run.job_id)
     task = run.group.task(task_id, run.name or run.spec.name, resources, run.index, queued, run.attempts)
     ip, ports = host_of(offer.agent_address), run.spec.held_ports(resources)
-    if ports and task.command is not None:
-        task.command.env[HOST_IP] = ip
     return task, JobLocation(offer.hostname, ip, ports, offer.agent_id, task_id, framework_id)

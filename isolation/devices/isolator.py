@@ -24,6 +24,7 @@ from typing import Final
 
 import msgspec
 
+from ...protocol.environment import VISIBLE_GPUS
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
@@ -225,7 +226,9 @@ class DevicesIsolator(BaseIsolator):
         devices = {device.path: device for gpu in gpus for device in gpu.devices}
         nodes = [[d.path, "c", d.major, d.minor, 0o666] for d in devices.values()]
         variable = ",".join(gpu.address for gpu in gpus)
-        return Contribution(env={GPU_VARIABLE: variable}, fields={"confine": {"devices": nodes}})
+        # Drivers number only the devices that the filter lets them open.
+        visible = dict.fromkeys(VISIBLE_GPUS, ",".join(map(str, range(len(gpus)))))
+        return Contribution(env={GPU_VARIABLE: variable, **visible}, fields={"confine": {"devices": nodes}})
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         """Keep the GPUs assigned at launch: the running program has them open."""

@@ -54,6 +54,7 @@ class Attachment(Streams):
         #: Used only on the thread.
         self._offsets_bytes: dict[str, int] = {}
         self._is_signalled = False
+        self._from_start = request.from_start
         self._waits_s = Backoff(POLL_LEAST_S, POLL_MOST_S)
         self._timer: asyncio.TimerHandle | None = None
         if request.input:
@@ -65,7 +66,9 @@ class Attachment(Streams):
 
     def _find_ends(self) -> str:
         try:
-            self._offsets_bytes = {name: read_piece(self._sandbox, name, 0, 0)[1] for name in STREAMS}
+            self._offsets_bytes = {
+                name: 0 if self._from_start else read_piece(self._sandbox, name, 0, 0)[1] for name in STREAMS
+            }
         except ReadError as error:
             return f"cannot start the session: {error!s:.1000}"
         return ""

@@ -191,6 +191,13 @@ class Container:
         self.strays: set[int] = set()
         #: Processes that we lack permission to signal. They are not waited for.
         self.spared: set[int] = set()
+        #: The reaped processes' CPU time in microseconds, and the largest one's peak memory in bytes; empty: unknown.
+        self.used: list[int] = []
+
+    def add_usage(self, usage: resource.struct_rusage) -> None:
+        """Count a reaped process, with the descendants that it has waited for."""
+        cpu_us, peak_bytes = self.used or (0, 0)
+        self.used = [cpu_us + round((usage.ru_utime + usage.ru_stime) * 1e6), max(peak_bytes, usage.ru_maxrss << 10)]
 
     @property
     def command_pid(self) -> int:
@@ -206,10 +213,17 @@ class Container:
     def described(self) -> dict[str, Any]:
         """The container's entry in a `listed` message."""
         known = {"id": self.id, "pid": max(0, self.pid), "ended": self.ended, "code": self.code}
-        return known | {"killed": self.killed, "text": self.text}
+        return known | {"killed": self.killed, "text": self.text, "used": self.used}
 
     def exit_event(self) -> dict[str, Any]:
-        return {"k": "exited", "id": self.id, "code": self.code, "killed": self.killed, "text": self.text}
+        return {
+            "k": "exited",
+            "id": self.id,
+            "code": self.code,
+            "killed": self.killed,
+            "text": self.text,
+            "used": self.used,
+        }
 
     def note(self, text: str) -> bool:
         """Add a note to the exit report. Returns whether it is new."""
@@ -228,7 +242,7 @@ class Container:
         """The records from which `replay` rebuilds this container."""
         yield self.intent()
         if self.ended:
-            yield ["exited", self.id, self.code, self.killed, self.text]
+            yield ["exited", self.id, self.code, self.killed, self.text, *self.used]
             return
         yield ["started", self.id, self.pid, *self.times]
         if self.relays:
@@ -287,7 +301,7 @@ def _apply(container: Container, kind: str, rest: list[Any]) -> None:
         container.main_noted = True
         container.code = rest[0]
     elif kind == "exited":
-        container.code, container.killed, container.text = rest
+        container.code, container.killed, container.text, *container.used = rest
         container.main_gone = True
         container.ended = True
 

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import resource
 import signal
 import time
 
@@ -204,9 +205,9 @@ def signal_if_same(pid: int, stat: Stat, number: int) -> bool:
         os.close(handle)
 
 
-def reap_child() -> tuple[int, int]:
-    """Like `os.waitpid(-1, os.WNOHANG)`, but the status is always that of an exit. A child that has made us its tracer
+def reap_child() -> tuple[int, int, resource.struct_rusage]:
+    """Like `os.wait4(-1, os.WNOHANG)`, but the status is always that of an exit. A child that has made us its tracer
     (PTRACE_TRACEME) reports its stops too; nobody would continue it, so it is killed. Raises ChildProcessError."""
-    while (reaped := os.waitpid(-1, os.WNOHANG))[0] and os.WIFSTOPPED(reaped[1]):
+    while (reaped := os.wait4(-1, os.WNOHANG))[0] and os.WIFSTOPPED(reaped[1]):
         os.kill(reaped[0], signal.SIGKILL)
     return reaped

@@ -239,7 +239,7 @@ class Watcher:
         somebody = False
         while True:
             try:
-                pid, status = tree.reap_child()
+                pid, status, usage = tree.reap_child()
             except ChildProcessError:
                 break
             if pid == 0:
@@ -254,6 +254,7 @@ class Watcher:
                 if container is not None:
                     container.strays.discard(pid)
             if container is not None:
+                container.add_usage(usage)
                 self._changed[container.id] = container
         if somebody:
             self._settle()
@@ -320,7 +321,7 @@ class Watcher:
             del self.containers[container.id]
             self._fail(container.id, container.failure)
             return
-        self._log.add(["exited", container.id, container.code, container.killed, container.text])
+        self._log.add(["exited", container.id, container.code, container.killed, container.text, *container.used])
         self.sync.exited(container.id)
         self.events.append(container.exit_event())
 

@@ -8,7 +8,8 @@ To the launcher: `hello` version · `launch` id argv env cwd out err [user] [lim
 (once nothing runs).
 
 From the launcher: `welcome` version pid [damage] · `refused` text · `listed` containers [more] ·
-`started` id pid · `failed` id reason text · `exited` id code killed text · `taken` id operation size closed text ·
+`started` id pid · `failed` id reason text · `exited` id code killed text used ·
+`taken` id operation size closed text ·
 `pong` · `bad` text.
 `code` is the exit status, a negative signal number, or nil if unknown. `damage` describes gaps in the launcher's log.
 """

@@ -7,6 +7,7 @@ Kernel document: getrlimit(2). Mesos: src/slave/containerizer/mesos/isolators/po
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import os
 import posixpath
@@ -84,12 +85,18 @@ def directory_of(command: Command, sandbox: str) -> str:
 
 
 @functools.lru_cache(maxsize=1_000)
-def _inherited(user: str) -> dict[str, str]:
+def _inherited(user: str, has_image: bool) -> dict[str, str]:
     kept = {name: os.environ[name] for name in INHERITED if name in os.environ}
     kept.setdefault("PATH", DEFAULT_PATH)
+    # The sandbox's path is too long for the Unix sockets that programs create below TMPDIR.
+    kept["TMPDIR"] = "/tmp"
+    if has_image:  # the host need not know an image's user
+        return kept
     owner = owner_of(user)
     if owner is not None:
         kept["HOME"] = owner.home
+    with contextlib.suppress(KeyError):  # the agent's user may have no name
+        kept["USER"] = kept["LOGNAME"] = owner.name if owner else pwd.getpwuid(os.geteuid()).pw_name
     return kept
 
 
@@ -100,20 +107,22 @@ def environment_of(
 
     The command cannot set reserved variables. Raises CommandError naming a variable that cannot be set.
     """
-    user = "" if launch.command.image else launch.command.user  # the host need not know an image's user
-    return launch_environment(launch, sandbox, extra, {**_inherited(user), **defaults})
+    inherited = _inherited(launch.command.user, bool(launch.command.image))
+    return launch_environment(launch, sandbox, extra, {**inherited, **defaults})
 
 
 def launch_environment(
     launch: LaunchContainer, sandbox: str, extra: Mapping[str, str], defaults: Mapping[str, str] = _NONE
 ) -> dict[str, str]:
     """As `environment_of`, but inherit nothing from the agent."""
-    result = dict(defaults)
+    result = {**launch.default_env, **defaults}
     result.update((name, value) for name, value in launch.command.env.items() if name not in environment.RESERVED)
     if launch.command.secret_uses:
         result.update(secret_variables(launch))
     result.update(launch.env)
     result.update(extra)
+    if threads := result.get(environment.THREADS):
+        result = dict.fromkeys(environment.LIBRARY_THREADS, threads.partition(",")[0]) | result
     result[environment.SANDBOX] = sandbox
     if environment.AGENT_ENDPOINT in launch.env:
         result[environment.DIRECTORY] = sandbox

@@ -28,6 +28,7 @@ from ...protocol.messages.containers import (
     UpdateContainer,
     WriteFile,
 )
+from ...protocol.messages.values import Statistics
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 from .isolator import Ending, Limitation
@@ -53,13 +54,14 @@ RECORD_LOST = "the launcher's record of it is damaged; whether it ran cannot be 
 
 def exit_of(event: dict[str, Any]) -> ContainerExited:
     """Convert the launcher's exit event to a message. Its `code` is a status, a negative signal number, or None."""
-    code = event["code"]
+    code, used = event["code"], event.get("used")
     return ContainerExited(
         ContainerId(event["id"]),
         exit_status=code if code is not None and code >= 0 else None,
         signal=-code if code is not None and code < 0 else None,
         killed=event["killed"],
         text=event["text"],
+        statistics=Statistics(used[0] // 1_000, used[1]) if used else None,
     )
 
 
@@ -79,7 +81,7 @@ def with_cause(exited: ContainerExited, ending: Ending, limited: Limitation | No
         exited,
         text="; ".join(text for text in texts if text),
         limitation=limitation.kind if limitation is not None else "",
-        statistics=ending.statistics,
+        statistics=ending.statistics or exited.statistics,
     )
 
 

@@ -58,6 +58,8 @@ class LaunchContainer(Message, frozen=True):
     """Set if the access table keeps its owner off the host's network, whichever network the command has."""
     pull_secret: SecretValue | None = None
     """The login for the image's registry. Unlike `secrets`, it does not enter the container."""
+    default_env: dict[str, str] = {}
+    """Variables that the command's own environment overrides."""
 
     @property
     def avoids_loopback(self) -> bool:

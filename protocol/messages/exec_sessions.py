@@ -45,6 +45,8 @@ class AttachContainer(Message, frozen=True):
     container_id: Id[ContainerId]
     input: bool = False
     """Whether the session writes to the container's terminal and resizes it. Needs `Command.terminal`."""
+    from_start: bool = False
+    """Whether the session also gets the earlier output."""
 
 
 class SignalContainer(Message, frozen=True):
@@ -119,6 +121,7 @@ class OpenAttachment(Message, frozen=True):
     launch: LaunchContainer
     pid: int
     input: bool = False
+    from_start: bool = False
 
 
 class EndAttachment(Message, frozen=True):

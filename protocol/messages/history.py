@@ -60,7 +60,7 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     mem_bytes: int = 0
     disk_bytes: int = 0
     cpu_time_ms: int | None = None
-    """Measured, if the agent has cgroups; likewise the next."""
+    """Measured for commands; likewise the next."""
     memory_peak_bytes: int | None = None
     cause: Id[str] = ""
     """This field and the next three are those of LaunchOrigin."""

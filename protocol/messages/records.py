@@ -89,6 +89,8 @@ class TaskRecord(Record, frozen=True):
     launched_us: int = 0
     group_container: ContainerId = ContainerId("")
     origin: LaunchOrigin | None = None
+    gpus: tuple[str, ...] = ()
+    """The names of its container's GPUs."""
 
 
 class ExecutorRecord(Record, frozen=True):
@@ -106,6 +108,8 @@ class ExecutorRecord(Record, frozen=True):
     """The libprocess pid of its native driver, once that has registered."""
     has_published_ports: bool = False
     """The access table kept it off the host's network at its launch, so its tasks' ports are forwarded to it."""
+    gpus: tuple[str, ...] = ()
+    """The names of its container's GPUs."""
 
 
 class StreamRecord(Record, frozen=True):

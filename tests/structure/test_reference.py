@@ -28,7 +28,7 @@ def test_every_path_in_the_guide_for_contributors_exists() -> None:
     text = (ROOT / "CONTRIBUTING.md").read_text()
     missing = {path for path in re.findall(r"`(\w+/[\w/.]*)`", text) if not (ROOT / path).exists()}
 
-    assert missing == {"isolation/openmp.py"}  # the reader creates it
+    assert missing == {"isolation/malloc.py"}  # the reader creates it
 
 
 @pytest.mark.slow

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import signal
 import time
+from functools import partial
 from pathlib import Path
 from types import FrameType
 from typing import Annotated
@@ -43,6 +45,7 @@ from .one_command import (
 )
 from .output_files import Part, declared_parts, fetch_declared
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
+from .task_terminal import TaskTerminal
 
 NO_MASTER = "no-master"
 """Timer that aborts the run if no master registers the framework."""
@@ -252,9 +255,40 @@ class Foreground(InstanceScheduler):
             _tell(f"{left}; to run only these, add: --indexes {','.join(ranges)}")
 
 
-def run_attended(spec: BatchSpec, cluster: Connection, failover_timeout_s: float) -> int:
+class Interactive(Foreground):
+    """Runs one task whose terminal is connected to ours."""
+
+    def __init__(self, spec: BatchSpec, cluster: Connection) -> None:
+        super().__init__(spec, cluster.timeout_s)
+        if self.count > 1 or self.spec.stdout:
+            raise InvalidInput("-it connects this terminal to one task; leave out --instances, --each and --stdout")
+        if not os.isatty(0):
+            raise InvalidInput("-it: the standard input is not a terminal; leave out -t to pass it on")
+        self._cluster = cluster
+        self._terminals: dict[TaskId, TaskTerminal] = {}
+
+    def on_state(self, index: int, state: JobState, attempt: Attempt) -> None:
+        super().on_state(index, state, attempt)
+        if state is JobState.RUNNING:
+            self._terminal_of(attempt).attach(self._cluster, attempt.location)
+
+    def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        if stream == "stdout":
+            self._terminal_of(attempt).on_chunk(chunk)
+            chunk = chunk._replace(data=b"")
+        super().on_output(index, attempt, stream, chunk)
+
+    def _terminal_of(self, attempt: Attempt) -> TaskTerminal:
+        if (task_id := attempt.location.task_id) not in self._terminals:
+            for earlier in self._terminals.values():
+                earlier.detach()
+            self._terminals[task_id] = TaskTerminal(partial(self.output.write, task_id, "stdout"))
+        return self._terminals[task_id]
+
+
+def run_attended(spec: BatchSpec, cluster: Connection, failover_timeout_s: float, is_typed: bool = False) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
-    batch, own_input = Foreground(spec, cluster.timeout_s), TaskInput()
+    batch, own_input = Interactive(spec, cluster) if is_typed else Foreground(spec, cluster.timeout_s), TaskInput()
     # Warnings about links and late replies are for operators; this user gets notes instead.
     log = Log(level="error")
     watchdog = Watchdog(cluster, log)
@@ -267,7 +301,8 @@ def run_attended(spec: BatchSpec, cluster: Connection, failover_timeout_s: float
         if own_input.waits():
             _tell("the standard input is not read: with several instances that of each is empty")
     elif own_input.here and batch.spec.terminal:
-        _tell("the standard input is not read: type into the terminal with `mesos-actor attach -i TASK`")
+        if not is_typed:
+            _tell("the standard input is not read: give -i, or type with `mesos-actor attach -i TASK`")
     elif own_input.here:
         batch.feed(own_input.read, own_input.repeatable, own_input.typed)
         own_input.begin(batch.post)
@@ -316,6 +351,9 @@ def run_command(
     ] = None,
     *,
     given: Given,
+    interactive: Annotated[
+        bool, typer.Option("--interactive", "-i", help="With -t: type into its terminal. Other input is always passed.")
+    ] = False,
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
@@ -327,6 +365,7 @@ def run_command(
     \b
     Examples:
       mesos-actor run -- python3 -c 'print(6 * 7)'
+      mesos-actor run -it --cpus 4 --mem 8GiB -- bash
       echo x | mesos-actor run -- cat
       mesos-actor run --cpus 0.5 --instances 10 --shell -- 'echo I am $MESOS_ACTOR_INDEX'
       mesos-actor run --uri part.sh --instances 100 --max-running 10 --max-failures 5 -- ./part.sh
@@ -335,9 +374,12 @@ def run_command(
       mesos-actor run --image nginx --network bridge --ports 1 --publish PORT0:80
     """
     batch = given(command or [])
+    (group,) = batch["task"]
+    if is_typed := interactive and given.keywords["terminal"]:
+        group["env"] = {"TERM": os.environ.get("TERM", "xterm"), **group.get("env", {})}
     try:
         spec = batch_spec(with_local_files(batch))
         spec.check_names()
     except InvalidInput as error:
         raise without_spec_location(error, batch, "run") from None
-    raise SystemExit(run_attended(spec, cluster, failover_timeout_s))
+    raise SystemExit(run_attended(spec, cluster, failover_timeout_s, is_typed))

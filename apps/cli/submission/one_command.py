@@ -207,7 +207,7 @@ def one_command(
         ),
     ] = "",
     terminal: Annotated[
-        bool, typer.Option("--terminal", help="Run it on a terminal, whose input comes from `attach -i`.")
+        bool, typer.Option("--terminal", "-t", help="Run it on a terminal, for `run -i` or `attach -i` to type into.")
     ] = False,
     uri: Annotated[
         list[str] | None,

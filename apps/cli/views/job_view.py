@@ -135,13 +135,9 @@ def print_description(found: Row, is_task: bool) -> None:
     """Print the result of `describe`, and its `definition` if it has one."""
     job, tasks = found["job"], found["tasks"]
     commands = dict.fromkeys(task["command"] for task in reversed(tasks) if task.get("command"))
-    times_ms = [task["cpu_time_ms"] for task in tasks if task["cpu_time_ms"] is not None]
-    most_bytes = max(map(_memory_bytes, tasks), default=0)
-    used = [f"{cpu_time(sum(times_ms))} of CPU"] * bool(times_ms)
-    used += [f"{size(most_bytes)} of memory{' in the largest task' * (len(tasks) > 1)}"] * bool(most_bytes)
     fields = _task_fields(job, tasks[0]) if is_task else _job_fields(job)
     fields |= {"command": next(iter(commands), ""), "addresses": " ".join(found.get("addresses", ()))}
-    print_object({name: text for name, text in (fields | {"measured": ", ".join(used)}).items() if text}, False)
+    print_object({name: text for name, text in (fields | {"measured": _measured(tasks)}).items() if text}, False)
     if definition := found.get("definition"):
         print("", *(line and f"  {printable(line)}" for line in definition.splitlines()), sep="\n")
     rows = found.get("runs") or sorted(tasks, key=_by_interest)
@@ -149,6 +145,27 @@ def print_description(found: Row, is_task: bool) -> None:
         print("", *View().lines(rows[:MAX_TASKS], JOBS if "runs" in found else TASKS, Style.of(sys.stdout)), sep="\n")
         if len(rows) > MAX_TASKS:
             print(f"and more; see: mesos-actor tasks {job['number']}")
+
+
+def _measured(tasks: Sequence[Row]) -> str:
+    """What the tasks have used, and which part of their request that is."""
+    used = []
+    if timed := [task for task in tasks if task["cpu_time_ms"] is not None]:
+        time_ms = sum(task["cpu_time_ms"] for task in timed)
+        used.append(f"{cpu_time(time_ms)} of CPU{_part_of(time_ms, sum(map(_requested_cpu_ms, timed)))}")
+    if tasks and (most_bytes := _memory_bytes(largest := max(tasks, key=_memory_bytes))):
+        part = _part_of(most_bytes, scalars(largest["resources"]).get("mem", 0) * 2**20)
+        used.append(f"{size(most_bytes)} of memory{' in the largest task' * (len(tasks) > 1)}{part}")
+    return ", ".join(used)
+
+
+def _requested_cpu_ms(task: Row) -> float:
+    end_us = (task.get("ended_us") or task["updated_us"]) if task["state"] in TERMINAL else time.time() * 1e6
+    return float(scalars(task["resources"]).get("cpus", 0) * (end_us - task["launched_us"]) / 1e3)
+
+
+def _part_of(used: float, requested: float) -> str:
+    return f" ({used / requested:.0%} of the request)" if requested > 0 else ""
 
 
 def _by_interest(task: Row) -> tuple[bool, bool, int]:

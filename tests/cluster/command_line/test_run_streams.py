@@ -6,6 +6,7 @@ import hashlib
 import os
 import subprocess
 import sys
+import termios
 from pathlib import Path
 
 import pytest
@@ -81,3 +82,16 @@ def test_a_dry_run_says_whether_the_hosts_could_run_it(shared: Cluster) -> None:
 
     assert [shared.cli(*words, *more, "--", "true").status for more in ((), ("--gang",))] == [0, 1]
     assert shared.cli("show", "only-tried").status == 1
+
+
+def test_an_interactive_shell_has_our_keys_and_window_and_ends_the_run(shared: Cluster) -> None:
+    ours, theirs = os.openpty()
+    termios.tcsetwinsize(theirs, (31, 97))
+    before = termios.tcgetattr(theirs)
+    command = [sys.executable, "-m", "mesos_actor", "run", "-it", "--cpus", "0.1", "--", "sh"]
+    with open(ours, "wb", buffering=0) as keys, open(theirs, "rb") as terminal:
+        keys.write(b"stty size; exit 7\n")
+        ended = subprocess.run(command, stdin=terminal, capture_output=True, env=shared.environment(), timeout=LIMIT_S)
+        assert termios.tcgetattr(theirs) == before
+
+    assert (ended.returncode, ended.stdout.count(b"31 97")) == (7, 1), ended

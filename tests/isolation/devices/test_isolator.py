@@ -25,6 +25,7 @@ from mesos_actor.isolation.devices.isolator import (
 )
 from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
+from mesos_actor.protocol.environment import VISIBLE_GPUS
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
@@ -223,7 +224,7 @@ def test_gpus_come_with_nodes_rules_and_a_name(kernel: Recorder, tmp_path: Path)
     assert isolator.prepare(launch(A), "/box").fields == {}
     assert kernel.attached["/cgroup/a"] == DEFAULT_RULES
     contribution = isolator.prepare(launch(B, 2), "/box")
-    assert contribution.env == {GPU_VARIABLE: "0000:00:00.0,0000:01:00.0"}
+    assert contribution.env == {GPU_VARIABLE: "0000:00:00.0,0000:01:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0,1")
     assert [node[0] for node in contribution.fields["confine"]["devices"]] == [
         "/dev/dri/card0",
         "/dev/kfd",
@@ -249,7 +250,7 @@ def test_gpus_of_the_dead_are_free_and_those_of_the_living_are_not(kernel: Recor
     assert after.recover((B,)) == [A]
     after.cleanup(A)
     after.cleanup(A)
-    assert after.prepare(launch(A, 1), "/box").env == {GPU_VARIABLE: "0000:00:00.0"}
+    assert after.prepare(launch(A, 1), "/box").env == {GPU_VARIABLE: "0000:00:00.0"} | dict.fromkeys(VISIBLE_GPUS, "0")
     with pytest.raises(IsolatorError, match=r"gpus: 2 GPUs wanted, 1 of 2 can be had$"):
         after.prepare(launch(A, 2), "/box")
     assert kernel.logged == []

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.launcher import process_tree as tree
 from mesos_actor.isolation.launcher.container import ENDED_WITH_LAUNCHER
@@ -78,7 +79,7 @@ def test_kill_ends_the_whole_family(real: RealBench, make_launch: Launch, script
     (descendant,) = pids_in(real, "pids")
     real.send(KillContainer(A, grace_ms=100))
 
-    assert real.expect(ContainerExited, A) == ContainerExited(A, signal=15, killed=True)
+    assert replace(real.expect(ContainerExited, A), statistics=None) == ContainerExited(A, signal=15, killed=True)
     assert not is_alive(main)
     assert not is_alive(descendant)
 
@@ -91,7 +92,7 @@ def test_what_is_left_when_the_command_ends_is_killed_before_its_exit_is_told(
     real.send(make_launch(A, shell(f"{ends}\nwhile ! test -s pids; do sleep 0.01; done; exit 7")))
     (descendant,) = pids_in(real, "pids")
 
-    assert real.expect(ContainerExited, A) == ContainerExited(A, exit_status=7)
+    assert replace(real.expect(ContainerExited, A), statistics=None) == ContainerExited(A, exit_status=7)
     assert not is_alive(descendant)
 
 
@@ -103,7 +104,7 @@ def test_descendants_get_the_rest_of_the_grace_when_the_command_ends_first(
     pids_in(real, "pids")
     real.send(KillContainer(A, grace_ms=60_000))
 
-    assert real.expect(ContainerExited, A) == ContainerExited(A, signal=15, killed=True)
+    assert replace(real.expect(ContainerExited, A), statistics=None) == ContainerExited(A, signal=15, killed=True)
     assert (real.sandbox(A) / "late").read_text() == "done\n"
 
 
@@ -113,7 +114,7 @@ def test_a_long_grace_period_does_not_end_the_launcher(real: RealBench, make_lau
     pids_in(real, "pids")
     real.send(KillContainer(A, grace_ms=grace_ms + 60_000))
 
-    assert real.expect(ContainerExited, A) == ContainerExited(A, exit_status=7, killed=True)
+    assert replace(real.expect(ContainerExited, A), statistics=None) == ContainerExited(A, exit_status=7, killed=True)
 
 
 def test_stopped_command_is_continued_to_handle_the_kill(real: RealBench, make_launch: Launch) -> None:
@@ -122,7 +123,7 @@ def test_stopped_command_is_continued_to_handle_the_kill(real: RealBench, make_l
     real.wait_for_file(status, "(stopped)")
     real.send(KillContainer(A, grace_ms=60_000))
 
-    assert real.expect(ContainerExited, A) == ContainerExited(A, exit_status=7, killed=True)
+    assert replace(real.expect(ContainerExited, A), statistics=None) == ContainerExited(A, exit_status=7, killed=True)
 
 
 def test_end_of_a_grace_period_spares_a_new_container_with_the_same_id(real: RealBench, make_launch: Launch) -> None:
@@ -138,14 +139,14 @@ def test_end_of_a_grace_period_spares_a_new_container_with_the_same_id(real: Rea
     real.expect(ContainerExited, B)  # both grace periods are over
     real.send(KillContainer(A, grace_ms=60_000))
 
-    assert real.expect(ContainerExited, A) == ContainerExited(A, signal=15, killed=True)
+    assert replace(real.expect(ContainerExited, A), statistics=None) == ContainerExited(A, signal=15, killed=True)
 
 
 def test_other_containers_are_left_alone(real: RealBench, make_launch: Launch) -> None:
     real.send(make_launch(A, shell("(setsid sleep 100 &); sleep 100")), make_launch(B, shell("(sleep 100 &); exit 0")))
     main = real.expect(ContainerStarted, A).pid
 
-    assert real.expect(ContainerExited, B) == ContainerExited(B, exit_status=0)
+    assert replace(real.expect(ContainerExited, B), statistics=None) == ContainerExited(B, exit_status=0)
     assert is_alive(main)
     assert real.inbox.take(ContainerExited, A) is None
 
@@ -391,7 +392,16 @@ def test_task_gets_a_clean_process(real: RealBench, make_launch: Launch, monkeyp
         str(sandbox),
         A,
     )
-    assert set(told) <= {"MINE", "BOTH", "MESOS_SANDBOX", "MESOS_CONTAINER_ID", "PATH", "HOME", "LANG", "LC_CTYPE"}
+    assert set(told) - {"USER", "LOGNAME", "TMPDIR"} <= {
+        "MINE",
+        "BOTH",
+        "MESOS_SANDBOX",
+        "MESOS_CONTAINER_ID",
+        "PATH",
+        "HOME",
+        "LANG",
+        "LC_CTYPE",
+    }
 
 
 POOL = """

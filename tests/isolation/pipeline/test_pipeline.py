@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.isolation.pipeline import fetch as fetching
 from mesos_actor.isolation.pipeline import pipeline as process
@@ -245,7 +246,7 @@ def test_recovery_before_the_launcher_is_there_does_not_judge_later_launches(
 ) -> None:
     real.send(RecoverContainers(()), make_launch(A, Command(("false",))))
 
-    assert real.expect(ContainerExited, A) == ContainerExited(A, exit_status=1)
+    assert replace(real.expect(ContainerExited, A), statistics=None) == ContainerExited(A, exit_status=1)
 
 
 @pytest.mark.slow

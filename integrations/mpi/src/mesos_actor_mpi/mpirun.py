@@ -192,7 +192,9 @@ class Run:
             mem_mb=options.mem_mb * slots,
             gpus=options.gpus_per_node,
             constraints=["hostname:UNIQUE", *options.constraint],
-            env={name: os.environ[name] for name in PASSED_ON if name in os.environ},
+            # A task holds the cpus of several ranks, and each would start a thread for all of them.
+            env={"OMP_NUM_THREADS": str(max(1, int(options.cpus)))}
+            | {name: os.environ[name] for name in PASSED_ON if name in os.environ},
             on_output=lambda _stream, data: os.write(sys.stderr.fileno(), data),
         )
         reports = [self._report_end(job, writer) for job, (_, _, writer) in zip(jobs, requests, strict=True)]

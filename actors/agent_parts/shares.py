@@ -1,0 +1,55 @@
+"""Tells a container its share of the host, and where it is: threads, GPUs and addresses. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from msgspec.structs import replace
+
+from ...protocol import environment
+from ...protocol.ids import address, host_of, node_of
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.resources.bundle import Resources
+from ..settings import AgentSettings
+from .registration import Registration
+from .workload import Executor, TaskRun, Workload
+
+
+def choose_gpus(wanted: Resources, workload: Workload, settings: AgentSettings) -> tuple[str, ...]:
+    """Return the names of the GPUs for a new container. They are shared only if too few are free."""
+    if not (count := -(-wanted.scalar("gpus") // 1_000)):
+        return ()
+    declared = -(-settings.resources.scalar("gpus") // 1_000)
+    names = settings.visible_gpus[:declared] or tuple(map(str, range(declared)))
+    # An executor can outlive the task that brought its GPUs.
+    holders = (one for one in workload.containers.values() if one.gpus and _held_by(one).scalar("gpus"))
+    users = Counter(name for one in holders for name in one.gpus)
+    return tuple(sorted(names, key=users.__getitem__)[:count])
+
+
+def _held_by(entry: TaskRun | Executor) -> Resources:
+    if isinstance(entry, TaskRun):
+        return entry.task.resources
+    return sum((run.task.resources for run in entry.runs.values()), entry.info.resources)
+
+
+def with_share(
+    launch: LaunchContainer,
+    entry: TaskRun | Executor,
+    settings: AgentSettings,
+    registration: Registration,
+    resources: Resources | None = None,
+) -> LaunchContainer:
+    """Return the launch with the variables for `resources`, by default all that `entry` holds."""
+    cpus_milli = (_held_by(entry) if resources is None else resources).scalar("cpus")
+    defaults = {
+        environment.THREADS: str(max(1, cpus_milli // 1_000)),
+        environment.HOST_IP: host_of(address(registration.node, "agent")),
+        environment.MASTERS: ",".join(node_of(one).removeprefix("tcp://") for one in registration.masters),
+    }
+    if settings.resources.scalar("gpus"):
+        visible = dict.fromkeys(environment.VISIBLE_GPUS, ",".join(entry.gpus))
+        defaults |= visible
+        if entry.gpus and isinstance(entry, TaskRun):  # the submitter's own value would name another task's GPUs
+            launch = replace(launch, env=launch.env | visible)
+    return replace(launch, default_env=defaults)

@@ -123,6 +123,8 @@ def launch_environment(
     result.update(extra)
     if threads := result.get(environment.THREADS):
         result = dict.fromkeys(environment.LIBRARY_THREADS, threads.partition(",")[0]) | result
+    if environment.GANG_RANK in result and launch.command.is_on_host_network:
+        result = _gloo_interface(result.get(environment.HOST_IP, "")) | result
     result[environment.SANDBOX] = sandbox
     if environment.AGENT_ENDPOINT in launch.env:
         result[environment.DIRECTORY] = sandbox
@@ -131,6 +133,14 @@ def launch_environment(
         name = next(name for name, value in result.items() if not _can_be_set({name: value}))
         raise CommandError(f"env: {name!r} cannot be set: names are not empty and have no '=', nothing has a NUL")
     return result
+
+
+def _gloo_interface(ip: str) -> dict[str, str]:
+    """Left to itself, PyTorch's gloo tells its peers the address of the host's name, which on Debian is 127.0.1.1."""
+    import psutil
+
+    names = (name for name, addresses in psutil.net_if_addrs().items() if any(one.address == ip for one in addresses))
+    return next(({"GLOO_SOCKET_IFNAME": name} for name in names), {})
 
 
 def _can_be_set(variables: Mapping[str, str]) -> bool:

@@ -21,6 +21,7 @@ RANK = """
 import os, select, signal, socket, sys, time
 env, address = os.environ, (os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"]))
 count = int(env.get("MESOS_ACTOR_RESTART_COUNT", 0))
+assert env["GLOO_SOCKET_IFNAME"] == "eth0"
 if env["RANK"] == "0":
     link, _ = socket.create_server(address).accept()
 else:

@@ -5,8 +5,11 @@ from __future__ import annotations
 import hashlib
 from collections.abc import Callable, Sequence
 
+from ...protocol.ids import Principal
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.registry import SecretRecord
+from ...protocol.ownership import may_act_for
+from ...protocol.passed_variables import PREFIX
 
 ClusterKeys = Callable[[], Sequence[bytes]]
 """Returns the valid keys for secrets, the current one first; none in a cluster without keys."""
@@ -52,12 +55,23 @@ class SecretStore:
         age = "lost" if key is None else "current" if key == self.keys()[0] else "previous"
         return {"role": role, "name": name, "principal": record.principal, "since_us": record.since_us, "key": age}
 
+    def _find(self, role: str, name: str) -> SecretRecord | None:
+        parts = role.split("/")
+        paths = ("/".join((*parts[:depth], name)) for depth in range(len(parts), 0, -1))
+        return next(filter(None, map(self.records.get, paths)), None)
+
+    def owner_error(self, principal: Principal, role: str, names: Sequence[str]) -> str | None:
+        """Why `principal` may neither use nor change these secrets, although it has the role; or None."""
+        for name in names:
+            record = self._find(role, name) if name.startswith(PREFIX) else None
+            if record is not None and not may_act_for(Principal(record.principal), principal):
+                return f"Secret {name!r} holds the variables of another user; pass on your own with --env"
+        return None
+
     def resolve(self, role: str, names: Sequence[str], found: dict[str, SecretValue]) -> str | None:
         """Add the named secrets of `role`, or else of its nearest parent, to `found`. Returns why that failed."""
-        parts = role.split("/")
         for name in (name for name in names if name not in found):
-            paths = ("/".join((*parts[:depth], name)) for depth in range(len(parts), 0, -1))
-            record = next(filter(None, map(self.records.get, paths)), None)
+            record = self._find(role, name)
             if record is None:
                 return f"Role {role!r} has no secret {name!r}; create it: mesos-actor secret set {name} --role {role!r}"
             if (data := self.unseal(record)) is None:

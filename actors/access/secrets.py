@@ -1,10 +1,15 @@
-"""Orders about secrets, and their encryption with a new cluster key after a rotation."""
+"""Orders about secrets, their encryption with a new cluster key, and the deletion of those that end with a job."""
 
 from __future__ import annotations
+
+from collections.abc import Iterable
 
 from ...protocol.ids import Address, role_error
 from ...protocol.messages.access import PutSecret, RemoveSecret
 from ...protocol.messages.registry import Committed, ProposalRefused, SecretRecord, SetSecret
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.ownership import LOCAL
+from ...protocol.passed_variables import PREFIX, SECRET_LABEL
 from ...protocol.senders import Sender
 from ...protocol.validation.secrets import secrets_error
 from ..actor import SECOND_US, Context, handles
@@ -16,6 +21,18 @@ MAX_PENDING = 32
 """Writes of one principal that wait for the registry. Each holds a value."""
 RETRY_US = 10 * SECOND_US
 """Delay after a write that failed."""
+SWEEP_US = 5 * SECOND_US
+UNCLAIMED_US = 600 * SECOND_US
+"""How long passed variables wait for their job to be submitted."""
+
+
+def _name(record: SecretRecord) -> str:
+    return record.path.rpartition("/")[2]
+
+
+def _claims(infos: Iterable[FrameworkInfo]) -> set[tuple[str, str]]:
+    """The owner and the name of each secret of passed variables that these frameworks have."""
+    return {(info.principal, info.labels[SECRET_LABEL]) for info in infos if SECRET_LABEL in info.labels}
 
 
 class Secrets(TermPart):
@@ -37,7 +54,9 @@ class Secrets(TermPart):
             self.replies.refuse(ctx, sender, message, "invalid", problem)
         elif ctx.principal.startswith("executor:"):
             self.replies.refuse(ctx, sender, message, "unauthorized", "An executor's key does not let it set secrets")
-        elif problem := self.access.roles_error(ctx.principal, [message.role]):
+        elif problem := self.access.roles_error(ctx.principal, [message.role]) or self.store.owner_error(
+            ctx.principal, message.role, [name]
+        ):
             self.replies.refuse(ctx, sender, message, "unauthorized", problem)
         elif not self.store.keys():
             self.replies.refuse(ctx, sender, message, "invalid", "Secrets need keys; start without --insecure")
@@ -64,7 +83,7 @@ class Secrets(TermPart):
                 self.store.records.pop(key.removeprefix("secret/"), None)
         for record in committed.records:
             if isinstance(record, SecretRecord):
-                self.store.records[record.path] = record
+                self._keep(ctx, record)
                 if self.store.key_of(record) in self.store.keys()[1:]:  # a rotation began during the write
                     self._unchecked.append(record.path)
         self.registry.answer_done(ctx, operation)
@@ -79,10 +98,32 @@ class Secrets(TermPart):
 
     @recovers(SecretRecord)
     def recovered(self, ctx: Context, record: SecretRecord) -> None:
-        self.store.records[record.path] = record
+        self._keep(ctx, record)
         if len(self.store.keys()) > 1:
             self._unchecked.append(record.path)
             self.timers.arm(ctx, "reseal", 0)
+
+    def _keep(self, ctx: Context, record: SecretRecord) -> None:
+        self.store.records[record.path] = record
+        if _name(record).startswith(PREFIX):
+            self.timers.arm(ctx, "passed-variables", SWEEP_US)
+
+    @timer("passed-variables")
+    def sweep(self, ctx: Context, _rest: str) -> None:
+        """Delete the passed variables whose job has ended or never came. A failed write is repeated next time."""
+        records = [one for one in self.store.records.values() if _name(one).startswith(PREFIX)]
+        if not records:
+            return
+        used = _claims(one.info for one in self.cluster.frameworks.values())
+        ended = _claims(one.info for one in self.cluster.removed.values())
+        for record in records:
+            claim, subject = (record.principal, _name(record)), ("sweep", record.path)
+            is_over = claim not in used and (claim in ended or ctx.now_us > record.since_us + UNCLAIMED_US)
+            if is_over and self.registry.pending.about(subject) is None:
+                self.registry.propose(ctx, subject, SetSecret(record.path, b""))
+                if self._pending_of(LOCAL) >= MAX_PENDING:
+                    break
+        self.timers.arm(ctx, "passed-variables", SWEEP_US)
 
     def check_all(self, ctx: Context) -> None:
         """During a rotation, begin to encrypt all secrets with the current key."""

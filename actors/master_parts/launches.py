@@ -293,7 +293,7 @@ class Launches(TermPart):
             denied = problem is None and denial
             command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
             if problem is None and not denied and (task.group or (command is not None and command.needed_secrets)):
-                problem = self._secrets_error(grant, tasks if task.group else [task], secrets)
+                problem = self._secrets_error(framework, grant, tasks if task.group else [task], secrets)
             if problem is not None or denied:
                 problem = denied or problem
             elif first is not None:
@@ -356,10 +356,13 @@ class Launches(TermPart):
         errors = (self.cluster.access.launch_error(framework.info, grant.role, one) for one in tasks)
         return next(filter(None, errors), None)
 
-    def _secrets_error(self, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]) -> str | None:
+    def _secrets_error(
+        self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]
+    ) -> str | None:
         """Add the tasks' secrets to `found`. Returns why that is impossible, or None."""
         names = [name for task in tasks for name in command_of(task).needed_secrets]
-        return self.cluster.secrets.resolve(grant.role, names, found)
+        store = self.cluster.secrets
+        return store.owner_error(framework.info.principal, grant.role, names) or store.resolve(grant.role, names, found)
 
     def _add_task(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, task: Task, behind: TaskEntry | None

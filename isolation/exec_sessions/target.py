@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from ...protocol import environment
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.exec_sessions import SpawnExec
+from ...protocol.passed_variables import PREFIX
 from ...protocol.validation.container import DOCKER
 from ...transport.descriptors import inherited
 from ..cgroups.host import cgroup_of
@@ -128,6 +129,7 @@ class Targets:
             sandbox = f"{sandbox}/containers/{directory_name('container_id', spawn.nested_id)}"
         owner = None if "user" in context.confine else owner_of(command.user)
         names = {use.name for use in command.secret_uses if use.variable}
+        names |= {name for name in command.secrets if name.startswith(PREFIX)}
         secrets = SecretFiles(self._work_dir).read(spawn.launch.container_id, names) if names else ()
         return {
             "argv": argv_of(command),

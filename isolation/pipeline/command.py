@@ -18,7 +18,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from ...protocol import environment
+from ...protocol import environment, passed_variables
 from ...protocol.errors import MesosActorError
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, Command, RLimit
@@ -116,6 +116,8 @@ def launch_environment(
 ) -> dict[str, str]:
     """As `environment_of`, but inherit nothing from the agent."""
     result = {**launch.default_env, **defaults}
+    if launch.secrets:
+        result.update(_passed_on(launch))
     result.update((name, value) for name, value in launch.command.env.items() if name not in environment.RESERVED)
     if launch.command.secret_uses:
         result.update(secret_variables(launch))
@@ -146,6 +148,15 @@ def _gloo_interface(ip: str) -> dict[str, str]:
 def _can_be_set(variables: Mapping[str, str]) -> bool:
     names = "".join(variables)
     return not ("" in variables or "=" in names or "\0" in names or "\0" in "".join(variables.values()))
+
+
+def _passed_on(launch: LaunchContainer) -> dict[str, str]:
+    """The submitter's variables. Raises CommandError if they are not text."""
+    data = b"".join(one.data for one in launch.secrets if one.name.startswith(passed_variables.PREFIX))
+    try:
+        return {name: text for name, text in passed_variables.decode(data).items() if name not in environment.RESERVED}
+    except UnicodeDecodeError:
+        raise CommandError("env: a variable can only hold UTF-8 text; use a file") from None
 
 
 def secret_variables(launch: LaunchContainer) -> dict[str, str]:

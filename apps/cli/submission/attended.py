@@ -36,7 +36,7 @@ from ...terminal.cells import duration
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import dropped_text, note, truncated_text
-from . import advice
+from . import advice, own_variables
 from .local_files import with_local_files
 from .one_command import (
     Given,
@@ -286,9 +286,12 @@ class Interactive(Foreground):
         return self._terminals[task_id]
 
 
-def run_attended(spec: BatchSpec, cluster: Connection, failover_timeout_s: float, is_typed: bool = False) -> int:
+def run_attended(
+    spec: BatchSpec, cluster: Connection, failover_timeout_s: float, is_typed: bool, labels: dict[str, str]
+) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
     batch, own_input = Interactive(spec, cluster) if is_typed else Foreground(spec, cluster.timeout_s), TaskInput()
+    batch.labels = {**batch.labels, **labels}
     # Warnings about links and late replies are for operators; this user gets notes instead.
     log = Log(level="error")
     watchdog = Watchdog(cluster, log)
@@ -378,8 +381,9 @@ def run_command(
     if is_typed := interactive and given.keywords["terminal"]:
         group["env"] = {"TERM": os.environ.get("TERM", "xterm"), **group.get("env", {})}
     try:
-        spec = batch_spec(with_local_files(batch))
+        spec = batch_spec(batch := with_local_files(batch))
         spec.check_names()
     except InvalidInput as error:
         raise without_spec_location(error, batch, "run") from None
-    raise SystemExit(run_attended(spec, cluster, failover_timeout_s, is_typed))
+    batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
+    raise SystemExit(run_attended(batch_spec(batch) if labels else spec, cluster, failover_timeout_s, is_typed, labels))

@@ -189,7 +189,15 @@ def one_command(
     name: Annotated[
         str, typer.Option(help="Of the job, and the start of its tasks' ids; by default the program's.")
     ] = "",
-    env: Annotated[list[str] | None, typer.Option(metavar="NAME=VALUE", help="A variable; may be repeated.")] = None,
+    env: Annotated[
+        list[str] | None,
+        typer.Option(
+            metavar="NAME[=VALUE]", help="A variable; may be repeated. NAME alone passes yours on, as a secret."
+        ),
+    ] = None,
+    env_all: Annotated[
+        bool, typer.Option("--env-all", help="Pass on all your variables, except those that describe the task.")
+    ] = False,
     secret: Annotated[
         list[str] | None,
         typer.Option(
@@ -359,7 +367,7 @@ def one_command(
         "rlimits": limit_pairs(rlimit, "--rlimit"),
         "output": output_limit,
         "ports": ports,
-        "env": dict(_variable(text) for text in env or []),
+        "env": dict(_variable(text) for text in env or [] if "=" in text or not text),
         **({"secrets": secret} if secret else {}),
         **({"user": user} if user else {}),
         "uris": uri or [],
@@ -444,7 +452,7 @@ def _of_image(image: str) -> str:
 
 
 def _variable(text: str) -> tuple[str, str]:
-    name, equals, value = text.partition("=")
-    if not equals or not name:
-        raise typer.BadParameter(f"--env {text}: write NAME=VALUE")
+    name, _, value = text.partition("=")
+    if not name:
+        raise typer.BadParameter(f"--env {text}: write NAME=VALUE, or NAME")
     return name, value

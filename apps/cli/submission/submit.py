@@ -24,7 +24,7 @@ from ..exit_status import Exit
 from ..names import job_id
 from ..options import AFTER_DASHES, SLOWEST_CLUSTER, unix_time_s
 from ..output import note
-from . import advice, jobs
+from . import advice, jobs, own_variables
 from . import local_files as spec_files
 from .job_file import JobFile
 from .jobs import AGAIN_LABEL
@@ -211,10 +211,13 @@ def submit(
         raw = spec_files.read_file(Path(FROM_INPUT))
         if not is_spec(raw):
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
-    predecessor = ""
+    predecessor, passed = "", own_variables.names_given(given)
     if again:
         changes = with_local_files(changed_fields(ctx, given))
         data, predecessor = rest_of(cluster, job_id(cluster, again, exact=True), changes)
+        if passed := own_variables.names_used(cluster, predecessor):
+            note("the variables of --env and --env-all were deleted with the batch; passing on your current ones")
+            data = own_variables.with_secret(data)
     elif by_options:
         data = with_local_files(given(words or []))
     else:
@@ -231,10 +234,12 @@ def submit(
         raise (without_spec_location(error, data, "submit") if by_options else error) from None
     _check_others(cluster, spec)
     if dry_run:
+        own_variables.read(passed)
         Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
         raise SystemExit(Exit.DONE if advice.preview(cluster, spec, bool(by_options)) else Exit.FAILED)
     advice.warn(cluster, spec.name, spec.role, spec.task, bool(by_options))
-    submission = Submission("batch", data, {AGAIN_LABEL: predecessor} if again else {})
+    data, labels = own_variables.store(cluster, data, passed)
+    submission = Submission("batch", data, labels | ({AGAIN_LABEL: predecessor} if again else {}))
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
     print(submitted := submit_batch(cluster, spec, submission, again and f"again-{predecessor}"), flush=True)
     if sys.stdout.isatty():

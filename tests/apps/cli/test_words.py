@@ -194,7 +194,7 @@ WRONG = [
     (["run", "--instances", "0", "--", "true"], "'0' is not a whole number from 1"),
     (["run", "--instances", "many", "--", "true"], "'--instances': 'many' is not"),
     (["run", "--instances", "200000", "--", "true"], "run.instances: 200000 is not from 1 to 100000"),
-    (["run", "--env", "A", "--", "true"], "--env A: write NAME=VALUE"),
+    (["run", "--env", "=A", "--", "true"], "--env =A: write NAME=VALUE, or NAME"),
     (["run", "--constraint", "rack", "--", "true"], "--constraint: 'rack' is not a constraint"),
     (["run", "--role", "a/../b", "--", "true"], "role: "),
     (["run", "--name", "a/b", "--", "true"], "name: 'a/b' contains invalid characters"),

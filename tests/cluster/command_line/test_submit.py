@@ -153,3 +153,19 @@ def test_long_work_is_held_warned_through_its_shell_and_requeued(shared: Cluster
     shared.ok("release", job)
 
     assert shared.ok("wait", job) == f"{job} finished\n"
+
+
+def test_own_variables_are_passed_on_unseen(shared: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    odd = {"BASH_FUNC_greet%%": "() {  echo hello\n}", "a b": "=", "BYTES": "\udcff", "CUDA_VISIBLE_DEVICES": "77"}
+    for name, value in (odd | {"TOKEN": "hunter2", "MODE": "mine"}).items():
+        monkeypatch.setenv(name, value)
+    line = 'greet; echo "$TOKEN $MODE"; test "$CUDA_VISIBLE_DEVICES" != 77'
+    assert shared.ok("run", "--env-all", "--env", "MODE=set", "--", "bash", "-c", line) == "hello\nhunter2 set\n"
+
+    first = shared.ok("submit", "--env", "TOKEN", "--shell", "--", 'test "$TOKEN$MODE" = new').strip()
+    assert shared.cli("wait", first).status == 1
+    assert "hunter2" not in shared.ok("show", first, "--json")
+    monkeypatch.delenv("TOKEN")
+    assert "--env TOKEN: it is not set here" in shared.cli("submit", "--again", first).err
+    monkeypatch.setenv("TOKEN", "new")
+    assert shared.cli("wait", shared.ok("submit", "--again", first).strip()).status == 0

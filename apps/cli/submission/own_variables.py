@@ -1,0 +1,83 @@
+"""`--env NAME` and `--env-all`: chooses among this process's variables, and stores them as a secret of one batch."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Sequence
+from typing import Any
+
+from ....protocol import passed_variables
+from ....protocol.environment import RESERVED
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import Role
+from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValue
+from ....runtime.client import new_id
+from ....runtime.connection import Connection
+from ..output import note
+from .one_command import Given
+
+ALL = ""
+"""Stands for `--env-all` among the names."""
+NAMES_LABEL = "passed-variables"
+"""The names for `submit --again`, joined by `=`, which no name contains."""
+
+_OF_THE_TASK = re.compile(
+    r"""MESOS_.* | SLURM_.* | .*_VISIBLE_DEVICES | ZE_AFFINITY_MASK | GPU_DEVICE_ORDINAL | .*_NUM_THREADS
+    | (LOCAL_)?(RANK|WORLD_SIZE) | MASTER_(ADDR|PORT) | PORT(S|\d*|_.*) | HOST(NAME)? | USER | LOGNAME | HOME
+    | TMP(DIR)? | TEMP | XDG_RUNTIME_DIR | (OLD)?PWD | GLOO_SOCKET_IFNAME | SHLVL | _""",
+    re.VERBOSE,
+).fullmatch
+_NOT_UTF8 = re.compile("[\ud800-\udfff]").search
+
+
+def names_given(given: Given) -> list[str]:
+    """Return the names that the options pass on."""
+    names = [text for text in given.keywords["env"] or () if "=" not in text]
+    return [*names, ALL] if given.keywords["env_all"] else names
+
+
+def names_used(cluster: Connection, framework_id: str) -> list[str]:
+    """Return the names that were passed on to an earlier batch."""
+    labels = [row["labels"] for row in cluster.query("frameworks", {"framework_id": framework_id})]
+    return [name for one in labels if NAMES_LABEL in one for name in one[NAMES_LABEL].split("=")]
+
+
+def read(names: Sequence[str]) -> bytes:
+    """Return these variables, encoded. Raises InvalidInput if one cannot be passed on, or they are too large."""
+    chosen = {}
+    for name, value in os.environ.items() if ALL in names else ():
+        if _NOT_UTF8(name + value):
+            note(f"--env-all leaves out {name!a}, which is not UTF-8 text")
+        elif name and "=" not in name and not _OF_THE_TASK(name):
+            chosen[name] = value
+    for name in filter(None, names):
+        if name in RESERVED:
+            raise InvalidInput(f"--env {name}: the cluster sets this variable in each task; leave it out")
+        if name not in os.environ:
+            raise InvalidInput(f"--env {name}: it is not set here; export it, or write NAME=VALUE")
+        if _NOT_UTF8(name + os.environ[name]):
+            raise InvalidInput(f"--env {name!a}: it is not UTF-8 text; use --secret")
+        chosen[name] = os.environ[name]
+    if len(data := passed_variables.encode(chosen)) > MAX_SECRET_BYTES:
+        largest = max(chosen, key=lambda name: len(chosen[name]))
+        raise InvalidInput(f"the variables have over {MAX_SECRET_BYTES} bytes; leave some out, such as {largest}")
+    return data
+
+
+def with_secret(batch: dict[str, Any], *secret: str) -> dict[str, Any]:
+    """Return the batch with this secret of variables, or with none, in place of an earlier one."""
+    groups = []
+    for group in batch["task"]:
+        kept = [name for name in group.get("secrets", ()) if not name.startswith(passed_variables.PREFIX)]
+        groups.append(group | {"secrets": [*kept, *secret]})
+    return batch | {"task": groups}
+
+
+def store(cluster: Connection, batch: dict[str, Any], names: Sequence[str]) -> tuple[dict[str, Any], dict[str, str]]:
+    """Store the variables. Returns the batch that uses them, and its labels. Raises InvalidInput, Unavailable."""
+    if not (data := read(names)):
+        return batch, {}
+    secret = passed_variables.PREFIX + new_id()
+    cluster.order(PutSecret(new_id(), Role(batch["role"]), SecretValue(secret, data)))
+    return with_secret(batch, secret), {passed_variables.SECRET_LABEL: secret, NAMES_LABEL: "=".join(names)}

@@ -16,6 +16,8 @@ AGENT_PRINCIPAL = "agent:"
 """With a host, the principal of an agent that has a key of its own. It may do only what an agent does."""
 INVITED_PRINCIPAL = "invited:"
 """With an invitation's id, the principal of its holder. The transport delivers nothing from it but Join."""
+JOB_PRINCIPAL = "job:"
+"""With its owner, the principal of a job's key. See job_keys.py."""
 EXECUTOR_PRINCIPAL = "executor:"
 """With a container id, the principal of a custom executor at its agent."""
 DRAIN = Principal("/drain")

@@ -10,6 +10,7 @@ from ..protocol.messages.jobs import MAX_CHUNKS, Job
 from ..protocol.messages.registry import (
     FIRST_VERSION,
     AddInvitation,
+    AddJobKey,
     AdmitFramework,
     AppendToJob,
     Command,
@@ -102,7 +103,7 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             allowed, text = principal == INVITED_PRINCIPAL + command.invitation_id, "This is another's invitation"
         case _:
             # The leader has checked the order's own right, but perhaps before a change of the table was committed.
-            needs_all = isinstance(command, SetAccess | AddInvitation | RemoveKeys)
+            needs_all = isinstance(command, SetAccess | AddInvitation | AddJobKey | RemoveKeys)
             rights = ("all",) if needs_all else ("all", *ORDER_RIGHTS.values())
             allowed = any(state.access.has(principal, right) for right in rights)
             text = f"{type(command).__name__} needs the cluster's key; '{principal}' holds another"

@@ -24,6 +24,7 @@ from ..protocol.messages.jobs import Job
 from ..protocol.messages.registry import (
     AccessRecord,
     AddInvitation,
+    AddJobKey,
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
@@ -63,7 +64,7 @@ from ..protocol.messages.registry import (
     WeightRecord,
     key_of,
 )
-from ..protocol.ownership import LOCAL, TRUSTED
+from ..protocol.ownership import JOB_PRINCIPAL, LOCAL, TRUSTED
 from ..protocol.resources.bundle import shared
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import NOT_CORDONED, changed_maintenance, cordon_error
@@ -84,6 +85,7 @@ MAX_REMOVED_FRAMEWORKS = 10_000
 """Records of removed frameworks. At the limit, the principal with the most loses its oldest."""
 MAX_WEIGHTS = 10_000
 """Roles with a weight; when full, a new one is refused."""
+MAX_JOB_KEYS = 2_000
 MAX_SECRETS = 500
 """Secrets that the principals of one team have set last."""
 MAX_INVITATIONS = 1_000
@@ -436,13 +438,29 @@ def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvita
     key = KeyRecord(name, command.public, user, command.hostname, invitation.key_id, invited_by, command.now_us)
     if refusal := _new_key_refusal(state, key):
         return refusal
+    joined = (one for one in state.keys.values() if not one.framework_id)
     most = MAX_USER_KEYS if user else state.max_agents
-    if len(state.keys) >= most and sum(bool(one.user) == bool(user) for one in state.keys.values()) >= most:
+    if len(state.keys) >= most and sum(bool(one.user) == bool(user) for one in joined) >= most:
         return NotApplied("full", f"The registry holds {most} such keys, the most it may; have unused ones revoked")
     records = key, replace(invitation, used=invitation.used + 1)
     for record in records:
         state.put(record)
     return Applied(records, state.make_room())
+
+
+def _add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobKey) -> Applied | NotApplied:
+    framework = state.frameworks.get(command.framework_id)
+    if framework is None or framework.removed:
+        return NotApplied("invalid", f"Framework {command.framework_id} has ended")
+    owner, name = framework.info.principal, key_id(command.public)
+    key = KeyRecord(name, command.public, JOB_PRINCIPAL + owner, "", "", owner, command.now_us, command.framework_id)
+    owners = [one.invited_by for one in state.keys.values() if one.framework_id]
+    if state.access.is_full_for(owner, len(owners), MAX_JOB_KEYS, owners):
+        return NotApplied("full", f"{len(owners)} jobs have credentials; wait until some have ended")
+    if refusal := _new_key_refusal(state, key):
+        return refusal
+    state.put(key)
+    return Applied((key,), state.make_room())
 
 
 def _remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKeys) -> Applied | NotApplied:
@@ -560,6 +578,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     SetMaintenance: _set_maintenance,
     AppendEvents: _append_events,
     SetAccess: _set_access,
+    AddJobKey: _add_job_key,
     SetSecret: _set_secret,
     AppendAudit: _append_audit,
     AddInvitation: _add_invitation,

@@ -35,7 +35,7 @@ from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
 from ..protocol.ids import ContainerId, Principal
-from ..protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL
+from ..protocol.ownership import AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL
 
 CLUSTER = Principal("cluster")
 """Holders of the cluster's secret."""
@@ -345,7 +345,9 @@ def read_authorized(
     for path in sorted((*directory.glob("*.pub"), *directory.glob(f"*{AGENT_SUFFIX}"))):
         name = path.stem
         try:
-            if name in RESERVED_PRINCIPALS or name.startswith(("executor:", AGENT_PRINCIPAL, INVITED_PRINCIPAL)):
+            if name in RESERVED_PRINCIPALS or name.startswith(
+                ("executor:", AGENT_PRINCIPAL, INVITED_PRINCIPAL, JOB_PRINCIPAL)
+            ):
                 raise SecurityError(f"{path}: the name '{name}' is reserved; rename the file")
             found[_read_key(path)] = Principal(AGENT_PRINCIPAL + name if path.suffix == AGENT_SUFFIX else name)
         except SecurityError as error:

@@ -15,9 +15,10 @@ import zmq
 
 from ..protocol.errors import PeerError
 from ..protocol.ids import Address, Node, Principal, address
+from ..protocol.job_keys import acting_as
 from ..protocol.messages.access import Join
 from ..protocol.messages.base import Message
-from ..protocol.ownership import INVITED_PRINCIPAL
+from ..protocol.ownership import INVITED_PRINCIPAL, JOB_PRINCIPAL
 from .codec import (
     MAX_CLIENT_VALUES,
     SHORT_FRAME_BYTES,
@@ -286,7 +287,12 @@ class Receiver:
         return 1 + count + len(bad)
 
     def _deliver_of(self, principal: Principal) -> Deliver:
+        if principal.startswith(JOB_PRINCIPAL):
+            return self._deliver_for_owner
         return self._deliver_join if principal.startswith(INVITED_PRINCIPAL) else self._deliver
+
+    def _deliver_for_owner(self, actor: str, sender: Address, key: Principal, cause: str, message: Message) -> None:
+        self._deliver(actor, sender, acting_as(key, message), cause, message)
 
     def _deliver_join(self, actor: str, sender: Address, principal: Principal, cause: str, message: Message) -> None:
         """Keep an invitation's holder from all handlers but one, whatever they would allow a client."""

@@ -11,6 +11,7 @@ from ...protocol.keys import UNKNOWN_INVITATION, invitation_error, key_id, redem
 from ...protocol.messages.access import Invite, Join, PublishedKeys, RevokeKeys
 from ...protocol.messages.registry import (
     AddInvitation,
+    AddJobKey,
     Committed,
     InvitationRecord,
     KeyRecord,
@@ -25,6 +26,7 @@ from ..composition import after_commit, recovers
 from ..master_parts.registry_client import Operation, RegistryClient, request_of
 from ..master_parts.tables.term_tables import TermPart, TermTables
 from .authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
+from .job_keys import JobKeys
 from .key_table import KeyFiles
 
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
@@ -33,14 +35,17 @@ NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rota
 class Invitations(TermPart):
     """Keeps `cluster.keys` equal to the registry's records."""
 
-    def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+    def __init__(self, tables: TermTables, registry: RegistryClient, job_keys: JobKeys) -> None:
         super().__init__(tables)
         self.table = tables.cluster.keys
         self.registry = registry
+        self.job_keys = job_keys
 
     @recovers(KeyRecord)
-    def recover_key(self, _ctx: Context, record: KeyRecord) -> None:
+    def recover_key(self, ctx: Context, record: KeyRecord) -> None:
         self.table.put(record)
+        if record.framework_id:
+            self.job_keys.watch(ctx)
 
     @recovers(InvitationRecord)
     def recover_invitation(self, _ctx: Context, record: InvitationRecord) -> None:
@@ -86,6 +91,12 @@ class Invitations(TermPart):
     def invited(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         self._take(committed)
         self.registry.answer_done(ctx, operation)
+
+    @after_commit(AddJobKey)
+    def job_key_added(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
+        self._take(committed)
+        self._tell_agents(ctx)
+        self.job_keys.watch(ctx)
 
     def _take(self, committed: Committed) -> None:
         for record in committed.records:

@@ -70,7 +70,8 @@ class KeyTable:
         for one in records:
             row = {"key_id": one.key_id, "kind": "user" if one.user else "agent", "invited_by": one.invited_by}
             if isinstance(one, KeyRecord):
-                yield row | {"name": one.user or one.hostname, "source": "joined", "since_us": one.since_us}
+                source = "job" if one.framework_id else "joined"
+                yield row | {"name": one.user or one.hostname, "source": source, "since_us": one.since_us}
             elif one.used < one.uses and now_us < one.expires_us:
                 left = {"uses_left": one.uses - one.used, "expires_us": one.expires_us}
                 yield row | {"name": one.user, "source": "invitation", **left}

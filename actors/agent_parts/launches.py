@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from ...protocol import environment
 from ...protocol.access import Access
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
+from ...protocol.job_keys import SECRET_PREFIX
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from ...protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Statistics, Task
@@ -127,6 +128,9 @@ def with_access(
     """Add the launch's privacy and network, and those of `secrets` that its command names. Without an enforced table,
     only the tasks of an `owner` that holds the cluster's key may read that key."""
     named = tuple(one for one in secrets if one.name in launch.command.secrets)
+    if launch.command.credential:
+        files = (one for one in secrets if one.name.startswith(SECRET_PREFIX))
+        named += tuple(SecretValue(one.name.removeprefix(SECRET_PREFIX), one.data) for one in files)
     if login := next((one for one in secrets if one.name == launch.command.pull_secret), None):
         launch = replace(launch, pull_secret=login)
     if access.enforced:

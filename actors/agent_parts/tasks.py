@@ -227,7 +227,8 @@ class Tasks:
             launch = replace(launch, group_container=run.group_container, principal=framework.info.principal)
         if (endpoint := self._settings.http_endpoint) and framework.info.capabilities is not None:
             launch = with_mesos_environment(launch, endpoint, task.task_id, role, task.kill_grace_ms)
-        if command.needed_secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
+        has_secrets = command.needed_secrets or command.credential
+        if has_secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
             owner = framework.info.principal
             launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
             launch = replace(launch, principal=owner)

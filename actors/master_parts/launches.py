@@ -28,6 +28,7 @@ from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation import rules as validation
 from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
 from ...protocol.validation.task_queue import queue_error, whole_queues
+from ..access.job_keys import JobKeys
 from ..actor import Context, Send, handles
 from ..allocator.interface import Allocation
 from ..reservations.master_operations import ResourceOperations, shared_volumes_error
@@ -76,11 +77,14 @@ class _Rejection(msgspec.Struct, eq=False):
 class Launches(TermPart):
     """Validates accepts and launches or refuses their tasks. Large accepts are processed in portions."""
 
-    def __init__(self, tables: TermTables, sessions: Sessions, offers: Offers, operations: ResourceOperations) -> None:
+    def __init__(
+        self, tables: TermTables, sessions: Sessions, offers: Offers, operations: ResourceOperations, job_keys: JobKeys
+    ) -> None:
         super().__init__(tables)
         self.sessions = sessions
         self.offers = offers
         self.operations = operations
+        self.job_keys = job_keys
         self.limits = offers.limits
 
     @handles(Accept, sender=Sender.FRAMEWORK)
@@ -344,6 +348,8 @@ class Launches(TermPart):
     ) -> None:
         """Send the tasks to their agent, after the access table and the keys if those are new to the agent."""
         agent, term = grant.agent, self.term.number
+        if any(command_of(task).credential for task in tasks):
+            secrets += self.job_keys.issue(ctx, framework)
         agent.send_access(ctx, term, self.cluster.access)
         agent.send_keys(ctx, term, self.cluster.keys)
         version = "" if agent.ledger is None else agent.ledger.version

@@ -16,6 +16,7 @@ from ...protocol.senders import Sender
 from ..access.auditor import Auditor
 from ..access.authorizer import Authorizer
 from ..access.invitations import Invitations
+from ..access.job_keys import JobKeys
 from ..access.secrets import Secrets
 from ..actor import Actor, Context
 from ..allocator.interface import Allocator
@@ -70,7 +71,8 @@ class LeaderTerm:
         self.auditor = Auditor(tables, self.registry)
         self.authorizer = Authorizer(tables, self.registry, self.auditor)
         self.secrets = Secrets(tables, self.registry)
-        self.invitations = Invitations(tables, self.registry)
+        self.job_keys = JobKeys(tables, self.registry)
+        self.invitations = Invitations(tables, self.registry, self.job_keys)
         self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
@@ -79,7 +81,7 @@ class LeaderTerm:
         self.quarantine = Quarantine(tables, self.offers)
         self.tasks = Tasks(tables, self.sessions, self.offers, self.quarantine)
         self.operations = ResourceOperations(tables, self.offers)
-        self.launches = Launches(tables, self.sessions, self.offers, self.operations)
+        self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)
         self.history = History(tables)
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)

@@ -246,6 +246,8 @@ def _root(version: bool = typer.Option(False, "--version", "-V", help="Print the
 
 def _check_environment() -> None:
     """Reject misspelled variables, which could send a command to the wrong cluster. Common ones need no import."""
+    if "MESOS_CONTAINER_ID" in os.environ:  # in a task, where agents and schedulers set others with our prefix
+        return
     if any(name.startswith("MESOS_ACTOR_") and name not in CLIENT_VARIABLES for name in os.environ):
         from ..daemon.config import known_variables
 

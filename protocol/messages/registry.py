@@ -154,6 +154,8 @@ class KeyRecord(Record, frozen=True):
     invitation_id: str
     invited_by: str
     since_us: int
+    framework_id: str = ""
+    """If set, it is this framework's key, and `user` is `job:OWNER`."""
 
 
 class ClientKeysRecord(Record, frozen=True):
@@ -428,6 +430,14 @@ class RedeemInvitation(Message, frozen=True):
     now_us: int
 
 
+class AddJobKey(Message, frozen=True):
+    """Registers the key with which a framework's tasks act for its owner."""
+
+    framework_id: FrameworkId
+    public: str
+    now_us: int
+
+
 class RemoveKeys(Message, frozen=True):
     """Deletes the key or invitation with the id `name`; or else all of the user `name` with the invitations that she
     made, or the key of the agent with that hostname. Refused if the name means several of them."""
@@ -460,6 +470,7 @@ Command = (
     | AddInvitation
     | RedeemInvitation
     | RemoveKeys
+    | AddJobKey
 )
 FIRST_VERSION: dict[type[Message], int] = {
     SetCordon: 3,
@@ -474,6 +485,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     AddInvitation: 5,
     RedeemInvitation: 5,
     RemoveKeys: 5,
+    AddJobKey: 5,
     ChangeMembers: 5,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""

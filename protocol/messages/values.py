@@ -345,6 +345,9 @@ class Command(Value, frozen=True):
     templates: Few[Template] = ()
     given_endpoints: Few[tuple[Id[str], Text]] = ()
     """Set by the agent: each service that the variables have named, with the host and ports that they got."""
+    credential: bool = False
+    """Its secrets include a key with which it can run and follow work as its framework's owner, until the framework
+    ends. Clients find it by themselves. (Mesos: none)"""
 
     @property
     def image(self) -> str:

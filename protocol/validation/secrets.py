@@ -24,6 +24,8 @@ def secrets_error(names: Sequence[str]) -> str | None:
 
 def secret_uses_error(command: Command) -> str | None:
     """Why the command cannot get its secrets in these variables and files, or None."""
+    if command.credential and not {"client.key", "cluster.pub"}.isdisjoint(command.secrets):
+        return "'client.key' and 'cluster.pub' are the files of its credential; leave out one or the other"
     for use in command.secret_uses:
         if use.name not in command.secrets:
             return f"{use.name!r} is not among its 'secrets'"

@@ -92,6 +92,7 @@ EXAMPLES = {
     "output": '"100M:3"',
     "env": '{MODE = "fast"}',
     "env_file": '"app.env"',
+    "credential": "true",
     "secret_env": '{PGPASSWORD = "db-password"}',
     "template": '[{path = "id", text = "{{ copy }}"}]',
     "template.path": '"nginx.conf"',

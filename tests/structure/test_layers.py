@@ -156,7 +156,15 @@ def test_no_modules_import_each_other() -> None:
 
 
 def test_pure_modules_import_nothing_that_touches_the_world() -> None:
-    allowed = {*PURE_STANDARD_LIBRARY, "mesos_actor._version", "msgspec", "re2", "nacl.secret", "nacl.exceptions"}
+    allowed = {
+        *PURE_STANDARD_LIBRARY,
+        "mesos_actor._version",
+        "msgspec",
+        "re2",
+        "nacl.secret",
+        "nacl.public",
+        "nacl.exceptions",
+    }
     allowed |= {"google.protobuf", "google.protobuf.message"}
     found = [(_shown(path), line, name) for path in _pure_modules() for name, line in _imports(path)]
     pure = {_name(path) for path in _pure_modules()}

@@ -34,6 +34,8 @@ MAX_LISTED = 20
 def _state(row: Mapping[str, Any]) -> str:
     if row["source"] == "invitation":
         return f"{row['uses_left']} may join until {local_time(row['expires_us'])}"
+    if row["source"] == "job":
+        return "until its job ends"
     return f"joined {local_time(row['since_us'])}" if row["source"] == "joined" else "file in authorized/"
 
 

@@ -198,6 +198,9 @@ def one_command(
     env_all: Annotated[
         bool, typer.Option("--env-all", help="Pass on all your variables, except those that describe the task.")
     ] = False,
+    credential: Annotated[
+        bool, typer.Option("--credential", help="Let it submit and follow work in your name, until the job ends.")
+    ] = False,
     secret: Annotated[
         list[str] | None,
         typer.Option(
@@ -369,6 +372,7 @@ def one_command(
         "ports": ports,
         "env": dict(_variable(text) for text in env or [] if "=" in text or not text),
         **({"secrets": secret} if secret else {}),
+        **({"credential": True} if credential else {}),
         **({"user": user} if user else {}),
         "uris": uri or [],
         "cwd": cwd,

@@ -96,6 +96,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Files in the sandbox that are made from templates, with the endpoints of services."""
     secrets: tuple[str, ...] = ()
     """Names of secrets of the role (`mesos-actor secret set`). Each is the file `$MESOS_ACTOR_SECRETS/NAME`."""
+    credential: bool = False
+    """Give the task a key with which it can submit and follow work in your name, until the job ends."""
     uris: tuple[str, ...] = ()
     """Files to put into the sandbox. A relative path is a file or directory that is sent along, an absolute path a file
     on the task's host. That and a URL may have options: `#sha256=HEX&extract`."""
@@ -227,6 +229,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             uris=(*map(parse_uri, self.common_uris()), *(file.to_uri() for file in self.files)),
             user=self.user,
             secrets=(*self.secrets, *sorted(set(self.secret_env.values()) - set(self.secrets))),
+            credential=self.credential,
             secret_uses=tuple(SecretUse(secret, variable) for variable, secret in sorted(self.secret_env.items())),
             expands=any(variables.VARIABLE.search(text) for _, text in self._texts_with_variables()),
             templates=tuple(one.to_template() for one in self.template),

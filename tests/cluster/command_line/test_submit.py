@@ -169,3 +169,13 @@ def test_own_variables_are_passed_on_unseen(shared: Cluster, monkeypatch: pytest
     assert "--env TOKEN: it is not set here" in shared.cli("submit", "--again", first).err
     monkeypatch.setenv("TOKEN", "new")
     assert shared.cli("wait", shared.ok("submit", "--again", first).strip()).status == 0
+
+
+def test_a_credential_submits_a_successor_and_invites_nobody(shared: Cluster) -> None:
+    own = f"{sys.executable} -m mesos_actor"
+    line = f"{own} submit --cpus 0.1 -- true && {own} invite user eve"
+    result = shared.cli("run", "--credential", "--cpus", "0.1", "--shell", "--", line)
+
+    assert "'job:cluster' has neither" in result.err
+    assert shared.cli("wait", result.out.strip()).status == 0
+    until(lambda: all(row["source"] != "job" for row in shared.rows("keys")), "the key has ended with its job")

@@ -1,0 +1,86 @@
+"""The keys with which tasks act on the cluster, one for each framework that asks.
+
+The secret half is derived from the cluster's key, so it is stored nowhere. The public half is a KeyRecord like a
+user's, so masters and agents admit and revoke it in the same way.
+"""
+
+from __future__ import annotations
+
+import hashlib
+
+from ...protocol.ids import FrameworkId
+from ...protocol.job_keys import SECRET_PREFIX
+from ...protocol.keys import key_id
+from ...protocol.messages.access import SecretValue
+from ...protocol.messages.registry import AddJobKey, RemoveKeys
+from ...protocol.ownership import TRUSTED
+from ..actor import SECOND_US, Context
+from ..composition import timer
+from ..master_parts.registry_client import RegistryClient
+from ..master_parts.tables.entries import FrameworkEntry
+from ..master_parts.tables.term_tables import TermPart, TermTables
+
+CHECK_US = SECOND_US
+MAX_WRITES = 64
+"""Of one check."""
+_Z85 = "0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ.-:+=^!/*?&<>()[]{}@%$#"
+
+
+class JobKeys(TermPart):
+    """Keeps a key in the registry for as long as its framework exists and its owner is admitted."""
+
+    def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+        super().__init__(tables)
+        self.table = tables.cluster.keys
+        self.registry = registry
+        #: By their ids, the keys that were handed out and may not be in the registry yet.
+        self._wanted: dict[str, AddJobKey] = {}
+
+    def issue(self, ctx: Context, framework: FrameworkEntry) -> tuple[SecretValue, ...]:
+        """Return the files of the framework's key directory, and have its key admitted. A cluster without keys needs
+        none."""
+        from nacl.public import PrivateKey
+
+        if not (keys := self.cluster.secrets.keys()):
+            return ()
+        seed = hashlib.blake2b(framework.framework_id.encode(), digest_size=32, key=keys[0], person=b"job key").digest()
+        public = _z85(bytes(PrivateKey(seed).public_key))
+        if (name := key_id(public)) not in self.table.keys and name not in self._wanted:
+            self._wanted[name] = AddJobKey(framework.framework_id, public, ctx.now_us)
+            self.timers.reset(ctx, "job-keys", 0)
+        files = {"client.key": _z85(seed), "cluster.pub": self.table.files.published.text}
+        return tuple(SecretValue(SECRET_PREFIX + file, text.encode()) for file, text in files.items())
+
+    def watch(self, ctx: Context) -> None:
+        """Check the keys from now on, until none is left."""
+        self.timers.arm(ctx, "job-keys", CHECK_US)
+
+    @timer("job-keys")
+    def check(self, ctx: Context, _rest: str) -> None:
+        """Add and remove keys. A write that fails is repeated by the next check."""
+        keys = self.table.keys
+        admitted = {*TRUSTED, *(principal for _, principal in self.table.for_agents.clients)}
+
+        def is_valid(framework_id: str) -> bool:
+            framework = self.cluster.frameworks.get(FrameworkId(framework_id))
+            return framework is not None and framework.info.principal in admitted
+
+        self._wanted = {
+            name: one for name, one in self._wanted.items() if name not in keys and is_valid(one.framework_id)
+        }
+        held = [one for one in keys.values() if one.framework_id]
+        writes: list[AddJobKey | RemoveKeys] = [
+            RemoveKeys(one.key_id) for one in held if not is_valid(one.framework_id)
+        ]
+        writes += self._wanted.values()
+        for command in writes[:MAX_WRITES]:
+            if self.registry.pending.about(command) is None:
+                self.registry.propose(ctx, command, command)
+        if held or self._wanted:
+            self.watch(ctx)
+
+
+def _z85(data: bytes) -> str:
+    """ZeroMQ's text form of a key (RFC 32). Actors cannot import zmq."""
+    words = (int.from_bytes(data[start : start + 4], "big") for start in range(0, len(data), 4))
+    return "".join(_Z85[word // 85**power % 85] for word in words for power in range(4, -1, -1))

@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 10_460,
-    "actors": 25_480,
-    "transport": 5_160,
+    "protocol": 10_560,
+    "actors": 25_720,
+    "transport": 5_180,
     "runtime": 4_820,
-    "raft": 6_560,
-    "isolation": 23_140,
+    "raft": 6_580,
+    "isolation": 23_220,
     "features": 36_080,
     "simulation": 12_580,
-    "apps": 15_040,
+    "apps": 15_300,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

@@ -31,7 +31,7 @@ def receivers(pid: int, number: int) -> dict[int, tree.Stat]:
 
 def programs(pid: int, number: int) -> list[int]:
     """Return the processes for a signal that is not meant to end them: the command or, in place of a shell that the
-    signal would kill, the programs that it runs."""
+    signal would kill, the programs that it runs. If some handle it, the others, such as `tee`, are spared."""
     found, waiting = [], [pid]
     for _ in range(MAX_RECEIVERS):
         if not waiting:
@@ -41,7 +41,7 @@ def programs(pid: int, number: int) -> list[int]:
             waiting += children
         else:
             found.append(pid)
-    return found
+    return [pid for pid in found if _is_in_masks(pid, number, b"SigCgt")] or found
 
 
 def helpers_and_command(pid: int) -> tuple[dict[int, tree.Stat], int]:
@@ -70,8 +70,14 @@ def _is_plain_shell(pid: int, number: int, any_line: bool = True) -> bool:
             return False
         if any_line and any(word.startswith(b"-") and word.endswith(b"c") for word in arguments[:2]):
             return True
+        return not _is_in_masks(pid, number, b"SigCgt", b"SigIgn")
+    except OSError:
+        return False  # it has just exited
+
+
+def _is_in_masks(pid: int, number: int, *keys: bytes) -> bool:
+    try:
         status = tree.read(f"/proc/{pid}/status")
-        masks = (int(status.partition(key)[2].split()[0], 16) for key in (b"\nSigCgt:", b"\nSigIgn:"))
-        return not any(mask >> number - 1 & 1 for mask in masks)
+        return any(int(status.partition(b"\n%b:" % key)[2].split()[0], 16) >> number - 1 & 1 for key in keys)
     except (OSError, IndexError):
         return False  # it has just exited

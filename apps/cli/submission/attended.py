@@ -333,7 +333,9 @@ def run_attended(
         raise Unavailable(f"not taken {within}: {batch.refusal}")
     if batch.unanswered:
         raise Unavailable(f"no master answered {within}; see: mesos-actor status")
-    if batch.declared and not batch.interrupted:
+    if batch.declared and not batch.left:
+        if batch.interrupted:  # the hint on how to run the rest leaves these instances out
+            _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
         batch.output_lost |= not cluster.call(lambda client: fetch_declared(client, batch.declared))
     if batch.failed and (text := advice.unsent_file(batch.spec, by_options=True)):
         _tell(text)

@@ -217,7 +217,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                 raise InvalidInput(f"{where}.{field}: {found[0]} is not replaced there; let a command read ${ITEM}")
 
     def needs(self, role: str) -> Needs:
-        return msgspec.structs.replace(GroupShape.needs(self, role), together=len(self.chosen()) if self.gang else 1)
+        needs = GroupShape.needs(self, role)
+        constraints = (*needs.constraints, "agent:UNIQUE") if self.exclusive else needs.constraints
+        return msgspec.structs.replace(needs, constraints=constraints, together=len(self.chosen()) if self.gang else 1)
 
     def common_uris(self) -> tuple[str, ...]:
         return tuple(text for text in self.uris if not (self.each and PLACEHOLDER.search(text)))

@@ -82,6 +82,21 @@ def test_a_dry_run_says_whether_the_hosts_could_run_it(shared: Cluster) -> None:
 
     assert [shared.cli(*words, *more, "--", "true").status for more in ((), ("--gang",))] == [0, 1]
     assert shared.cli("show", "only-tried").status == 1
+    small = ("submit", "--dry-run", "--gang", "--instances", "8", "--cpus", "0.1", "--mem", "32")
+    assert [shared.cli(*small, *more, "--", "true").status for more in ((), ("--exclusive",))] == [0, 1]
+
+
+def test_an_interrupted_run_fetches_the_results_that_it_has(shared: Cluster, tmp_path: Path) -> None:
+    options = ("--cpus", "0.1", "--instances", "2", "--max-running", "1", "--output-file", "result=%a", "--shell")
+    line = "echo done > result; [ $MESOS_ACTOR_INDEX = 0 ] || { echo second; sleep 600; }"
+    command = [sys.executable, "-m", "mesos_actor", "run", *options, "--", line]
+    with subprocess.Popen(command, cwd=tmp_path, env=shared.environment(), stdout=subprocess.PIPE) as process:
+        assert process.stdout is not None
+        process.stdout.readline()
+        process.terminate()
+        assert process.wait(LIMIT_S) == 130
+
+    assert {path.name: path.read_text() for path in tmp_path.iterdir()} == {"0": "done\n"}
 
 
 def test_an_interactive_shell_has_our_keys_and_window_and_ends_the_run(shared: Cluster) -> None:

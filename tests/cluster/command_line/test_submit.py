@@ -139,7 +139,8 @@ def test_long_work_is_held_warned_through_its_shell_and_requeued(shared: Cluster
         'trap "exit 75" USR1; touch "run$MESOS_ACTOR_RESTART_COUNT"; [ -e run2 ] || { sleep 600 & wait; }'
     )
     options = ("--hold", "--cpus", "0.1", "--time-limit", "9h", "--warn-before", "1h", "--requeues", "1")
-    job = shared.ok("submit", *options, "--cwd", str(tmp_path), "--shell", "--", "sh work.sh && true").strip()
+    line = "{ sh work.sh >&2; echo $?; } | tee status && exit $(cat status)"  # the signal would kill tee
+    job = shared.ok("submit", *options, "--cwd", str(tmp_path), "--shell", "--", line).strip()
     until(lambda: "waiting: held" in shared.ok("show", job), "the hold is shown")
     shared.ok("release", job)
     until((tmp_path / "run").exists, "the first run")

@@ -147,7 +147,11 @@ def changed_fields(ctx: typer.Context, given: Given) -> dict[str, Any]:
 
 
 def _typed(ctx: typer.Context, given: Given) -> list[str]:
-    sources = {name: ctx.get_parameter_source(name) for name in given.keywords}
+    """The options that were given, except those that pass on variables: they suit any batch."""
+    passing = (
+        ("env_all",) if any("=" in text or not text for text in given.keywords["env"] or ()) else ("env_all", "env")
+    )
+    sources = {name: ctx.get_parameter_source(name) for name in given.keywords if name not in passing}
     return [name for name, source in sources.items() if source is not None and source.name == "COMMANDLINE"]
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 from collections.abc import Sequence
 from typing import Any
 
@@ -37,10 +38,13 @@ def names_given(given: Given) -> list[str]:
     return [*names, ALL] if given.keywords["env_all"] else names
 
 
-def names_used(cluster: Connection, framework_id: str) -> list[str]:
-    """Return the names that were passed on to an earlier batch."""
+def check_repeated(cluster: Connection, framework_id: str, names: Sequence[str]) -> None:
+    """Raise InvalidInput unless `names` has all that an earlier batch was passed. They are not taken over, because
+    somebody else may have written its label, and only the user decides which variables leave this host."""
     labels = [row["labels"] for row in cluster.query("frameworks", {"framework_id": framework_id})]
-    return [name for one in labels if NAMES_LABEL in one for name in one[NAMES_LABEL].split("=")]
+    used = [name for one in labels if NAMES_LABEL in one for name in one[NAMES_LABEL].split("=")]
+    if missing := [f"--env {shlex.quote(name)}" if name else "--env-all" for name in used if name not in names]:
+        raise InvalidInput(f"--again: the batch's variables ended with it; to pass on yours, add: {' '.join(missing)}")
 
 
 def read(names: Sequence[str]) -> bytes:
@@ -79,5 +83,5 @@ def store(cluster: Connection, batch: dict[str, Any], names: Sequence[str]) -> t
     if not (data := read(names)):
         return batch, {}
     secret = passed_variables.PREFIX + new_id()
-    cluster.order(PutSecret(new_id(), Role(batch["role"]), SecretValue(secret, data)))
+    cluster.order(PutSecret(new_id(), Role(batch.get("role", "*")), SecretValue(secret, data)))
     return with_secret(batch, secret), {passed_variables.SECRET_LABEL: secret, NAMES_LABEL: "=".join(names)}

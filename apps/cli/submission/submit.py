@@ -215,9 +215,8 @@ def submit(
     if again:
         changes = with_local_files(changed_fields(ctx, given))
         data, predecessor = rest_of(cluster, job_id(cluster, again, exact=True), changes)
-        if passed := own_variables.names_used(cluster, predecessor):
-            note("the variables of --env and --env-all were deleted with the batch; passing on your current ones")
-            data = own_variables.with_secret(data)
+        own_variables.check_repeated(cluster, predecessor, passed)
+        data = own_variables.with_secret(data)
     elif by_options:
         data = with_local_files(given(words or []))
     else:

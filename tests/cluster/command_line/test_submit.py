@@ -156,7 +156,7 @@ def test_long_work_is_held_warned_through_its_shell_and_requeued(shared: Cluster
     assert shared.ok("wait", job) == f"{job} finished\n"
 
 
-def test_own_variables_are_passed_on_unseen(shared: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_own_variables_are_passed_on_unseen(shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     odd = {"BASH_FUNC_greet%%": "() {  echo hello\n}", "a b": "=", "BYTES": "\udcff", "CUDA_VISIBLE_DEVICES": "77"}
     for name, value in (odd | {"TOKEN": "hunter2", "MODE": "mine"}).items():
         monkeypatch.setenv(name, value)
@@ -166,10 +166,13 @@ def test_own_variables_are_passed_on_unseen(shared: Cluster, monkeypatch: pytest
     first = shared.ok("submit", "--env", "TOKEN", "--shell", "--", 'test "$TOKEN$MODE" = new').strip()
     assert shared.cli("wait", first).status == 1
     assert "hunter2" not in shared.ok("show", first, "--json")
+    assert "add: --env TOKEN" in shared.cli("submit", "--again", first).err
     monkeypatch.delenv("TOKEN")
-    assert "--env TOKEN: it is not set here" in shared.cli("submit", "--again", first).err
+    assert "--env TOKEN: it is not set here" in shared.cli("submit", "--again", first, "--env", "TOKEN").err
     monkeypatch.setenv("TOKEN", "new")
-    assert shared.cli("wait", shared.ok("submit", "--again", first).strip()).status == 0
+    assert shared.cli("wait", shared.ok("submit", "--again", first, "--env", "TOKEN").strip()).status == 0
+    (file := tmp_path / "b.toml").write_text('name = "passed"\n[[task]]\nname = "t"\nshell = "test $TOKEN = new"')
+    assert shared.cli("wait", shared.ok("submit", str(file), "--env-all").strip()).status == 0
 
 
 def test_a_credential_submits_a_successor_and_invites_nobody(shared: Cluster) -> None:

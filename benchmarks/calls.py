@@ -44,7 +44,7 @@ def main() -> None:
     data = os.urandom(options.mib << 20)
     with local_cluster() as cluster:
         cluster.add_agent("agent", "cpus:2;mem:4096;disk:10000")
-        ours = ClusterExecutor(cluster.masters, key_dir=cluster.key_dir, mem_mb=1024)
+        ours = ClusterExecutor(masters=cluster.masters, key_dir=cluster.key_dir, mem_mb=1024)
         with ours, ProcessPoolExecutor(1) as pool:
             for executor in (ours, pool):
                 took_s(executor, b"")

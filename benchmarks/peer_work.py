@@ -93,7 +93,7 @@ def ours(calls: int, commands: int, lane: bool = True) -> Figures:
 
     with local_cluster() as cluster:  # before the tasks, whose files the host is still writing afterwards
         cluster.add_agent("agent", f"cpus:{WORKERS};mem:4096;disk:10000")
-        executor = ClusterExecutor(cluster.masters, key_dir=cluster.key_dir, lane=lane)
+        executor = ClusterExecutor(masters=cluster.masters, key_dir=cluster.key_dir, lane=lane)
         figures = executor_figures(executor, calls, commands)
     for slots in (WORKERS, MANY_SLOTS):
         with local_cluster() as cluster:

@@ -74,11 +74,10 @@ class ClusterExecutor(Executor):
 
     def __init__(
         self,
-        masters: Masters = None,
+        max_workers: int | None = None,
         *,
         cpus: float = 1.0,
         mem_mb: float = 256.0,
-        max_workers: int | None = None,
         slots: int = 1,
         retries: int = 0,
         role: str = "*",
@@ -88,6 +87,7 @@ class ClusterExecutor(Executor):
         lane_ports: range | None = None,
         secrets: Sequence[str] = (),
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
+        masters: Masters = None,
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,

@@ -157,7 +157,9 @@ def check_keys_without_a_table(cluster: Cluster) -> None:
         with mesos_actor.ClusterExecutor() as inner:
             return key.exists(), inner.submit(pow, 2, 5).result()
 
-    with mesos_actor.ClusterExecutor(cluster.masters, key_dir=nina, secrets=["client.key", "cluster.pub"]) as outer:
+    with mesos_actor.ClusterExecutor(
+        masters=cluster.masters, key_dir=nina, secrets=["client.key", "cluster.pub"]
+    ) as outer:
         assert outer.submit(nested).result(LIMIT_S) == (False, 32)
     own.unlink()
 

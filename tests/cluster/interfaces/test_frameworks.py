@@ -53,7 +53,7 @@ def unharmed(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> It
 
 
 def pool_of(cluster: Cluster) -> ClusterExecutor:
-    return ClusterExecutor(cluster.masters, key_dir=cluster.key_dir, cpus=0.5, mem_mb=64)
+    return ClusterExecutor(masters=cluster.masters, key_dir=cluster.key_dir, cpus=0.5, mem_mb=64)
 
 
 @pytest.fixture
@@ -368,7 +368,7 @@ def test_calls_run_although_the_script_ends_without_shutdown(unharmed: Cluster, 
 def test_a_program_is_told_once_where_its_calls_have_printed(unharmed: Cluster, lane: bool) -> None:
     told, name = io.StringIO(), f"prints-{lane}"
     options: dict[str, Any] = {"key_dir": unharmed.key_dir, "log": Log(told, level="warning"), "lane": lane}
-    with ClusterExecutor(unharmed.masters, cpus=0.5, mem_mb=64, name=name, **options) as pool:
+    with ClusterExecutor(masters=unharmed.masters, cpus=0.5, mem_mb=64, name=name, **options) as pool:
         for _ in range(3):
             pool.submit(print, "the answer").result(LIMIT_S)
 

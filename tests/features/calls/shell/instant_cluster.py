@@ -142,4 +142,4 @@ class Served:
 
 def executor(served: Served, **options: Any) -> ClusterExecutor:
     """One that uses this cluster."""
-    return ClusterExecutor(served.node, insecure=True, log=MemoryLog(), **options)
+    return ClusterExecutor(masters=served.node, insecure=True, log=MemoryLog(), **options)

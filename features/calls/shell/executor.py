@@ -68,7 +68,7 @@ class ClusterExecutor(Executor):
     on one of `lane_ports` (default: any free port); without it every call is a task. `secrets` names secrets of
     the role, which calls find as files in MESOS_ACTOR_SECRETS. Calls survive `failover_timeout_s` without contact with
     the cluster; after that those that may have started are lost, and the executor goes on with the others.
-    `masters`, `key_dir`, `insecure`,
+    With `show_output`, what calls print appears in this program. `masters`, `key_dir`, `insecure`,
     `log` are the same as for `run`. Raises InvalidInput, ConfigError, SecurityError.
     """
 
@@ -83,6 +83,7 @@ class ClusterExecutor(Executor):
         role: str = "*",
         name: str = "ClusterExecutor",
         max_pending: int = MAX_PENDING,
+        show_output: bool = True,
         lane: bool = True,
         lane_ports: range | None = None,
         secrets: Sequence[str] = (),
@@ -108,6 +109,8 @@ class ClusterExecutor(Executor):
             slots,
             masters=",".join(map(name_of, addresses)),
             key_dir=str(keys.directory.absolute()) if keys and keys.directory else "",
+            show_output=show_output,
+            cwd=bytes(Path.cwd()),
             lane_key=dialer.key if dialer else "",
             lane_ports=(ports.start, ports.stop, ports.step),
         )

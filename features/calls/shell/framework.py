@@ -9,7 +9,6 @@ worker's sandbox, which is read from the agent piece by piece.
 
 from __future__ import annotations
 
-import shlex
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
@@ -32,6 +31,7 @@ from ..waits import host_sizes, size_error
 from . import wire
 from .content import CallContent
 from .leases import Leases
+from .output import show
 from .reads import MAX_READ_ATTEMPTS, PIECE_BYTES, READ, READ_RETRY_S, CallReads
 from .state import Borrower, Call, Returned, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
 from .wire import FileNote, LaneAddress, Wanted, begun_line
@@ -186,7 +186,7 @@ class CallableFramework(Framework):
         #: Whether calls were left over from the last offer because one message holds no more.
         self.cut_short = False
         self.anything_ran = False
-        self.has_pointed_to_output = False
+        self.has_told_of_cwd = False
         #: Called with the framework's id at each registration.
         self.tell_id: Callable[[FrameworkId], object] = lambda _framework_id: None
 
@@ -320,10 +320,12 @@ class CallableFramework(Framework):
         if data[:1] == wire.ADDRESS:
             if worker := self.workers.get(agent_id, executor_id):
                 self.links.on_address(worker, msgspec.msgpack.decode(data[1:], type=LaneAddress))
-        elif data == wire.PRINTED:
-            if not self.has_pointed_to_output:
-                self.has_pointed_to_output = True
-                self.submitter.tell(f"a call has printed something; see: mesos-actor logs {shlex.quote(self.name)}")
+        elif data[:1] == wire.PRINTED:
+            show(*msgspec.msgpack.decode(data[1:], type=tuple[str, bytes, bytes]))
+        elif data[:1] == wire.NO_CWD:
+            if not self.has_told_of_cwd:
+                self.has_told_of_cwd = True
+                self.submitter.tell(data[1:].decode(errors="replace"))
         elif data[:1] == wire.RELAYED:
             reply = _REPLIES.decode(data[1:])
             if (lease := self.leases.live.get(reply.task_id)) and lease.worker.info.executor_id == executor_id:

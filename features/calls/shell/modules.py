@@ -1,14 +1,17 @@
-"""Collects the modules that the submitter's script imports from its own directory, to send them with its calls."""
+"""Collects the modules of the program that are not installed, to send them with its calls and actors."""
 
 from __future__ import annotations
 
 import ast
 import hashlib
 import io
+import os
 import sys
 import threading
+import warnings
 import zipfile
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from functools import cache
 from pathlib import Path
 from types import ModuleType
 
@@ -22,14 +25,16 @@ MAX_LOOKED_AT = 200
 OURS = "mesos_actor"
 """The workers have this package."""
 _INSTALLED = ("site-packages", "dist-packages")
+_STANDARD = f"{Path(os.__file__).parent}{os.sep}"
+MAX_DATA_BYTES = 4 << 20
+"""Limit on the data files of one package."""
+_FIRST_READ: dict[Path, tuple[object, bytes]] = {}
+"""Each file that was sent, with its module's spec, which `importlib.reload` replaces. Shared by all executors."""
 
 
 class OwnModules:
-    """The modules from the running program's own directory: those already imported, and those that its source may
-    import later, including inside functions.
-
-    The directory is that of the script, or, with `python -m` and at a prompt, the one where the program was started.
-    """
+    """The program's modules that are not installed, with their packages' data files: those already imported, and
+    those that its source may import later. A file is read once, and again only if its module is reloaded."""
 
     def __init__(self) -> None:
         self._main = sys.modules["__main__"]
@@ -38,20 +43,24 @@ class OwnModules:
         self._root = (Path(str(script)).parent if by_path else Path.cwd()).resolve()
         self._lock = threading.Lock()
         self._known_modules = 0
-        self._files: dict[Path, tuple[int, int]] = {}
-        self._foreseen = _imports_of(Path(script), self._root) if script is not None else set()
+        self._specs: dict[Path, tuple[ModuleType, object]] = {}
+        self._sources: dict[str, Path] = {}
+        self._foreseen = self._reachable(Path(script), ()) if script is not None else {}
         self._archive = (Content(), "")
 
     def archive(self) -> tuple[Content, str]:
-        """Return a zip file of the current sources and a name that identifies it; empty if there are no modules. Raises
+        """Return a zip file of the modules and a name that identifies it; empty if there are no modules. Raises
         InvalidInput above the size limit, or OSError."""
         with self._lock:
-            if len(sys.modules) != self._known_modules or self._files != _states(self._files):
-                self._known_modules = len(sys.modules)
-                files = _states(self._foreseen | set(self._imported()))
-                if files != self._files:
-                    self._archive = self._packed(files)
-                    self._files = files
+            count = len(sys.modules)
+            reloaded = any(module.__spec__ is not spec for module, spec in self._specs.values())
+            if reloaded or count != self._known_modules:
+                imported = list(self._imported())
+                sources = self._foreseen | {name: path for name, path, _ in imported}
+                specs = {path: (module, module.__spec__) for _, path, module in imported}
+                if reloaded or sources != self._sources or specs != self._specs:
+                    self._archive = self._packed(sources, specs)
+                self._known_modules, self._sources, self._specs = count, sources, dict(specs)
             return self._archive
 
     def archive_for(self, module: ModuleType | None) -> tuple[Content, str]:
@@ -59,34 +68,47 @@ class OwnModules:
         file = getattr(module, "__file__", None)
         if module is None or file is None:
             return Content(), ""
-        own = set(_files_of(tuple(module.__name__.split(".")), self._root))
-        return self._packed(_states(own.union(*(_imports_of(path, self._root) for path in {Path(file), *own}))))
+        return self._packed(self._reachable(Path(file), tuple(module.__name__.split("."))), self._specs)
 
-    def _imported(self) -> Iterator[Path]:
+    def _reachable(self, file: Path, name: tuple[str, ...]) -> dict[str, Path]:
+        found: dict[str, Path] = {}
+        roots = [self._root, *(Path(entry).resolve() for entry in sys.path)]
+        roots += [path.parents[entry.count("/")] for entry, path, _ in self._imported()]
+        for root in dict.fromkeys(root for root in roots if _is_own(f"{root}{os.sep}")):
+            own = set(_files_of(name, root))
+            for path in own.union(*(_imports_of(path, root) for path in {file, *own})):
+                found.setdefault(path.relative_to(root).as_posix(), path)
+        return found
+
+    def _imported(self) -> Iterator[tuple[str, Path, ModuleType]]:
+        """Yield each module with its name in the archive and its file."""
         for name, module in list(sys.modules.items()):
             file = getattr(module, "__file__", None)
-            if module is not self._main and name.partition(".")[0] != OURS and isinstance(file, str):
-                path = Path(file)
-                if self._is_own(path):
-                    yield path
+            if module is not self._main and name.partition(".")[0] != OURS and isinstance(file, str) and _is_own(file):
+                path = Path(file).absolute()
+                entry = name.replace(".", "/") + ("/__init__.py" if path.stem == "__init__" else ".py")
+                if path.as_posix().endswith(f"/{entry}"):  # otherwise it is an alias, or not source
+                    yield entry, path, module
 
-    def _is_own(self, path: Path) -> bool:
-        return path.suffix == ".py" and path.is_relative_to(self._root) and not set(_INSTALLED) & set(path.parts)
-
-    def _packed(self, files: dict[Path, tuple[int, int]]) -> tuple[Content, str]:
-        size = sum(size for _, size in files.values())
+    def _packed(self, sources: dict[str, Path], specs: Mapping[Path, tuple[object, object]]) -> tuple[Content, str]:
+        files = {
+            name: _first_read(path, specs[path][1] if path in specs else None)
+            for name, path in _with_data(sources).items()
+            if path in _FIRST_READ or path.is_file()
+        }
+        size = sum(map(len, files.values()))
         if size > MAX_MODULES_BYTES:
             raise InvalidInput(
-                f"the modules beside the script have {size} bytes, at most {MAX_MODULES_BYTES} travel with a call; "
+                f"the program's own modules have {size} bytes, at most {MAX_MODULES_BYTES} travel with a call; "
                 "install them on the agents"
             )
         if not files:
             return Content(), ""
         buffer = io.BytesIO()
         with zipfile.ZipFile(buffer, "w") as archive:
-            for path in sorted(files):
-                entry = zipfile.ZipInfo(str(path.relative_to(self._root)))  # no timestamp, to be reproducible
-                archive.writestr(entry, path.read_bytes(), zipfile.ZIP_DEFLATED)
+            for name in sorted(files):
+                entry = zipfile.ZipInfo(name)  # no timestamp, to be reproducible
+                archive.writestr(entry, files[name], zipfile.ZIP_DEFLATED)
         data = buffer.getvalue()
         return Content([data]), hashlib.sha256(data).hexdigest()[:32]
 
@@ -128,13 +150,38 @@ def _files_of(name: tuple[str, ...], root: Path) -> Iterator[Path]:
         yield from (path for path in (place / "__init__.py", place.with_suffix(".py")) if path.is_file())
 
 
-def _states(files: set[Path] | dict[Path, tuple[int, int]]) -> dict[Path, tuple[int, int]]:
-    """Return the modification time and size of each file that still exists."""
-    states = {}
-    for path in files:
-        try:
-            state = path.stat()
-        except OSError:
-            continue
-        states[path] = (state.st_mtime_ns, state.st_size)
-    return states
+def _is_own(file: str) -> bool:
+    return not file.startswith(_STANDARD) and not any(f"{os.sep}{name}{os.sep}" in file for name in _INSTALLED)
+
+
+def _first_read(path: Path, spec: object) -> bytes:
+    if path not in _FIRST_READ or (spec is not None and spec is not _FIRST_READ[path][0]):
+        _FIRST_READ[path] = (spec, path.read_bytes())
+    return _FIRST_READ[path][1]
+
+
+def _with_data(sources: dict[str, Path]) -> dict[str, Path]:
+    """Add the data files of the outermost packages."""
+    files = dict(sources)
+    packages = {Path(name).parent: path.parent for name, path in sources.items() if path.name == "__init__.py"}
+    for package, directory in packages.items():
+        if packages.keys().isdisjoint(package.parents):
+            files |= {(package / path.relative_to(directory)).as_posix(): path for path in _data_files(directory)}
+    return files
+
+
+@cache
+def _data_files(package: Path) -> list[Path]:
+    """List a package's data once, so that files that the program writes there later make no new archive."""
+    found, size_bytes = [], 0
+    for directory, folders, names in os.walk(package):
+        folders[:] = [name for name in folders if name[0] != "." and name not in ("__pycache__", *_INSTALLED)]
+        for path in (Path(directory, name) for name in names if name[0] != "." and not name.endswith(".py")):
+            if path.is_file() and os.access(path, os.R_OK):
+                found.append(path)
+                size_bytes += path.stat().st_size
+        if size_bytes > MAX_DATA_BYTES:
+            text = f"the data files in {package} are not sent: they have more than {MAX_DATA_BYTES} bytes"
+            warnings.warn(f"{text}; move the large ones out of the package", stacklevel=1)
+            return []
+    return found

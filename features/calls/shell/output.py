@@ -2,9 +2,45 @@
 
 from __future__ import annotations
 
+import contextlib
 import io
 import sys
 from pathlib import Path
+
+MAX_READ_BYTES = 64 << 10
+"""Limit on what is forwarded of one stream at a time."""
+
+
+class OutputTail:
+    """Follows a sandbox's stdout and stderr. Reading the files costs the work nothing, and includes its children."""
+
+    def __init__(self, sandbox: Path) -> None:
+        self._sandbox = sandbox
+        self._offsets = {"stdout": 0, "stderr": 0}
+
+    def read(self) -> tuple[bytes, bytes]:
+        """Return what is new in stdout and in stderr; of a flood, only the end."""
+        return self._read("stdout"), self._read("stderr")
+
+    def _read(self, name: str) -> bytes:
+        try:
+            with (self._sandbox / name).open("rb") as file:
+                end = file.seek(0, io.SEEK_END)
+                offset = self._offsets[name] if self._offsets[name] <= end else 0  # it was truncated
+                start = file.seek(max(offset, end - MAX_READ_BYTES))
+                data = file.read(end - start)
+        except (FileNotFoundError, PermissionError):  # the work has taken it away
+            return b""
+        self._offsets[name] = end
+        return b"[%d bytes left out; see mesos-actor logs]\n%b" % (start - offset, data) if start > offset else data
+
+
+def show(origin: str, stdout: bytes, stderr: bytes) -> None:
+    """Print each line after its origin, to the streams of the moment: notebooks replace them."""
+    for stream, data in ((sys.stdout, stdout), (sys.stderr, stderr)):
+        text = "".join(f"({origin}) {line}\n" for line in data.decode(errors="replace").splitlines())
+        with contextlib.suppress(OSError, ValueError):  # a closed stream must not end the calls
+            print(text, end="", file=stream, flush=True)
 
 
 def has_output(sandbox: Path) -> bool:

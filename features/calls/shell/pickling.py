@@ -139,7 +139,7 @@ MAX_CACHED_FUNCTIONS = 32
 MAX_CACHED_BYTES = 128 << 10
 """Limit on the size of a call whose function is kept, because the cache keeps the function's variables alive."""
 CACHE_S = 0.1
-"""A cached function is pickled again after this time, which also notices edits of the submitter's source files."""
+"""A cached function is pickled again after this time, which also notices reloaded modules."""
 
 R = TypeVar("R")
 

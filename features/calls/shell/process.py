@@ -76,6 +76,8 @@ def serve(connection: Connection) -> None:
     """Run calls until the worker has no more."""
     setup = msgspec.msgpack.decode(connection.recv_bytes(), type=Setup)
     sandbox = Path(setup.sandbox)
+    with contextlib.suppress(OSError):  # the worker tells the submitter
+        os.chdir(setup.settings.cwd)
     begun = os.open(sandbox / wire.BEGUN, os.O_WRONLY)
     os.register_at_fork(after_in_child=connection.close)
     local = _LocalServer(f"{setup.sandbox}/{wire.RESULTS}/", setup.settings)

@@ -50,7 +50,9 @@ ADDRESS, RELAYED = b"L", b"R"
 RETIRE = b"Q"
 """The message that makes an idle worker exit."""
 PRINTED = b"O"
-"""The message of a worker whose sandbox has got its first output."""
+"""The message of a worker with new output; its origin, stdout and stderr follow."""
+NO_CWD = b"~"
+"""The message of a worker that cannot enter the submitter's working directory; a text for the user follows."""
 RELEASED = b"L"
 """The result of a lease's task whose process lives on."""
 
@@ -81,6 +83,9 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """The submitter's public key for the lane (Z85). If empty, the worker does not listen."""
     lane_ports: tuple[int, int, int] = (0, 1, 1)
     """Start, stop and step of the range of ports to listen on. Port 0 is any free port."""
+    show_output: bool = True
+    cwd: bytes = b""
+    """The submitter's working directory, in which calls run if they can enter it."""
 
 
 class LaneAddress(msgspec.Struct, frozen=True):

@@ -38,7 +38,7 @@ from ....runtime.session import run_executor
 from ....transport.lane import LaneListener
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
 from . import wire
-from .output import has_output
+from .output import OutputTail
 from .process import Setup
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
 
@@ -309,7 +309,7 @@ KILL = "kill/"
 """Prefix of the timer that kills a call after its grace period; the task id follows."""
 TERMINATE = "terminate/"
 """Prefix of the timer that sends SIGTERM to a lease's process; the task id follows."""
-OUTPUT, OUTPUT_S = "output/", 1.0
+OUTPUT, OUTPUT_S = "output/", 0.25
 """The timer, and its interval, with which a busy worker looks whether a call has printed."""
 SILENCE, SILENCE_S = "silence/", 10.0
 """The timer, and its interval, with which a worker frees the resources of an absent client's leases."""
@@ -445,7 +445,8 @@ class CallableExecutor(Executor):
         self.refusal = ""
         self.calls: queue.SimpleQueue[tuple[TaskId, bytes, Sequence[int]]] = queue.SimpleQueue()
         self.slots = 0
-        self.closing = self.has_printed = False
+        self.closing = False
+        self.output = OutputTail(sandbox)
         #: Calls whose processes were asked to end, by `kill` or because the worker ends.
         self.killed: set[TaskId] = set()
         self.unwanted: set[TaskId] = set()
@@ -462,6 +463,9 @@ class CallableExecutor(Executor):
                 "use the same minor version on both sides"
             )
         prepare(self.sandbox, self.settings.slots)
+        if self.settings.cwd and not os.access(self.settings.cwd, os.X_OK):
+            text = f"{self.agent_host} cannot enter {os.fsdecode(self.settings.cwd)!r}, so calls there run in a sandbox"
+            self.message(wire.NO_CWD + f"{text}; return their results instead of writing files".encode())
         if self.settings.lane_key and not self.refusal:
             self.lane = self.lane or LaneServer(self.sandbox, self.agent_host, self.settings)
             self.lane.follow(self.agent_host)
@@ -481,11 +485,10 @@ class CallableExecutor(Executor):
         self.set_timer(OUTPUT, OUTPUT_S)
 
     def _report_output(self) -> None:
-        """Tell the submitter, once, that a call has printed."""
-        if not self.has_printed and has_output(self.sandbox):
-            self.has_printed = True
-            self.message(wire.PRINTED)
-        elif not self.has_printed and self.tasks:
+        """Send the submitter what calls have printed since the last time."""
+        if self.settings.show_output and any(output := self.output.read()):
+            self.message(wire.PRINTED + msgspec.msgpack.encode((f"{self.agent_host} pid={os.getpid()}", *output)))
+        if self.settings.show_output and self.tasks:
             self.set_timer(OUTPUT, OUTPUT_S)
 
     def _on_ready(self, task_id: TaskId, error: str) -> None:

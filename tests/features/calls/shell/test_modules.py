@@ -1,4 +1,4 @@
-"""Which modules travel with calls: those of the program's own directory."""
+"""Which modules travel with calls: those that are not installed."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ import io
 import sys
 import types
 import zipfile
+from importlib.machinery import ModuleSpec
 from pathlib import Path
 
 import pytest
@@ -35,6 +36,8 @@ def program(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setitem(sys.modules, "__main__", module("__main__", tmp_path / "script.py"))
     monkeypatch.setitem(sys.modules, "loaded", module("loaded", tmp_path / "loaded.py"))
     monkeypatch.setitem(sys.modules, "installed", module("installed", tmp_path / "site-packages" / "installed.py"))
+    is_own = call_modules._is_own  # the test suite is no part of the program
+    monkeypatch.setattr(call_modules, "_is_own", lambda file: file.startswith(str(tmp_path)) and is_own(file))
     return tmp_path
 
 
@@ -55,15 +58,26 @@ def test_what_the_script_imports_from_beside_it_travels(program: Path) -> None:
     assert found == ["helper.py", "loaded.py", "package/__init__.py", "package/beside.py", "package/sub/deep.py"]
 
 
-def test_a_change_makes_another_archive_and_nothing_else_does(program: Path) -> None:
+def test_a_reload_makes_another_archive_and_nothing_else_does(program: Path) -> None:
     own = OwnModules()
     first = own.archive()
     assert own.archive() is first
     assert OwnModules().archive()[1] == first[1]
 
-    (program / "helper.py").write_text("x = 22")
+    (program / "loaded.py").write_text("x = 22")
+    assert own.archive()[1] == OwnModules().archive()[1] == first[1]
 
+    sys.modules["loaded"].__spec__ = ModuleSpec("loaded", None)
     assert own.archive()[1] != first[1]
+
+
+def test_a_package_travels_by_its_name_and_with_its_data(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (package := program / "src" / "units").mkdir(parents=True)
+    for name in ("__init__.py", "inch.txt", ".env"):
+        (package / name).touch()
+    monkeypatch.setitem(sys.modules, "units", module("units", package / "__init__.py"))
+
+    assert [name for name in names(OwnModules()) if "units" in name] == ["units/__init__.py", "units/inch.txt"]
 
 
 def test_a_program_without_modules_of_its_own_sends_none(program: Path, monkeypatch: pytest.MonkeyPatch) -> None:

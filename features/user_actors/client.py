@@ -60,7 +60,9 @@ class Client:
         self.send, self.hang_up, self.log = dialer.send, dialer.hang_up, dialer.log
         self._identity = identity
         self._host = host
-        self._is_ticking = self._is_beating = self._is_away = self._has_pointed_to_output = False
+        self._is_ticking = self._is_beating = self._is_away = False
+        #: Gets the origin, stdout and stderr of what actors print.
+        self.on_output: Callable[[str, bytes, bytes], None] | None = None
 
     def submit(self, calls: deque[Call]) -> None:
         """Send the calls in `calls`, to which another thread may append."""
@@ -82,9 +84,8 @@ class Client:
         except (msgspec.DecodeError, UnicodeDecodeError) as error:
             self.log(f"an actor's frame is malformed: {error}")
         else:
-            if reply.has_printed and not self._has_pointed_to_output:
-                self._has_pointed_to_output = True
-                self.log(f"an actor has printed something; see: mesos-actor logs {reply.task_id}")
+            if self.on_output and any(reply.output):
+                self.on_output(reply.task_id, *reply.output)
             self.caller.on_reply(reply, len(frame), self._host.now_s)
             self._flush()
 

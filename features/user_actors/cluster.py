@@ -23,7 +23,7 @@ from .caller import Call
 from .client import Client
 from .codec import Codec, MakeArray, encoded, name_of
 from .directory import HEARTBEAT_S
-from .frames import MAX_NAMES, MAX_RECORD_BYTES, ActorInfo, Location, Outcome, RestartType, Spec, Strategy
+from .frames import MAX_NAMES, MAX_RECORD_BYTES, PROGRAM, ActorInfo, Location, Outcome, RestartType, Spec, Strategy
 
 A = TypeVar("A", bound=Actor)
 
@@ -97,7 +97,7 @@ class BaseCluster(abc.ABC):
     ) -> None:
         self.on_dead_letter: Callable[[DeadLetter], None] = lambda letter: log(str(letter))
         """Called for each `tell` of this program that has failed. The default logs a warning."""
-        self.identity = f"program-{rng.getrandbits(64):016x}"
+        self.identity = f"{PROGRAM}{rng.getrandbits(64):016x}"
         self._rng = rng
         self._role = role
         self._write_log = log

@@ -29,6 +29,8 @@ MAX_NAMES = 1_000
 """Limit on the actors that one order names, and thus on a group that is spawned at once."""
 MAX_TEXT_CHARS = 8_000
 """A reason or traceback is cut to this length."""
+PROGRAM = "program-"
+"""The prefix of a program's identity, and thus of its channels."""
 LEASE_S = 20.0
 """An incarnation runs handlers for this long after it has sent a report that the supervisor then confirmed."""
 
@@ -101,8 +103,8 @@ class Reply(Struct, array_like=True, frozen=True):
     """The incarnation does not know the session."""
     reason: str = ""
     """With `closed_at`: why the incarnation ends."""
-    has_printed: bool = False
-    """The worker's sandbox has output."""
+    output: tuple[bytes, bytes] = (b"", b"")
+    """What is new in the worker's stdout and stderr. Sent once, and only to programs."""
 
 
 class LaneAddress(Struct, frozen=True):

@@ -25,6 +25,7 @@ from .frames import (
     MAX_TEXT_CHARS,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
+    PROGRAM,
     Outcome,
     Reply,
     Request,
@@ -65,8 +66,10 @@ class Session:
 class Mailbox:
     """The sessions of the incarnation `task_id`. `reply` sends a frame to a peer. Callers are served in turn."""
 
-    def __init__(self, task_id: str, reply: Callable[[bytes, bytes], None], has_printed: Callable[[], bool]) -> None:
-        self._has_printed = has_printed
+    def __init__(
+        self, task_id: str, reply: Callable[[bytes, bytes], None], read_output: Callable[[], tuple[bytes, bytes]]
+    ) -> None:
+        self._read_output = read_output
         self.sessions: dict[str, Session] = {}
         self._task_id = task_id
         self._reply = reply
@@ -150,7 +153,8 @@ class Mailbox:
         received, polled = session.started + len(session.queue), session.polled and is_last
         closed_at = session.started if self._reason is not None and is_last else None
         first, session.sent = session.sent, session.sent + len(results)
-        fields = (received, first, results, polled, closed_at, False, self._reason or "", self._has_printed())
+        output = self._read_output() if session.channel.startswith(PROGRAM) else (b"", b"")
+        fields = (received, first, results, polled, closed_at, False, self._reason or "", output)
         session.polled &= not is_last
         self._reply(session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields)))
 

@@ -103,8 +103,8 @@ class _Platform(SimLane):
         if not self.executor._over:
             self.executor.post(event)
 
-    def has_printed(self) -> bool:
-        return False  # the output is the program's own
+    def read_output(self) -> tuple[bytes, bytes]:
+        return b"", b""  # the output is the program's own
 
     def describe(self, error: BaseException) -> str:
         """Return the error and the function that raised it. Paths would differ between machines."""

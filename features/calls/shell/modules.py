@@ -59,16 +59,18 @@ class OwnModules:
                 sources = self._foreseen | {name: path for name, path, _ in imported}
                 specs = {path: (module, module.__spec__) for _, path, module in imported}
                 if reloaded or sources != self._sources or specs != self._specs:
-                    self._archive = self._packed(sources, specs)
+                    self._archive = self._packed(_with_data(sources, MAX_DATA_BYTES), specs)
                 self._known_modules, self._sources, self._specs = count, sources, dict(specs)
             return self._archive
 
-    def archive_for(self, module: ModuleType | None) -> tuple[Content, str]:
-        """Like `archive`, but only with `module`, its packages and what they import, directly or indirectly."""
+    def archive_for(self, module: ModuleType | None, data_bytes: int) -> tuple[Content, str]:
+        """Like `archive`, but only with `module`, its packages and what they import, and `data_bytes` for each."""
         file = getattr(module, "__file__", None)
         if module is None or file is None:
             return Content(), ""
-        return self._packed(self._reachable(Path(file), tuple(module.__name__.split("."))), self._specs)
+        return self._packed(
+            _with_data(self._reachable(Path(file), tuple(module.__name__.split("."))), data_bytes), self._specs
+        )
 
     def _reachable(self, file: Path, name: tuple[str, ...]) -> dict[str, Path]:
         found: dict[str, Path] = {}
@@ -93,7 +95,7 @@ class OwnModules:
     def _packed(self, sources: dict[str, Path], specs: Mapping[Path, tuple[object, object]]) -> tuple[Content, str]:
         files = {
             name: _first_read(path, specs[path][1] if path in specs else None)
-            for name, path in _with_data(sources).items()
+            for name, path in sources.items()
             if path in _FIRST_READ or path.is_file()
         }
         size = sum(map(len, files.values()))
@@ -160,18 +162,20 @@ def _first_read(path: Path, spec: object) -> bytes:
     return _FIRST_READ[path][1]
 
 
-def _with_data(sources: dict[str, Path]) -> dict[str, Path]:
+def _with_data(sources: dict[str, Path], limit_bytes: int) -> dict[str, Path]:
     """Add the data files of the outermost packages."""
     files = dict(sources)
     packages = {Path(name).parent: path.parent for name, path in sources.items() if path.name == "__init__.py"}
     for package, directory in packages.items():
         if packages.keys().isdisjoint(package.parents):
-            files |= {(package / path.relative_to(directory)).as_posix(): path for path in _data_files(directory)}
+            files |= {
+                (package / path.relative_to(directory)).as_posix(): path for path in _data_files(directory, limit_bytes)
+            }
     return files
 
 
 @cache
-def _data_files(package: Path) -> list[Path]:
+def _data_files(package: Path, limit_bytes: int) -> list[Path]:
     """List a package's data once, so that files that the program writes there later make no new archive."""
     found, size_bytes = [], 0
     for directory, folders, names in os.walk(package):
@@ -180,8 +184,8 @@ def _data_files(package: Path) -> list[Path]:
             if path.is_file() and os.access(path, os.R_OK):
                 found.append(path)
                 size_bytes += path.stat().st_size
-        if size_bytes > MAX_DATA_BYTES:
-            text = f"the data files in {package} are not sent: they have more than {MAX_DATA_BYTES} bytes"
+        if size_bytes > limit_bytes:
+            text = f"the data files in {package} are not sent: they have more than {limit_bytes} bytes"
             warnings.warn(f"{text}; move the large ones out of the package", stacklevel=1)
             return []
     return found

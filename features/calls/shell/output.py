@@ -15,23 +15,25 @@ class OutputTail:
     """Follows a sandbox's stdout and stderr. Reading the files costs the work nothing, and includes its children."""
 
     def __init__(self, sandbox: Path) -> None:
-        self._sandbox = sandbox
-        self._offsets = {"stdout": 0, "stderr": 0}
+        self._paths = (sandbox / "stdout", sandbox / "stderr")
+        self._offsets = [0, 0]
 
     def read(self) -> tuple[bytes, bytes]:
         """Return what is new in stdout and in stderr; of a flood, only the end."""
-        return self._read("stdout"), self._read("stderr")
+        return self._read(0), self._read(1)
 
-    def _read(self, name: str) -> bytes:
+    def _read(self, stream: int) -> bytes:
         try:
-            with (self._sandbox / name).open("rb") as file:
+            if self._paths[stream].stat().st_size == self._offsets[stream]:
+                return b""
+            with self._paths[stream].open("rb") as file:
                 end = file.seek(0, io.SEEK_END)
-                offset = self._offsets[name] if self._offsets[name] <= end else 0  # it was truncated
+                offset = self._offsets[stream] if self._offsets[stream] <= end else 0  # it was truncated
                 start = file.seek(max(offset, end - MAX_READ_BYTES))
                 data = file.read(end - start)
         except (FileNotFoundError, PermissionError):  # the work has taken it away
             return b""
-        self._offsets[name] = end
+        self._offsets[stream] = end
         return b"[%d bytes left out; see mesos-actor logs]\n%b" % (start - offset, data) if start > offset else data
 
 
@@ -41,14 +43,6 @@ def show(origin: str, stdout: bytes, stderr: bytes) -> None:
         text = "".join(f"({origin}) {line}\n" for line in data.decode(errors="replace").splitlines())
         with contextlib.suppress(OSError, ValueError):  # a closed stream must not end the calls
             print(text, end="", file=stream, flush=True)
-
-
-def has_output(sandbox: Path) -> bool:
-    """Return whether anything was written to the sandbox's stdout or stderr."""
-    try:
-        return bool((sandbox / "stdout").stat().st_size or (sandbox / "stderr").stat().st_size)
-    except FileNotFoundError:  # the work has deleted it, so there is nothing to read
-        return False
 
 
 def print_by_line() -> None:

@@ -17,6 +17,7 @@ from ....runtime.logs import Log
 from ....runtime.session import client_session
 from ....transport.routes import Routes, relay_pass
 from ...calls.shell.modules import OwnModules
+from ...calls.shell.output import show
 from ...jobs.shell.watchdog import Watchdog
 from ..api import Actor, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
@@ -32,7 +33,8 @@ class Cluster(ThreadedCluster):
     Actors' names are unique within a `namespace`, and each principal has namespaces of its own. The first program to
     use a namespace chooses the `role` of its resources. `timeout_s` limits the wait for the supervisor in `spawn`,
     `lookup` and `stop`. Calls, and actors that are not detached, survive `failover_timeout_s` without contact with the
-    cluster. `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
+    cluster. With `show_output`, what actors print appears in this program, with their next reply.
+    `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
     ConfigError, SecurityError.
     """
 
@@ -42,6 +44,7 @@ class Cluster(ThreadedCluster):
         *,
         namespace: str = "default",
         role: str = "*",
+        show_output: bool = True,
         timeout_s: float = 30.0,
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         key_dir: str | Path | None = None,
@@ -60,6 +63,7 @@ class Cluster(ThreadedCluster):
         self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
         self._callbacks = ClientCallbacks(self.identity, self._links, failover_timeout_s)
         self._client = self._callbacks.client
+        self._client.on_output = show if show_output else None
         self._start()
 
     async def _run(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import io
 import pickle
 import re
@@ -58,11 +59,11 @@ class _Pickler(CallPickler):
 
 
 def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
-    """Return an encoded `Code`, and the digest of the modules in it. Raises InvalidInput."""
+    """Return an encoded `Code`, and the digest of its modules and working directory. Raises InvalidInput."""
     module = sys.modules.get(kind.__module__)
     content, digest = modules.archive()
     if content.size_bytes > MAX_ARCHIVE_BYTES:
-        content, digest = modules.archive_for(module)
+        content, digest = modules.archive_for(module, MAX_ARCHIVE_BYTES)
     archive, file = content.read(0, content.size_bytes), io.BytesIO()
     with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
         by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
@@ -80,13 +81,14 @@ def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
         except (pickle.PicklingError, TypeError) as error:
             fix = "pass references as arguments, and create locks, files and connections in the actor"
             raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
-    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), archive, file.getvalue()))
+    cwd = bytes(Path.cwd())
+    code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), archive, file.getvalue(), cwd))
     if len(code) > MAX_RECORD_BYTES:
         raise InvalidInput(
             f"{kind.__name__}: has {len(code)} bytes with its globals and the modules beside the script, and at most "
             f"{MAX_RECORD_BYTES} are stored; install the modules on the agents, and load data in the actor"
         )
-    return code, digest
+    return code, hashlib.sha256(digest.encode() + cwd).hexdigest()[:32]
 
 
 def _is_importable(module: Any, archive: bytes) -> bool:

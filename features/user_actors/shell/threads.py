@@ -51,8 +51,8 @@ class ThreadPlatform:
     def is_own_thread(self) -> bool:
         return threading.get_ident() == self._thread
 
-    def has_printed(self) -> bool:
-        return False  # the output is the program's own
+    def read_output(self) -> tuple[bytes, bytes]:
+        return b"", b""  # the output is the program's own
 
     def describe(self, error: BaseException) -> str:
         """Return the traceback of an error, from the user's first frame on."""

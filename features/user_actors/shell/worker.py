@@ -22,7 +22,7 @@ from ....protocol.ids import Address
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routes import Routes
-from ...calls.shell.output import has_output, print_by_line
+from ...calls.shell.output import OutputTail, print_by_line
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, LaneAddress
 from ..worker import ActorExecutor, Worker
@@ -38,6 +38,8 @@ class Code(msgspec.Struct, frozen=True):
     """A zip file of the program's own modules; may be empty."""
     pickles: bytes
     """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
+    cwd: bytes = b""
+    """The working directory of the program."""
 
 
 def load(data: bytes, sandbox: Path) -> type[Actor]:
@@ -83,6 +85,8 @@ class WorkerPlatform(ThreadPlatform):
         routes = Routes(tuple(map(Address, masters)), word)
         self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log, routes)
         self._sandbox = Path.cwd()
+        self._output = OutputTail(self._sandbox)
+        self._cwd = b""
         self.send, self.hang_up, self.reply = self._links.send, self._links.hang_up, self._listener.reply
 
     @property
@@ -90,10 +94,18 @@ class WorkerPlatform(ThreadPlatform):
         return LaneAddress(self._listener.endpoint_at(self._executor.agent_host), self._listener.key, self._secret)
 
     def load(self, code: bytes) -> type[Actor]:
+        if (cwd := msgspec.msgpack.decode(code, type=Code).cwd) != self._cwd:
+            self._cwd = cwd
+            try:
+                os.chdir(os.fsdecode(cwd))
+            except OSError as error:
+                sys.stderr.write(
+                    f"actors on {self._executor.agent_host} run in a sandbox, not your directory: {error}\n"
+                )
         return load(code, self._sandbox)
 
-    def has_printed(self) -> bool:
-        return has_output(self._sandbox)
+    def read_output(self) -> tuple[bytes, bytes]:
+        return self._output.read()
 
     def close(self) -> None:
         super().close()

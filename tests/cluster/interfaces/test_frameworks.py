@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import os
 import re
 import signal
@@ -24,7 +23,6 @@ from mesos_actor.protocol.ids import AgentId, ExecutorId, FrameworkId
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo, Offer, Status
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
-from mesos_actor.runtime.logs import Log
 from mesos_actor.runtime.session import run
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 from tests.repetitions import thorough
@@ -365,29 +363,33 @@ def test_calls_run_although_the_script_ends_without_shutdown(unharmed: Cluster, 
 
 
 @pytest.mark.parametrize("lane", [True, False])
-def test_a_program_is_told_once_where_its_calls_have_printed(unharmed: Cluster, lane: bool) -> None:
-    told, name = io.StringIO(), f"prints-{lane}"
-    options: dict[str, Any] = {"key_dir": unharmed.key_dir, "log": Log(told, level="warning"), "lane": lane}
+@pytest.mark.parametrize("shown", [True, False])
+def test_calls_print_and_work_where_the_program_does(
+    unharmed: Cluster, capsys: pytest.CaptureFixture[str], lane: bool, shown: bool
+) -> None:
+    name = f"prints-{lane}-{shown}"
+    options: dict[str, Any] = {"key_dir": unharmed.key_dir, "show_output": shown, "lane": lane}
     with ClusterExecutor(masters=unharmed.masters, cpus=0.5, mem_mb=64, name=name, **options) as pool:
+        assert pool.submit(os.getcwd).result(LIMIT_S) == str(Path.cwd())
         for _ in range(3):
             pool.submit(print, "the answer").result(LIMIT_S)
 
-    assert told.getvalue().count(f"mesos-actor logs {name}") == 1
+    assert capsys.readouterr().out.count(") the answer\n") == 3 * shown
     assert "the answer" in unharmed.ok("logs", name)
 
 
-def test_a_program_is_told_once_where_its_actors_have_printed(unharmed: Cluster) -> None:
+def test_actors_print_and_work_where_the_program_does(unharmed: Cluster, capsys: pytest.CaptureFixture[str]) -> None:
     class Talker(Actor):
         def say(self, text):  # type: ignore[no-untyped-def]
-            print(text, end="\n" if text else "")
+            print(text)
+            return str(Path.cwd())
 
-    told = io.StringIO()
-    with ActorCluster(unharmed.masters, key_dir=unharmed.key_dir, log=Log(told, level="warning")) as actors:
+    with ActorCluster(unharmed.masters, key_dir=unharmed.key_dir) as actors:
         talker = actors.spawn(Talker)
-        talker.ask("say", "").result(LIMIT_S)
-        assert "printed" not in told.getvalue()
-        for _ in range(3):
-            talker.ask("say", "the answer").result(LIMIT_S)
+        for text in ("x" * 200_000, "the answer"):
+            assert talker.ask("say", text).result(LIMIT_S) == str(Path.cwd())
 
-    (task_id,) = re.findall(r"mesos-actor logs ([\w.-]+)", told.getvalue())
+    shown = capsys.readouterr().out
+    assert "bytes left out" in shown and len(shown) < 100_000
+    (task_id,) = re.findall(r"\((.+)\) the answer", shown)
     assert "the answer" in unharmed.ok("logs", task_id)

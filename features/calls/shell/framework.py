@@ -233,8 +233,10 @@ class CallableFramework(Framework):
             self.ticking = True
             self.set_timer(TICK, TICK_S)
         self.waits.set_waiting(bool(self.waiting) and not self.launched and not self.leases.live)
-        if self.closing and not (
-            self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.leases.busy()
+        if (
+            self.closing
+            and not (self.waiting or self.launched or self.lost_calls or self.reads.busy() or self.leases.busy())
+            and self.leases.release_all()
         ):
             self.links.close_all()
             self.stop()

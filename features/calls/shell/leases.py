@@ -99,6 +99,14 @@ class Leases:
         """Whether any lease has an unfinished call, or is lent."""
         return bool(self.ended or self.lent) or any(lease.window or lease.unanswered for lease in self.live.values())
 
+    def release_all(self) -> bool:
+        """Release the idle leases. Returns whether all have ended, which brings their last output, or are overdue."""
+        awaited = [lease for lease in self.live.values() if lease.status and lease.quiet_ticks < RELEASE_TICKS]
+        for lease in awaited:
+            if not lease.closed:
+                self.close(lease)
+        return not (awaited and self._framework.connected)
+
     def count(self) -> int:
         """Return the number of leases that count towards the limit on workers."""
         return len(self.live) - len(self._abandoned)

@@ -8,19 +8,22 @@ code when it is unpickled: use it only with a cluster whose agents you trust wit
 from __future__ import annotations
 
 import itertools
+import operator
 import sys
 import time
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from functools import partial
 from pathlib import Path
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar
 
+import cloudpickle
 import msgspec
 
+from ....actors.constraints import Constraint, parse_constraint
 from ....actors.framework_parts.absence import leaving_text
 from ....protocol import environment
 from ....protocol.durations import FAILOVER_TIMEOUT_S
@@ -78,6 +81,14 @@ class ClusterExecutor(Executor):
         *,
         cpus: float = 1.0,
         mem_mb: float = 256.0,
+        gpus: int = 0,
+        resources: Mapping[str, float] | None = None,
+        constraints: Sequence[str] = (),
+        env: Mapping[str, str] | None = None,
+        credential: bool = False,
+        initializer: Callable[..., object] | None = None,
+        initargs: Iterable[Any] = (),
+        max_tasks_per_child: int | None = None,
         slots: int = 1,
         retries: int = 0,
         role: str = "*",
@@ -98,7 +109,17 @@ class ClusterExecutor(Executor):
         bounds = (("slots", slots, 1), ("retries", retries, 0), ("max_pending", max_pending, 1))
         for field, value, least in (*bounds, ("max_workers", self._max_workers, 1)):
             if value < least:
-                raise InvalidInput(f"{field}: {value} is too small; give at least {least}")
+                raise _WrongValue(f"{field}: {value} is too small; give at least {least}")
+        if max_tasks_per_child is not None:
+            if operator.index(max_tasks_per_child) < 1:
+                raise _WrongValue("max_tasks_per_child must be >= 1")
+            lane = False  # a worker counts tasks, and a lease is one task with many calls
+        if gpus and slots > 1:
+            raise InvalidInput("slots: the calls of a worker would share its GPUs; leave it at 1")
+        others: dict[str, Any] = dict(resources or {})
+        if others.keys() & {"cpus", "mem", "gpus", "role"}:
+            raise InvalidInput("resources: give cpus=, mem_mb=, gpus= and role= as arguments of their own")
+        conditions, first_call = _parsed_constraints(constraints), _pickled_initializer(initializer, initargs)
         if problem := secrets_error(secrets):
             raise InvalidInput(f"secrets: {problem}")
         ports = _checked_ports(lane, lane_ports)
@@ -111,22 +132,27 @@ class ClusterExecutor(Executor):
             key_dir=str(keys.directory.absolute()) if keys and keys.directory else "",
             show_output=show_output,
             cwd=bytes(Path.cwd()),
+            initializer=first_call,
+            max_tasks_per_child=max_tasks_per_child,
             lane_key=dialer.key if dialer else "",
             lane_ports=(ports.start, ports.stop, ports.step),
         )
         worker = ExecutorInfo(
             ExecutorId("calls"),
-            Command(("/bin/sh", "-c", _worker_command()), secrets=tuple(secrets)),
-            Resources.of(mem=WORKER_MEM_MB),
+            Command(
+                ("/bin/sh", "-c", _worker_command()), env=dict(env or {}), credential=credential, secrets=tuple(secrets)
+            ),
+            Resources.of(mem=WORKER_MEM_MB, gpus=gpus),  # a container gets its devices only at its launch
             data=msgspec.msgpack.encode(settings),
         )
         self._functions = FunctionCache()
         log = log or Log(level="warning")
         self._calls = calls = Calls(max_pending, log)
-        share = Resources.of(cpus=cpus, mem=mem_mb)
+        share = Resources.of(cpus=cpus, mem=mem_mb, **others)
         framework = CallableFramework(
             worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
+        framework.constraints = framework.waits.constraints = conditions
         framework.roles, framework.failover_timeout_s = (role,), failover_timeout_s
         framework.name, framework.labels = name, {"mesos-actor/kind": "calls"}
         framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled
@@ -174,7 +200,7 @@ class ClusterExecutor(Executor):
         if chunksize == 1:
             return self._submit_ahead(fn, items, end_s, buffersize)
         chunks = ((chunk,) for chunk in iter(lambda: list(itertools.islice(items, chunksize)), []))
-        return itertools.chain.from_iterable(self._submit_ahead(partial(apply_to_chunk, fn), chunks, end_s, buffersize))
+        return _unchunked(self._submit_ahead(partial(apply_to_chunk, fn), chunks, end_s, buffersize))
 
     def _submit_ahead(
         self, fn: Callable[..., Any], items: Iterator[tuple[Any, ...]], end_s: float | None, buffersize: int | None
@@ -208,6 +234,30 @@ class ClusterExecutor(Executor):
         self.shutdown(wait=True)
 
 
+class _WrongValue(InvalidInput, ValueError):
+    """An argument for which the standard library's executors raise ValueError."""
+
+
+def _parsed_constraints(texts: Sequence[str]) -> list[Constraint]:
+    if isinstance(texts, str):
+        raise InvalidInput(f"constraints: give a list, such as [{texts!r}]")
+    parsed = [parse_constraint(text) for text in texts]
+    if relation := next((one for one in parsed if one.is_relation), None):
+        raise InvalidInput(f"constraints: {relation} is a relation, which calls do not have; remove it")
+    return parsed
+
+
+def _pickled_initializer(initializer: Callable[..., object] | None, args: Iterable[Any]) -> bytes:
+    if initializer is None:
+        return b""
+    if not callable(initializer):
+        raise TypeError("initializer must be a callable")
+    pickled: bytes = cloudpickle.dumps(partial(initializer, *args))
+    if len(pickled) > 32 << 10:  # it is part of every task
+        raise InvalidInput("initializer: with initargs it has more than 32 KiB; let it load its data from a file")
+    return pickled
+
+
 def _checked_ports(lane: bool, ports: range | None) -> range:
     if ports is None:
         return range(1)
@@ -237,6 +287,14 @@ def _worker_command() -> str:
     return f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.call_worker'
 
 
+def _unchunked(chunks: Iterator[list[R]]) -> Iterator[R]:
+    """Yield the results of all chunks, and keep none that was yielded."""
+    for chunk in chunks:
+        chunk.reverse()
+        while chunk:
+            yield chunk.pop()
+
+
 def _results(
     executor: weakref.ref[ClusterExecutor],
     function: _Pickle,
@@ -253,12 +311,11 @@ def _results(
             del submitter
             future = futures.popleft()
             try:
-                result = future.result(None if end_s is None else end_s - time.monotonic())
+                result = [future.result(None if end_s is None else end_s - time.monotonic())]
             finally:
                 future.cancel()
                 del future
-            yield result
-            del result
+            yield result.pop()  # a variable would keep it alive
     finally:
         for future in futures:
             future.cancel()

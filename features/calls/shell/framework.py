@@ -15,6 +15,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from ....actors.constraints import Constraint, first_unmet
 from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.ids import AgentId, ExecutorId, FrameworkId
@@ -50,6 +51,7 @@ class CallWaits:
     def __init__(self, framework: Framework, wanted: Resources, masters: str, tell: Callable[[str], None]) -> None:
         self._framework = framework
         self._wanted = wanted
+        self.constraints: Sequence[Constraint] = ()
         self._masters = masters
         self._tell = tell
         self._waiting = False
@@ -81,6 +83,8 @@ class CallWaits:
             self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
         elif not result.next and (error := size_error("a call with its worker", self._wanted, host_sizes(result))):
             self._report(f"{error}; give the executor smaller `cpus` or `mem_mb`")
+        elif self.constraints:
+            self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor agents")
         else:
             self._report(f"all hosts are in use; see: mesos-actor why {self._framework.framework_id}")
 
@@ -158,6 +162,7 @@ class CallableFramework(Framework):
         borrower: Borrower | None = None,
     ) -> None:
         self.share = share
+        self.constraints: Sequence[Constraint] = ()
         self.submitter = submitter
         self.retries = retries
         self.claim = submitter.claim
@@ -268,7 +273,7 @@ class CallableFramework(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         for offer in offers:
-            if offer.agent_id in self.refused:
+            if offer.agent_id in self.refused or first_unmet(self.constraints, offer):
                 self.decline(offer, BAD_AGENT_REFUSE_S)
             else:
                 tasks = self._fill(offer)

@@ -16,6 +16,8 @@ import socket
 import sys
 import time
 from collections.abc import Iterator
+from concurrent.futures import BrokenExecutor
+from functools import cache
 from multiprocessing.connection import Connection
 from pathlib import Path
 from types import FunctionType
@@ -53,6 +55,8 @@ def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) 
 
 def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
     try:
+        if settings.initializer and (failure := _initialize(settings.initializer)) is not None:
+            raise BrokenExecutor(f"the initializer failed: {failure!r}") from failure
         # Unpickled for every call, so that no call sees the changes of another in the function's state.
         function, args, kwargs = _opened(source)
         if arguments:
@@ -61,6 +65,16 @@ def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: Worker
         return short_result(value, settings) or returned(value, Path(path), settings), ""
     except BaseException as error:  # noqa: BLE001 - also SystemExit: the call's end is not the process's
         return raised(error, Path(path), settings)
+
+
+@cache
+def _initialize(initializer: bytes) -> BaseException | None:
+    """Run the initializer, once in this process. Returns its exception."""
+    try:
+        _opened(initializer)()
+    except BaseException as error:  # noqa: BLE001 - every call of this process reports it
+        return error
+    return None
 
 
 def _opened(source: bytes | Path) -> Any:

@@ -79,6 +79,9 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """The submitter's key directory. Agent hosts that provide a key use the same path."""
     inline_result_bytes: int = INLINE_RESULT_BYTES
     max_result_bytes: int = MAX_RESULT_BYTES
+    initializer: bytes = b""
+    """A pickled function that each process calls before its first call."""
+    max_tasks_per_child: int | None = None
     lane_key: str = ""
     """The submitter's public key for the lane (Z85). If empty, the worker does not listen."""
     lane_ports: tuple[int, int, int] = (0, 1, 1)

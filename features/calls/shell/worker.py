@@ -595,8 +595,14 @@ class CallableExecutor(Executor):
 
     def _work(self, slot: int) -> None:
         process: CallProcess | None = None
+        tasks = 0
         while True:
+            previous = process
             process, outcome = self._run(slot, process, *self.calls.get())
+            tasks = tasks + 1 if process is previous else 1
+            if process is not None and tasks == self.settings.max_tasks_per_child:
+                process.close()
+                process = None
             try:
                 self.post(outcome)
             except LocalError:

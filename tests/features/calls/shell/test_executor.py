@@ -162,9 +162,16 @@ def test_a_function_and_its_arguments_keep_their_shared_objects(served: Served) 
         assert pool.submit(lambda given: given is items, items).result(30)
 
 
+@pytest.mark.zmq
+def test_a_failed_initializer_fails_the_calls(served: Served) -> None:
+    with executor(served, initializer=fails, initargs=["gone"]) as pool, pytest.raises(BrokenExecutor, match="gone"):
+        pool.submit(abs, 1).result(30)
+
+
 def test_wrong_options_are_named() -> None:
     wrong: list[dict[str, Any]] = [{"slots": 0}, {"retries": -1}, {"max_pending": 0}, {"max_workers": 0}]
     wrong += [{"lane_ports": range(0)}, {"lane_ports": range(1, 70_000)}, {"lane_ports": range(1, 2), "lane": False}]
+    wrong += [{"max_tasks_per_child": 0}, {"constraints": "a==b"}, {"resources": {"gpus": 1}}, {"slots": 2, "gpus": 1}]
     for options in wrong:
         with pytest.raises(InvalidInput, match=next(iter(options))):
             ClusterExecutor(insecure=True, **options)

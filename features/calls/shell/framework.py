@@ -40,7 +40,7 @@ from .workers import TICK_S, Dialer, Links, Received, Workers
 
 WAITS = "waits"
 """Name of the timer and of the query to the master."""
-FIRST_LOOK_S = 5.0
+FIRST_LOOK_S = 4.0
 NEXT_LOOK_S = 30.0
 """Interval between checks after the first. The reason is reported again only if it changes."""
 

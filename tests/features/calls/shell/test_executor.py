@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import operator
 import os
+import pickle
 import sys
+import weakref
 from collections.abc import Iterator
 from concurrent.futures import BrokenExecutor, wait
+from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.actors import callbacks
 from mesos_actor.features.calls.shell import pickling
@@ -163,9 +168,20 @@ def test_a_function_and_its_arguments_keep_their_shared_objects(served: Served) 
 
 
 @pytest.mark.zmq
-def test_a_failed_initializer_fails_the_calls(served: Served) -> None:
-    with executor(served, initializer=fails, initargs=["gone"]) as pool, pytest.raises(BrokenExecutor, match="gone"):
+def test_a_failed_initializer_fails_the_calls(tmp_path: Path) -> None:
+    cluster = InstantCluster(tmp_path)
+    cluster.settings = replace(cluster.settings, initializer=pickle.dumps(partial(fails, "gone")))
+    with closing(Served(cluster)) as served, executor(served) as pool, pytest.raises(BrokenExecutor, match="gone"):
         pool.submit(abs, 1).result(30)
+
+
+@pytest.mark.zmq
+@pytest.mark.parametrize("chunksize", [1, 2])
+def test_map_keeps_no_result_that_it_has_given(served: Served, chunksize: int) -> None:
+    with executor(served) as pool:
+        results = pool.map(lambda item: {item}, range(3), chunksize=chunksize)
+    given = weakref.ref(next(results))
+    assert given() is None
 
 
 def test_wrong_options_are_named() -> None:

@@ -596,11 +596,11 @@ def test_a_master_that_does_not_answer_is_named() -> None:
 
 def test_nothing_is_said_while_calls_run() -> None:
     bench = Bench()
-    assert SetTimer("user/waits", 5_000_000) in bench.submit(1, 2)
+    assert SetTimer("user/waits", 4_000_000) in bench.submit(1, 2)
     (task,) = bench.offer(cpus=1.1)
     assert CancelTimer("user/waits") in bench.ctx.effects
 
-    assert SetTimer("user/waits", 5_000_000) in bench.update(task, TaskState.FINISHED, b"V")
+    assert SetTimer("user/waits", 4_000_000) in bench.update(task, TaskState.FINISHED, b"V")
 
 
 def test_after_its_failover_timeout_started_calls_are_lost_and_the_others_run_in_a_new_framework() -> None:

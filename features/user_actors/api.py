@@ -3,14 +3,27 @@
 from __future__ import annotations
 
 import hashlib
+import inspect
 import random
-from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, NoReturn, ParamSpec, Protocol, Self, TypeVar, overload
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Iterator, Mapping, Sequence
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    ParamSpec,
+    Protocol,
+    Self,
+    TypedDict,
+    TypeVar,
+    Unpack,
+    overload,
+)
 
 import msgspec
 
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError
-from .frames import MAX_NAME_CHARS, Name, Outcome
+from .frames import MAX_NAME_CHARS, Name, Outcome, RestartType, Strategy
 
 
 class ActorError(MesosActorError):
@@ -20,7 +33,8 @@ class ActorError(MesosActorError):
 class Rejected(ActorError):
     """The actor refused the call, and keeps running. Raise it in a handler for an expected error.
 
-    Also raised for an unknown handler, and for arguments that do not match the handler's annotations.
+    Also raised for an unknown handler, and for arguments that do not match the handler's annotations, and
+    for a result that cannot be sent.
     """
 
 
@@ -128,8 +142,10 @@ class Ref(Generic[A]):
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Ref) and other.name == self.name
 
-    def __reduce__(self) -> NoReturn:
-        raise TypeError(f"{self!r} cannot be pickled")
+    def __reduce__(self) -> tuple[Any, ...]:
+        if (sender := getattr(self._sender, "_portable", None)) is None:
+            raise TypeError(f"{self!r} cannot be pickled")
+        return Ref, (self.name, sender)
 
     def __copy__(self) -> Self:
         return self
@@ -204,6 +220,35 @@ def _no_attribute(kind: str, name: str, call: str) -> AttributeError:
     return AttributeError(f"{kind} has no attribute {name!r}; to call an actor's method, write {call}")
 
 
+class SpawnOptions(TypedDict, total=False):
+    """The options of `spawn` and `spawn_group`; see docs/python/actors.md."""
+
+    kwargs: Mapping[str, Any]
+    """Keyword arguments for the constructor."""
+    cpus: float
+    """By default 0.1."""
+    mem_mb: float
+    """By default 128. A worker process takes 48 more."""
+    resources: Mapping[str, float]
+    """Further scalar resources, such as `{"gpus": 1}`."""
+    constraints: Sequence[str]
+    """Conditions on the agent, such as `"rack==r1"` (docs/work/placement.md), without relations."""
+    detached: bool
+    """True: the actor outlives this program. It needs a name."""
+    restart: RestartType
+    """`permanent`: always restarted. `transient`, the default: not after its own `stop`. `temporary`: never."""
+    max_restarts: int
+    """After more failures within `period_s` (by default 5 in 60 s), the actor and its group fail for good."""
+    period_s: float
+    strategy: Strategy
+    """Who restarts with a failed member of a group: nobody (`one_for_one`, the default), all (`one_for_all`), or those
+    spawned later (`rest_for_one`)."""
+    shared: bool
+    """True: share one process with the namespace's other such actors on the agent."""
+    lane_ports: range
+    """The ports on which the worker may listen; by default any."""
+
+
 class DeadLetter(msgspec.Struct, frozen=True):
     """A `tell` that has failed. The class of `error` says whether its handler has run."""
 
@@ -229,6 +274,10 @@ class ActorServices(Sender, Protocol):
     def sleep(self, delay_s: float) -> Awaitable[None]: ...
     def run_blocking(self, call: Callable[[], Any]) -> Awaitable[Any]: ...
     def stop(self) -> None: ...
+    def spawn(
+        self, kind: type[Actor], args: tuple[Any, ...], name: str | None, group: str | None, options: SpawnOptions
+    ) -> Awaitable[Any]: ...
+    def stop_actor(self, name: str) -> Awaitable[None]: ...
     def log(self, text: str) -> None: ...
 
 
@@ -246,6 +295,11 @@ class Actor:
         super().__init_subclass__(**kwargs)
         if taken := sorted(name for name in vars(cls) if name in vars(Actor) and not name.startswith(("_", "on_"))):
             raise LocalError(f"{cls.__name__}.{taken[0]}: mesos_actor.Actor has this name already; choose another")
+        if inspect.iscoroutinefunction(cls.on_stop):
+            raise LocalError(f"{cls.__name__}.on_stop: is the actor's last turn, so it cannot await; remove `async`")
+
+    def on_stop(self) -> None:
+        """Called as the last turn at an orderly end, but not after a crash. It has about 2 s to persist and tell."""
 
     # -- callbacks; each may be `async def` ---------------------------------------------------------------------------
 
@@ -282,6 +336,23 @@ class Actor:
     def ref_to(self, name: str) -> Ref[Any]:
         """Return the address of the actor `name`. Calls to it fail with NotDelivered while there is no such actor."""
         return Ref(checked_name("name", name), self._services)
+
+    def spawn(
+        self,
+        kind: type[A],
+        /,
+        *args: Any,
+        name: str | None = None,
+        group: str | None = None,
+        **options: Unpack[SpawnOptions],
+    ) -> Awaitable[Ref[A]]:
+        """Like `Cluster.spawn`, after this turn's commit. Unless `detached`, the child ends with this incarnation,
+        and this incarnation fails if the child exceeds its `max_restarts`. Raises InvalidInput."""
+        return self._services.spawn(kind, args, name, group, options)
+
+    def stop_actor(self, actor: Ref[Any]) -> Awaitable[None]:
+        """End another actor and delete its state. The awaitable completes when the supervisor has recorded that."""
+        return self._services.stop_actor(actor.name)
 
     def persist(self, key: str, value: Any) -> None:
         """Store a copy of `value` under `key` for all later incarnations, on any host. None deletes the key.

@@ -6,9 +6,9 @@ import abc
 import difflib
 import inspect
 import random
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable
 from functools import partial
-from typing import Any, NoReturn, Protocol, Self, TypedDict, TypeVar, Unpack
+from typing import Any, NoReturn, Protocol, Self, TypeVar, Unpack
 
 import msgspec
 
@@ -19,11 +19,12 @@ from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFou
 from ...protocol.resources.bundle import Resources
 from . import frames
 from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
+from .api import SpawnOptions as SpawnOptions
 from .caller import Call
 from .client import Client
 from .codec import Codec, MakeArray, encoded, name_of
 from .directory import HEARTBEAT_S
-from .frames import MAX_NAMES, MAX_RECORD_BYTES, PROGRAM, ActorInfo, Location, Outcome, RestartType, Spec, Strategy
+from .frames import MAX_NAMES, MAX_RECORD_BYTES, PROGRAM, ActorInfo, Location, Outcome, Spec
 
 A = TypeVar("A", bound=Actor)
 
@@ -32,35 +33,6 @@ CLOSE_S = 10.0
 """How long `close` waits for unfinished calls, and then for the supervisor."""
 LEAVE_S = 2.0
 """How long it waits for the supervisor after Ctrl-C."""
-
-
-class SpawnOptions(TypedDict, total=False):
-    """The options of `spawn` and `spawn_group`; see docs/python/actors.md."""
-
-    kwargs: Mapping[str, Any]
-    """Keyword arguments for the constructor."""
-    cpus: float
-    """By default 0.1."""
-    mem_mb: float
-    """By default 128. A worker process takes 48 more."""
-    resources: Mapping[str, float]
-    """Further scalar resources, such as `{"gpus": 1}`."""
-    constraints: Sequence[str]
-    """Conditions on the agent, such as `"rack==r1"` (docs/work/placement.md), without relations."""
-    detached: bool
-    """True: the actor outlives this program. It needs a name."""
-    restart: RestartType
-    """`permanent`: always restarted. `transient`, the default: not after its own `stop`. `temporary`: never."""
-    max_restarts: int
-    """After more failures within `period_s` (by default 5 in 60 s), the actor and its group fail for good."""
-    period_s: float
-    strategy: Strategy
-    """Who restarts with a failed member of a group: nobody (`one_for_one`, the default), all (`one_for_all`), or those
-    spawned later (`rest_for_one`)."""
-    shared: bool
-    """True: share one process with the namespace's other such actors on the agent."""
-    lane_ports: range
-    """The ports on which the worker may listen; by default any."""
 
 
 class Settleable(Answer[Any], Protocol):
@@ -121,7 +93,7 @@ class BaseCluster(abc.ABC):
         """
         if name is None and options.get("detached"):
             raise InvalidInput("detached: no other program could find this actor; give it a name")
-        name = self._new_name(kind) if name is None else name
+        name = new_name(kind, self._token()) if name is None else name
         return self._spawn(kind, args, [checked_name("name", name)], group, options)[0]
 
     def spawn_group(
@@ -133,7 +105,7 @@ class BaseCluster(abc.ABC):
             raise InvalidInput("detached: no other program could find this group; give it a name")
         if not 1 <= size <= MAX_NAMES:
             raise InvalidInput(f"size: {size} is not the size of a group; give 1 to {MAX_NAMES}")
-        name = self._new_name(kind) if name is None else name
+        name = new_name(kind, self._token()) if name is None else name
         return Group(self._spawn(kind, args, [checked_name("name", f"{name}-{n}") for n in range(size)], name, options))
 
     def lookup(self, name: str) -> Ref[Any]:
@@ -225,20 +197,9 @@ class BaseCluster(abc.ABC):
     def _spawn(
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
-        if not (isinstance(kind, type) and issubclass(kind, Actor)):  # pyright: ignore[reportUnnecessaryIsInstance]
-            raise InvalidInput(f"spawn: {kind!r} is not a subclass of mesos_actor.Actor; give the class itself")
-        check_callbacks(kind, Actor, may_be_async=True)
-        if unknown := sorted(set(options) - set(SpawnOptions.__annotations__)):
-            raise InvalidInput(f"{unknown[0]}: is no option of spawn; {_instead_of(unknown[0], kind)}")
-        arguments = encoded("arguments", (args, dict(options.get("kwargs", {}))), MAX_ARGUMENTS_BYTES)
-        self._codec.check(kind, arguments)
-        spec = _spec(kind, arguments, group, "" if options.get("detached") else self.identity, options)
+        spec = checked_spec(kind, args, group, self.identity, options, self._codec)
         spec = msgspec.structs.replace(spec, failover_timeout_s=self._failover_timeout_s)
         order = frames.Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role)
-        try:
-            msgspec.json.decode(msgspec.json.encode(order), type=frames.Spawn)
-        except msgspec.ValidationError as error:
-            raise InvalidInput(f"spawn: {error}".replace("$.spec.", "")) from None
         is_refused = False
         try:
             self._order(order)
@@ -265,10 +226,6 @@ class BaseCluster(abc.ABC):
 
     def _wait(self, answer: Settleable) -> Any:
         return answer.result()
-
-    def _new_name(self, kind: type[Actor]) -> str:
-        plain = "".join(one for one in getattr(kind, "__name__", "") if one.isascii() and one.isalnum())[:60]
-        return f"{plain or 'actor'}-{self._token()[:12]}"
 
     def _token(self) -> str:
         return f"{self._rng.getrandbits(64):016x}"
@@ -303,6 +260,31 @@ class BaseCluster(abc.ABC):
     @abc.abstractmethod
     def _disconnect(self) -> None:
         """End the unfinished calls, and the client."""
+
+
+def new_name(kind: type[Actor], token: str) -> str:
+    """Return a name for an actor that was given none."""
+    plain = "".join(one for one in getattr(kind, "__name__", "") if one.isascii() and one.isalnum())[:60]
+    return f"{plain or 'actor'}-{token[:12]}"
+
+
+def checked_spec(
+    kind: type[Actor], args: tuple[Any, ...], group: str | None, owner: str, options: SpawnOptions, codec: Codec
+) -> Spec:
+    """Return the spec for the arguments of a `spawn`. Raises InvalidInput."""
+    if not (isinstance(kind, type) and issubclass(kind, Actor)):  # pyright: ignore[reportUnnecessaryIsInstance]
+        raise InvalidInput(f"spawn: {kind!r} is not a subclass of mesos_actor.Actor; give the class itself")
+    check_callbacks(kind, Actor, may_be_async=True)
+    if unknown := sorted(set(options) - set(SpawnOptions.__annotations__)):
+        raise InvalidInput(f"{unknown[0]}: is no option of spawn; {_instead_of(unknown[0], kind)}")
+    arguments = encoded("arguments", (args, dict(options.get("kwargs", {}))), MAX_ARGUMENTS_BYTES)
+    codec.check(kind, arguments)
+    spec = _spec(kind, arguments, group, "" if options.get("detached") else owner, options)
+    try:
+        msgspec.json.decode(msgspec.json.encode(spec), type=Spec)
+    except msgspec.ValidationError as error:
+        raise InvalidInput(f"spawn: {error}".replace("$.", "")) from None
+    return spec
 
 
 def _instead_of(option: str, kind: type[Actor]) -> str:

@@ -61,6 +61,8 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     is_unconfirmed: bool = False
     failures_s: list[float] = []
     reason: str = ""
+    #: Why the current incarnation must fail: one of its children has exceeded its restarts.
+    escalation: str = ""
 
     @property
     def task_id(self) -> str:
@@ -130,7 +132,10 @@ class Directory:
         """Stop the actors of programs that have been silent for their failover timeout."""
         timeouts_s = {one.spec.owner: one.spec.failover_timeout_s for one in self.entries.values()}
         for owner, seen_s in list(self._owners_s.items()):
-            if now_s - seen_s > (timeout_s := timeouts_s.get(owner, 0)) + 2 * HEARTBEAT_S:
+            if (
+                owner not in self.launched
+                and now_s - seen_s > (timeout_s := timeouts_s.get(owner, 0)) + 2 * HEARTBEAT_S
+            ):
                 why = f"its program had no contact with the cluster for more than {rounded_up(timeout_s)}"
                 self._stop(frames.Stop("", owner=owner), f"{why} (failover_timeout_s)")
 
@@ -216,6 +221,10 @@ class Directory:
         entry = self.launched.get(message.task_id)
         if entry is None or entry.executor_id != executor_id:
             return frames.Fence(message.task_id, "it was replaced by another incarnation")
+        if entry.escalation:
+            return frames.Fence(message.task_id, entry.escalation)
+        if isinstance(message, frames.Delegate):
+            return self._execute_for(entry, message.order, now_s)
         if isinstance(message, frames.Lookup):
             return frames.Found(message.task_id, message.number, self.locate(message.names))
         commit = int(self._records.get(_COMMIT + entry.name, b"0"))
@@ -230,6 +239,16 @@ class Directory:
         records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
         start = frames.Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
         return frames.Grant(message.task_id, message.sent_s, commit, start)
+
+    def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
+        if isinstance(order, frames.Spawn):
+            spec = msgspec.structs.replace(order.spec, owner=order.spec.owner and parent.task_id)
+            order = msgspec.structs.replace(order, spec=spec, modules=parent.modules)
+        try:
+            self.execute(order, now_s)
+        except (InvalidInput, Unavailable) as error:
+            return frames.Done(parent.task_id, order.token, str(error), isinstance(error, Unavailable))
+        return frames.Done(parent.task_id, order.token)
 
     def _commit(self, entry: Entry, report: frames.Report) -> str:
         """Store a commit, or return why there is no room for it."""
@@ -249,7 +268,7 @@ class Directory:
         """Apply the actor's supervision to the end of its incarnation. `is_confirmed`: its agent has seen the end."""
         entry = self.launched.pop(task_id)
         entry.epoch, entry.is_unconfirmed = entry.epoch + 1, not is_confirmed
-        entry.agent_id = entry.hostname = entry.executor_id = ""
+        entry.agent_id = entry.hostname = entry.executor_id = entry.escalation = ""
         self._addresses.pop(entry.name, None)
         self._put(_COMMIT + entry.name, None)
         if is_confirmed:
@@ -260,7 +279,7 @@ class Directory:
             entry.reason = reason[-MAX_REASON_CHARS:]
             self._supervise(entry, state, now_s)
         self._settle(entry)
-        self._forget_ended()
+        self._stop(frames.Stop("", owner=task_id), f"its parent {entry.name} has ended")
 
     def _supervise(self, entry: Entry, state: TaskState, now_s: float) -> None:
         spec, members = entry.spec, self._members(entry.spec.group) or [entry]
@@ -277,6 +296,9 @@ class Directory:
             if count > spec.max_restarts:
                 text = f"{entry.name} ended {count} times in {spec.period_s:g} s (max_restarts={spec.max_restarts})"
                 reason = f"{text}; the last time: {entry.reason}"
+                if parent := self.launched.get(spec.owner):
+                    parent.escalation = f"its child {reason}"
+                    self._save(parent)
                 for member in members:
                     member.fate, member.reason = "failed", reason if member is entry else text
                     self._settle(member)

@@ -133,7 +133,7 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     shared: bool = False
     lane_ports: tuple[Port, Port] | None = None
     owner: Token = ""
-    """The program with which the actor ends; empty for a detached actor."""
+    """The program or incarnation with which the actor ends; empty for a detached actor."""
     failover_timeout_s: Annotated[float, Meta(ge=0, le=1e9)] = FAILOVER_TIMEOUT_S
     """How long its program may be out of contact."""
 
@@ -232,6 +232,22 @@ class Lookup(Struct, frozen=True, tag=True):
     names: Names
 
 
+class Delegate(Struct, frozen=True, tag=True):
+    """An incarnation's order, which it repeats until it is `Done`."""
+
+    task_id: Token
+    order: Spawn | Stop
+
+
+class Done(Struct, frozen=True, tag=True):
+    """The answer to the order with this `token`."""
+
+    task_id: str
+    token: str
+    refusal: str = ""
+    is_busy: bool = False
+
+
 class Start(Struct, frozen=True):
     """All that an incarnation starts from."""
 
@@ -271,8 +287,8 @@ class Remind(Struct, frozen=True, tag=True):
 
 
 Order = Spawn | Stop | Locate
-FromWorker = Report | Lookup
-ToWorker = Grant | Fence | Found | Remind
+FromWorker = Report | Lookup | Delegate
+ToWorker = Grant | Fence | Found | Remind | Done
 encode = msgspec.msgpack.Encoder().encode
 REQUESTS = msgspec.msgpack.Decoder(Request)
 REPLIES = msgspec.msgpack.Decoder(Reply)

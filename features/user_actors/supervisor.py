@@ -112,6 +112,8 @@ class ActorSupervisor(Framework):
         else:
             self._unheard.pop(message.task_id, None)
             self.message(agent_id, executor_id, encode(self.directory.on_worker(executor_id, message, self.now_s)))
+            if isinstance(message, frames.Delegate):
+                self.set_timer("act", 0)
 
     def on_update(self, status: Status) -> None:
         self._unheard.pop(status.task_id, None)

@@ -16,8 +16,9 @@ import msgspec
 
 from ...actors.callbacks import MAX_DELAY_S
 from ...protocol.errors import InvalidInput, LocalError
-from .api import Actor, DeadLetter, Handler, Ref, Rejected, error_of
+from .api import Actor, DeadLetter, Handler, Ref, Rejected, SpawnOptions, checked_name, error_of
 from .caller import Call
+from .cluster import checked_spec, new_name
 from .codec import Codec, constructor_of, encoded, handlers_of, name_of
 from .frames import (
     BATCH_BYTES,
@@ -29,6 +30,8 @@ from .frames import (
     Outcome,
     Reply,
     Request,
+    Spawn,
+    Stop,
     WireCall,
     WireResult,
     encode,
@@ -181,6 +184,8 @@ class TurnsHost(Protocol):
     """What turns need from their incarnation."""
 
     def submit(self, call: Call) -> None: ...
+    def pack(self, kind: type[Actor]) -> bytes: ...
+    def order(self, order: Spawn | Stop, done: Callable[[str], None]) -> None: ...
     def run_blocking(self, call: Callable[[], Any], done: Callable[[Any, BaseException | None], None]) -> None: ...
     def describe(self, error: BaseException) -> str: ...
     def log(self, text: str) -> None: ...
@@ -322,6 +327,14 @@ class Turns:
         """Whether a coroutine or callback waits for its turn."""
         return bool(self._runnable) and self.ending is None
 
+    def run_last(self, now_s: float) -> None:
+        """Run `on_stop`, if the actor has started. No turn follows."""
+        self.now_s, self.ending = now_s, (True, "")
+        if self._starting is None:
+            self._turn(_Job(), self._actor.on_stop)
+        if not self.ending[0]:
+            self.log(f"on_stop of {self.name} has raised:\n{self.ending[1]}")
+
     def close(self) -> None:
         """Abandon the suspended coroutines. Their `finally` blocks run, without the services of an actor."""
         self.ending = self.ending or (True, "")
@@ -331,6 +344,7 @@ class Turns:
                 coroutine.close()
             except Exception as error:  # noqa: BLE001 - the user's code
                 self.log(f"while {self.name} ended: {self._host.describe(error)}")
+        vars(self).pop("_actor", None)  # breaks a cycle, so that the files in its attributes are closed now
 
     # -- one turn -----------------------------------------------------------------------------------------------------
 
@@ -341,17 +355,17 @@ class Turns:
             value = self._suspended.pop(job) if begin is None else begin()
             if isinstance(value, CoroutineType):
                 value = self._advance(job, value)
-            data = None if job in self._suspended else encoded("the result", value if job.session else None)
+            result = None if job in self._suspended else _result(value if job.session else None)
         except BaseException as error:  # noqa: BLE001 - the user's code, including `sys.exit`; its supervisor decides
             self._fail(job, error)
         else:
             self._in_turn = False
             job.has_receipt |= self._state.keep_turn() and job.number > 0
-            if data is None:
+            if result is None:
                 self._note_receipt(job, Outcome.UNKNOWN, _INTERRUPTED)
             self._apply_effects()
-            if data is not None:
-                self._answer(job, Outcome.OK, data)
+            if result is not None:
+                self._answer(job, *result)
 
     def _advance(self, job: _Job, coroutine: Coroutine[Any, Any, Any]) -> Any:
         try:
@@ -441,6 +455,33 @@ class Turns:
         self._output(partial(self._host.run_blocking, call, done))
         return promise
 
+    def spawn(
+        self, kind: type[Actor], args: tuple[Any, ...], name: str | None, group: str | None, options: SpawnOptions
+    ) -> Promise:
+        if name is None and options.get("detached"):
+            raise InvalidInput("detached: nobody else could find this actor; give it a name")
+        spec, token = checked_spec(kind, args, group, self.name, options, self._codec), self._token()
+        name = new_name(kind, token) if name is None else checked_name("name", name)
+        return self._order(Spawn(token, (name,), spec, self._host.pack(kind)), Ref(name, self))
+
+    def stop_actor(self, name: str) -> Promise:
+        return self._order(Stop(self._token(), (name,)), None)
+
+    def _token(self) -> str:
+        return f"{self.rng.getrandbits(64):016x}"
+
+    def _order(self, order: Spawn | Stop, value: Ref[Any] | None) -> Promise:
+        promise = Promise()
+
+        def done(refusal: str) -> None:
+            self._unfinished -= 1
+            if refusal and not promise.waiters:
+                self.log(f"an order of {self.name} was refused: {refusal}")
+            promise.settle(value, InvalidInput(refusal) if refusal else None)
+
+        self._output(partial(self._host.order, order, done))
+        return promise
+
     def _output(self, output: Callable[[], None]) -> None:
         self._check_turn()
         if self._unfinished + len(self._outputs) >= MAX_PENDING:
@@ -498,6 +539,13 @@ class Turns:
     def _check_turn(self) -> None:
         if not self._in_turn or not self._host.is_own_thread():
             raise LocalError(f"the actor {self.name} and its references may be used only in its handlers and callbacks")
+
+
+def _result(value: Any) -> tuple[Outcome, bytes]:
+    try:
+        return Outcome.OK, encoded("the handler has run, but its result cannot be sent", value)
+    except InvalidInput as error:
+        return Outcome.REJECTED, _text(str(error))
 
 
 def _sleeps(timer: tuple[float, int, str | Promise]) -> bool:

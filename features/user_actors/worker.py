@@ -10,6 +10,7 @@ an incarnation runs turns only under a lease, whose end the supervisor awaits be
 from __future__ import annotations
 
 import random
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol
@@ -50,6 +51,7 @@ class Platform(Protocol):
     def hang_up(self, address: LaneAddress) -> None: ...
     def reply(self, peer: bytes, frame: bytes) -> None: ...
     def load(self, code: bytes) -> type[Actor]: ...
+    def pack(self, kind: type[Actor]) -> bytes: ...
     def describe(self, error: BaseException) -> str: ...
     def log(self, text: str) -> None: ...
     def is_own_thread(self) -> bool: ...
@@ -94,7 +96,7 @@ class Incarnation:
         self.state = DurableState({}, assignment.epoch)
         self.send, self.hang_up, self.log = platform.send, platform.hang_up, platform.log
         self.describe, self.is_own_thread = platform.describe, platform.is_own_thread
-        self.make_array = platform.make_array
+        self.make_array, self.pack = platform.make_array, platform.pack
         self._rng = rng
         self._platform = platform
         self._to_supervisor = to_supervisor
@@ -108,7 +110,10 @@ class Incarnation:
         #: Why the incarnation ends, and until when it may finish its work or take leave of its callers.
         self._ending: tuple[TaskState, str] | None = None
         self._deadline_s = 0.0
-        self._is_closed = self._has_backlog = False
+        self._is_closed = self._has_backlog = self._has_stopped = False
+        #: Only the first order is in flight, which keeps their sequence. It is sent again at `_order_s`.
+        self._orders: deque[tuple[frames.Spawn | frames.Stop, Callable[[str], None]]] = deque()
+        self._order_s = 0.0
 
     # -- events -------------------------------------------------------------------------------------------------------
 
@@ -126,6 +131,10 @@ class Incarnation:
             self._on_grant(message)
         elif isinstance(message, frames.Found):
             self._caller.on_found(message.number, message.locations, now_s)
+        elif isinstance(message, frames.Done):
+            if self._orders and self._orders[0][0].token == message.token and not message.is_busy:
+                self._order_s = now_s
+                self._orders.popleft()[1](message.refusal)
         elif isinstance(message, frames.Fence):
             self._ending = (TaskState.FAILED, message.reason)
             self._close(message.reason)
@@ -148,6 +157,9 @@ class Incarnation:
             self._advance_shutdown(self._ending)
         if not self._is_closed and (self.state.begin_commit() or now_s >= self._report_s):
             self._report()
+        if self._orders and not self._is_closed and now_s >= self._order_s:
+            self._order_s = now_s + MAX_REPEAT_S
+            self._to_supervisor(frames.Delegate(self.task_id, self._orders[0][0]))
         if now_s >= self._tick_s:
             self._tick_s = now_s + TICK_S
             self._caller.on_tick(now_s)
@@ -159,7 +171,7 @@ class Incarnation:
 
     def _next_due_s(self) -> float:
         due_s = self._deadline_s if self._is_closed else self._report_s
-        if self._caller.is_busy or self._ending is not None:
+        if self._caller.is_busy or self._orders or self._ending is not None:
             due_s = min(due_s, self._tick_s)
         if self._turns is not None and self._may_run() and (timer_s := self._turns.next_timer_s) is not None:
             due_s = min(due_s, timer_s)
@@ -203,10 +215,25 @@ class Incarnation:
         turns = self._turns
         if not self._is_closed:
             awaits = turns is not None and turns.ending is None and turns.awaits
-            if self._now_s >= self._deadline_s or (self.state.is_clean and not awaits and not self._caller.pending):
+            if (
+                turns is not None
+                and ending[0] is not TaskState.FAILED
+                and (not awaits or self._now_s >= self._deadline_s - FINISH_S / 8)
+            ):
+                self._run_last_turn(turns)
+            if self._now_s >= self._deadline_s or (
+                self.state.is_clean and not (awaits or self._caller.pending or self._orders)
+            ):
                 self._close(ending[1])
         if self._is_closed and (self._now_s >= self._deadline_s or not self._mailbox.sessions):
             self.ended = ending
+
+    def _run_last_turn(self, turns: Turns) -> None:
+        if not self._has_stopped and self._may_run():
+            self._has_stopped = True
+            turns.run_last(self._now_s)
+            if self._observer is not None:
+                self._observer.on_turn(self)
 
     def _close(self, reason: str) -> None:
         if not self._is_closed:
@@ -247,6 +274,9 @@ class Incarnation:
 
     def look_up(self, number: int, names: tuple[str, ...]) -> None:
         self._to_supervisor(frames.Lookup(self.task_id, number, names))
+
+    def order(self, order: frames.Spawn | frames.Stop, done: Callable[[str], None]) -> None:
+        self._orders.append((order, done))
 
     def submit(self, call: Call) -> None:
         self._caller.submit(call, self._now_s)

@@ -91,7 +91,7 @@ class _Platform(SimLane):
         super().__init__(actors, host, "executor", self._post_frame)
         self.executor = ActorExecutor(lambda _executor, _assignment: self, actors.observer)
         self.address = LaneAddress(host.node)
-        self.load = actors.classes.load
+        self.load, self.pack = actors.classes.load, actors.classes.code_of
 
     def _post_frame(self, node: str, message: LaneFrame) -> None:
         if message.is_reply:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import threading
 from collections.abc import Callable
-from functools import partial
+from dataclasses import dataclass
+from functools import cache, partial
 from pathlib import Path
+from typing import Any
 
 from ....actors.callbacks import StopRequest
 from ....protocol.durations import FAILOVER_TIMEOUT_S
@@ -19,7 +22,7 @@ from ....transport.routes import Routes, relay_pass
 from ...calls.shell.modules import OwnModules
 from ...calls.shell.output import show
 from ...jobs.shell.watchdog import Watchdog
-from ..api import Actor, checked_name
+from ..api import Actor, Answer, Handler, Ref, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
 from ..frames import Stop
 from ..supervisor import ActorSupervisor, NamespaceSpec
@@ -64,6 +67,7 @@ class Cluster(ThreadedCluster):
         self._callbacks = ClientCallbacks(self.identity, self._links, failover_timeout_s)
         self._client = self._callbacks.client
         self._client.on_output = show if show_output else None
+        self._portable = _Portable(namespace, role, insecure)
         self._start()
 
     async def _run(self) -> None:
@@ -96,6 +100,37 @@ class Cluster(ThreadedCluster):
         from .packing import pack  # a program that only calls actors needs no pickler
 
         return pack(kind, self._modules)
+
+
+@dataclass(frozen=True)
+class _Portable:
+    """The sender of a pickled `Ref`. It has no key: a process connects with its own, at its first call."""
+
+    namespace: str
+    role: str
+    insecure: bool
+
+    @property
+    def _portable(self) -> _Portable:
+        return self
+
+    def ask(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Answer[Any]:
+        return self._cluster().ask(to, handler, args, kwargs)
+
+    def tell(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        self._cluster().tell(to, handler, args, kwargs)
+
+    def _cluster(self) -> Cluster:
+        with _CONNECTING:
+            return _connected(self)
+
+
+_CONNECTING = threading.Lock()
+
+
+@cache
+def _connected(sender: _Portable) -> Cluster:
+    return Cluster(namespace=sender.namespace, role=sender.role, insecure=sender.insecure)
 
 
 def stop_actors(connection: Connection, namespace: str, role: str, owner: str) -> None:

@@ -15,7 +15,7 @@ from ..api import Actor
 from ..client import Client, OnAnswer
 from ..cluster import ClassTable
 from ..directory import Directory
-from ..frames import Assignment, FromWorker, LaneAddress, Order
+from ..frames import Assignment, Delegate, FromWorker, LaneAddress, Order
 from ..worker import Worker
 from .threaded import ThreadedCluster
 from .threads import ThreadPlatform
@@ -73,6 +73,7 @@ class _Node(ThreadPlatform):
         self.loop = asyncio.get_running_loop()
         self.ended: asyncio.Future[None] = self.loop.create_future()
         self.load, self._warn = classes.load, log
+        self.pack = classes.code_of
         self.client = Client(identity, self, self)
         self._worker = Worker(self, self)
         self._directory = Directory({}, lambda _key, _value: None, self.now_s)
@@ -137,6 +138,8 @@ class _Node(ThreadPlatform):
 
     def to_supervisor(self, message: FromWorker) -> None:
         self.loop.call_soon(self._worker.on_supervisor, self._directory.on_worker(HERE, message, self.now_s))
+        if isinstance(message, Delegate):
+            self.loop.call_soon(self._supervise)
 
     def on_ended(self, task_id: str, state: TaskState, reason: str) -> None:
         self._directory.on_ended(task_id, state, reason, True, self.now_s)

@@ -20,7 +20,7 @@ import msgspec
 from ....protocol.errors import InvalidInput
 from ...calls.shell.modules import OwnModules
 from ...calls.shell.pickling import CallPickler
-from ..api import Actor
+from ..api import Actor, Ref
 from ..frames import MAX_RECORD_BYTES
 from .worker import Code
 
@@ -39,6 +39,8 @@ class _Pickler(CallPickler):
         self._by_value = by_value
 
     def reducer_override(self, obj: Any) -> Any:
+        if isinstance(obj, Ref):  # its calls would bypass the turn's commit
+            raise TypeError(f"{obj!r} cannot be pickled")
         if isinstance(obj, type | FunctionType) and self._is_by_value(obj.__module__):
             if isinstance(obj, type) and issubclass(obj, msgspec.Struct):
                 fix = "define it in a module beside the script, or make it a dataclass"
@@ -64,7 +66,18 @@ def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
     content, digest = modules.archive()
     if content.size_bytes > MAX_ARCHIVE_BYTES:
         content, digest = modules.archive_for(module, MAX_ARCHIVE_BYTES)
-    archive, file = content.read(0, content.size_bytes), io.BytesIO()
+    cwd = bytes(Path.cwd())
+    return _code(kind, content.read(0, content.size_bytes), cwd), hashlib.sha256(digest.encode() + cwd).hexdigest()[:32]
+
+
+def pack_child(kind: type[Actor], parent: bytes) -> bytes:
+    """Return an encoded `Code` with the modules of the `parent`'s. Raises InvalidInput."""
+    code = msgspec.msgpack.decode(parent, type=Code)
+    return _code(kind, code.archive, code.cwd)
+
+
+def _code(kind: type[Actor], archive: bytes, cwd: bytes) -> bytes:
+    module, file = sys.modules.get(kind.__module__), io.BytesIO()
     with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
         by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
         if module is not None and kind.__module__ not in by_value and not _is_importable(module, archive):
@@ -81,14 +94,13 @@ def pack(kind: type[Actor], modules: OwnModules) -> tuple[bytes, str]:
         except (pickle.PicklingError, TypeError) as error:
             fix = "pass references as arguments, and create locks, files and connections in the actor"
             raise InvalidInput(f"{kind.__name__}: uses a global that cannot be sent ({error}); {fix}") from None
-    cwd = bytes(Path.cwd())
     code = msgspec.msgpack.encode(Code((sys.version_info[0], sys.version_info[1]), archive, file.getvalue(), cwd))
     if len(code) > MAX_RECORD_BYTES:
         raise InvalidInput(
             f"{kind.__name__}: has {len(code)} bytes with its globals and the modules beside the script, and at most "
             f"{MAX_RECORD_BYTES} are stored; install the modules on the agents, and load data in the actor"
         )
-    return code, hashlib.sha256(digest.encode() + cwd).hexdigest()[:32]
+    return code
 
 
 def _is_importable(module: Any, archive: bytes) -> bool:

@@ -94,6 +94,7 @@ class WorkerPlatform(ThreadPlatform):
         return LaneAddress(self._listener.endpoint_at(self._executor.agent_host), self._listener.key, self._secret)
 
     def load(self, code: bytes) -> type[Actor]:
+        self._code = code
         if (cwd := msgspec.msgpack.decode(code, type=Code).cwd) != self._cwd:
             self._cwd = cwd
             try:
@@ -106,6 +107,11 @@ class WorkerPlatform(ThreadPlatform):
 
     def read_output(self) -> tuple[bytes, bytes]:
         return self._output.read()
+
+    def pack(self, kind: type[Actor]) -> bytes:
+        from .packing import pack_child  # only a parent needs a pickler
+
+        return pack_child(kind, self._code)
 
     def close(self) -> None:
         super().close()

@@ -138,6 +138,18 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """How long its program may be out of contact."""
 
 
+class Code(Struct, frozen=True):
+    """An actor's code, as `packing.pack` makes it."""
+
+    python: tuple[int, int]
+    archive: bytes
+    """A zip file of the program's own modules; may be empty."""
+    pickles: bytes
+    """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
+    cwd: bytes = b""
+    """The working directory of the program."""
+
+
 class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
     """Starts those of the actors that do not run. A repeated `token` changes nothing."""
 

@@ -21,8 +21,7 @@ from ....protocol.errors import InvalidInput
 from ...calls.shell.modules import OwnModules
 from ...calls.shell.pickling import CallPickler
 from ..api import Actor, Ref
-from ..frames import MAX_RECORD_BYTES
-from .worker import Code
+from ..frames import MAX_RECORD_BYTES, Code
 
 _NAMES = re.compile(r"[^\W\d]\w*").findall
 MAX_ARCHIVE_BYTES = MAX_RECORD_BYTES // 2

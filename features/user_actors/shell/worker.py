@@ -24,22 +24,10 @@ from ....transport.lane import SharedLaneListener
 from ....transport.routes import Routes
 from ...calls.shell.output import OutputTail, print_by_line
 from ..api import Actor
-from ..frames import MAX_FRAME_BYTES, Assignment, LaneAddress
+from ..frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
 from ..worker import ActorExecutor, Worker
 from .links import WorkerLinks
 from .threads import ThreadPlatform
-
-
-class Code(msgspec.Struct, frozen=True):
-    """An actor's code, as `packing.pack` makes it."""
-
-    python: tuple[int, int]
-    archive: bytes
-    """A zip file of the program's own modules; may be empty."""
-    pickles: bytes
-    """The class, then lists of (function or class, the names in its annotations), ending with an empty list."""
-    cwd: bytes = b""
-    """The working directory of the program."""
 
 
 def load(data: bytes, sandbox: Path) -> type[Actor]:

@@ -14,6 +14,7 @@ from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.registry import (
     AddInvitation,
+    AddJobKey,
     AdmitAgent,
     AdmitFramework,
     AgentRecord,
@@ -72,6 +73,7 @@ ANY: tuple[Any, ...] = (
     AppendEvents("tasks", ()),
     SetAccess((), (), False),
     AppendAudit("alice", ()),
+    AddJobKey(F0, "j" * 40, 1),
     AddInvitation("k" * 40, "ann", 1, 2, "alice", 1),
     RedeemInvitation("i", "k" * 40, "h", 1),
     RemoveKeys("ann"),

@@ -55,6 +55,7 @@ COMMANDS = (
     "SetSecret",
     "AppendAudit",
     "AddInvitation",
+    "AddJobKey",
     "RedeemInvitation",
     "RemoveKeys",
 )

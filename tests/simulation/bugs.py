@@ -374,10 +374,7 @@ def reads_are_answered_at_once(patch: pytest.MonkeyPatch) -> None:
 def a_batch_does_not_count_what_came_back(patch: pytest.MonkeyPatch) -> None:
     """(As it was until the simulation found it.) An instance that must be run again is not declared anew."""
 
-    def again(self: BatchState, instance: tuple[str, int]) -> None:
-        self.groups[instance[0]].ready.append(instance[1])
-
-    patch.setattr(BatchState, "_again", again)
+    patch.setattr(BatchState, "returned", property(lambda _self: 0, lambda _self, _count: None), raising=False)
 
 
 def the_registry_asks_nobody_who_he_is(patch: pytest.MonkeyPatch) -> None:

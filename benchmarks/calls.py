@@ -4,7 +4,7 @@
 
 One master and one agent, real processes with CURVE on. Each round gives the same random bytes to one call of each
 executor, which returns them: first to ours, then to the pool's, with a warm process in both. Printed: the medians, and
-the ratio of our time to the pool's.
+the ratio of our time to the pool's. Then a new executor's first result in a cached environment, against none.
 """
 
 from __future__ import annotations
@@ -14,7 +14,9 @@ import os
 import statistics
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import Executor, ProcessPoolExecutor
+from functools import partial
 
 from local_cluster import local_cluster, quiet
 
@@ -35,6 +37,14 @@ def took_s(executor: Executor, data: bytes) -> float:
     return took
 
 
+def first_result_s(new: Callable[..., Executor], packages: list[str] | None) -> float:
+    """Seconds from making an executor to its first result."""
+    started = time.perf_counter()
+    with new(packages=packages) as executor:
+        took_s(executor, b"")
+        return time.perf_counter() - started
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--mib", type=int, default=100)
@@ -49,6 +59,10 @@ def main() -> None:
             for executor in (ours, pool):
                 took_s(executor, b"")
             times = [(took_s(ours, data), took_s(pool, data)) for _ in range(options.rounds)]
+        new = partial(ClusterExecutor, masters=cluster.masters, key_dir=cluster.key_dir)
+        first_result_s(new, [])
+        starts = [first_result_s(new, []) / first_result_s(new, None) for _ in range(options.rounds)]
+    print(f"first result with a cached environment against none: {statistics.median(starts):.2f} times (at most 1.3)")
     for mine, theirs in times:
         print(f"  ClusterExecutor {mine:.3f} s, ProcessPoolExecutor {theirs:.3f} s, {mine / theirs:.2f} times")
     ratio = statistics.median(mine / theirs for mine, theirs in times)

@@ -1,7 +1,10 @@
 """`python -m mesos_actor.call_worker` runs a worker of `ClusterExecutor`. Do not rename this module: clients of other
 releases use its name in the commands that agents run."""
 
-from mesos_actor.features.calls.shell.worker import main
+from mesos_actor.features.calls.shell.bootstrap import enter
 
 if __name__ == "__main__":
+    enter("mesos_actor.call_worker")
+    from mesos_actor.features.calls.shell.worker import main
+
     main()

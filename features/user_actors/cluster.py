@@ -62,6 +62,7 @@ class BaseCluster(abc.ABC):
     Methods that ask the supervisor raise InvalidInput if it refuses, and Unavailable after `timeout_s`.
     """
 
+    _environment = ""
     _failover_timeout_s = FAILOVER_TIMEOUT_S
 
     def __init__(
@@ -198,7 +199,7 @@ class BaseCluster(abc.ABC):
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
         spec = checked_spec(kind, args, group, self.identity, options, self._codec)
-        spec = msgspec.structs.replace(spec, failover_timeout_s=self._failover_timeout_s)
+        spec = msgspec.structs.replace(spec, failover_timeout_s=self._failover_timeout_s, environment=self._environment)
         order = frames.Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role)
         is_refused = False
         try:

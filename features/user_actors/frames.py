@@ -136,6 +136,8 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The program or incarnation with which the actor ends; empty for a detached actor."""
     failover_timeout_s: Annotated[float, Meta(ge=0, le=1e9)] = FAILOVER_TIMEOUT_S
     """How long its program may be out of contact."""
+    environment: Annotated[str, Meta(max_length=16_384, pattern=r"^[ -~]*\Z")] = ""
+    """Describes the Python environment to the worker; empty: the agent's."""
 
 
 class Code(Struct, frozen=True):

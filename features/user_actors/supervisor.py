@@ -25,7 +25,7 @@ from . import frames
 from .directory import LEASE_MARGIN_S, Directory, Entry
 from .frames import LEASE_S, Assignment, Name, encode
 
-WORKER = Command(("/bin/sh", "-c", f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.actor_worker'))
+WORKER = ("/bin/sh", "-c", f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.actor_worker "$@"', "sh")
 WORKER_RESOURCES = Resources.of(mem=48)
 """A worker's own needs: a Python interpreter with our transport."""
 KILL_GRACE_S = 4.0
@@ -257,7 +257,7 @@ class _Site:
         """Count an actor on this agent."""
         self._members[entry.spec.group] += entry.spec.group is not None
         if entry.spec.shared and has_worker:
-            self._shared[entry.modules, entry.spec.lane_ports] = entry
+            self._shared[entry.modules, entry.spec.environment, entry.spec.lane_ports] = entry
 
     def rank(self, group: str | None) -> tuple[int, int]:
         """Lower is better: members of a group avoid each other, and then the most free cpus win."""
@@ -268,14 +268,15 @@ class _Site:
         spec, offer = entry.spec, self.offer
         if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
             return unmet
-        neighbour = self._shared.get((entry.modules, spec.lane_ports)) if spec.shared else None
+        neighbour = self._shared.get((entry.modules, spec.environment, spec.lane_ports)) if spec.shared else None
         overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
         share = None if overhead is None else (self._free - overhead).take(spec.resources)
         if overhead is None or share is None:
             return f"it needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
         self._free = self._free - overhead - share
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
-        executor = ExecutorInfo(ExecutorId(worker[0]), WORKER, worker[1], SHUTDOWN_GRACE_MS)
+        command = Command((*WORKER, spec.environment) if spec.environment else WORKER)
+        executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
         data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))
         directory.launch(entry, offer.agent_id, offer.hostname, *worker)

@@ -142,7 +142,7 @@ class SimActors:
         self._machines: dict[str, str] = {}
         #: The workers that may still run.
         self._workers: list[tuple[ActorExecutor, Host]] = []
-        executors.programs[WORKER.argv] = self._equip
+        executors.programs[WORKER] = self._equip
 
     def _equip(self, host: Host) -> ActorExecutor:
         platform = _Platform(self, host)

@@ -42,6 +42,7 @@ from ....transport.routes import Routes, relay_pass
 from ...jobs.shell.watchdog import Watchdog
 from ..lane import MAX_FRAME_BYTES
 from .content import CallContent
+from .environments import Packages, describe_environment
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
 from .pickling import FunctionCache, PickledFunction, apply_to_chunk, check_size
@@ -64,7 +65,8 @@ _Pickle = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
 class ClusterExecutor(Executor):
     """Runs calls on the cluster's agents, each on `cpus` and `mem_mb`, at most `max_workers` at the same time.
 
-    Each call runs in its own process, which later calls reuse. The processes use the agent's interpreter, which must
+    Each call runs in its own process, which later calls reuse. The processes use an environment with `packages`
+    (a list, a requirements file or "same"), or `python`, or our interpreter if it is there, or the agent's. It must
     have the same minor version as ours; `slots` of them share a worker, which saves memory. `retries`: how often a call
     is retried if its process is lost; by default never, because the call may have had side effects. `max_pending` is
     the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to the workers, which listen
@@ -98,6 +100,8 @@ class ClusterExecutor(Executor):
         lane: bool = True,
         lane_ports: range | None = None,
         secrets: Sequence[str] = (),
+        packages: Packages = None,
+        python: str | Path | None = None,
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         masters: Masters = None,
         key_dir: str | Path | None = None,
@@ -140,7 +144,10 @@ class ClusterExecutor(Executor):
         worker = ExecutorInfo(
             ExecutorId("calls"),
             Command(
-                ("/bin/sh", "-c", _worker_command()), env=dict(env or {}), credential=credential, secrets=tuple(secrets)
+                ("/bin/sh", "-c", _worker_command(), "sh", describe_environment(packages, python)),
+                env=dict(env or {}),
+                credential=credential,
+                secrets=tuple(secrets),
             ),
             Resources.of(mem=WORKER_MEM_MB, gpus=gpus),  # a container gets its devices only at its launch
             data=msgspec.msgpack.encode(settings),
@@ -284,7 +291,7 @@ def _schedule(dialer: LaneDialer | None, watchdog: Watchdog, framework: Callable
 
 def _worker_command() -> str:
     """Return the command that starts a worker, using the agent's interpreter if the agent names one."""
-    return f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.call_worker'
+    return f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.call_worker "$@"'
 
 
 def _unchunked(chunks: Iterator[list[R]]) -> Iterator[R]:

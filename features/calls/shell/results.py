@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import os
 import pickle
 import sys
 import traceback
@@ -122,6 +123,9 @@ def _written(value: Any, dump: Callable[..., None], path: Path, settings: Worker
 
 def raised(error: BaseException, path: Path, settings: WorkerSettings) -> tuple[bytes, str]:
     """Return an encoded exception (see `ResultWriter.finish`) and its one-line summary."""
+    if isinstance(error, ModuleNotFoundError):
+        place = f"{sys.executable} on {os.uname().nodename}"
+        error.add_note(f"{place} lacks this module; name its package in packages=[...], or choose another python=")
     trace = error.__traceback__
     lines = traceback.format_exception(type(error), error, trace.tb_next if trace is not None else None)
     text = _encodable(traceback.format_exception_only(error)).strip()[:MAX_TEXT_CHARS]

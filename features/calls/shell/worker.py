@@ -39,6 +39,7 @@ from ....transport.lane import LaneListener
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
 from . import wire
 from .output import OutputTail
+from .bootstrap import problems
 from .process import Setup
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
 
@@ -457,7 +458,9 @@ class CallableExecutor(Executor):
     def on_registered(self) -> None:
         self.settings = msgspec.msgpack.decode(self.data, type=WorkerSettings)
         ours, theirs = sys.version_info[:2], self.settings.python
-        if ours != tuple(theirs):
+        if problems:
+            self.refusal = problems[0]
+        elif ours != tuple(theirs):
             self.refusal = (
                 f"runs Python {ours[0]}.{ours[1]}, the calls were pickled by Python {theirs[0]}.{theirs[1]}; "
                 "use the same minor version on both sides"

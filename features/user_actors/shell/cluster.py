@@ -19,6 +19,7 @@ from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import client_session
 from ....transport.routes import Routes, relay_pass
+from ...calls.shell.environments import Packages, describe_environment
 from ...calls.shell.modules import OwnModules
 from ...calls.shell.output import show
 from ...jobs.shell.watchdog import Watchdog
@@ -38,7 +39,7 @@ class Cluster(ThreadedCluster):
     `lookup` and `stop`. Calls, and actors that are not detached, survive `failover_timeout_s` without contact with the
     cluster. With `show_output`, what actors print appears in this program, with their next reply.
     `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
-    ConfigError, SecurityError.
+    ConfigError, SecurityError. `packages` and `python` choose the environment, as for `ClusterExecutor`.
     """
 
     def __init__(
@@ -49,6 +50,8 @@ class Cluster(ThreadedCluster):
         role: str = "*",
         show_output: bool = True,
         timeout_s: float = 30.0,
+        packages: Packages = None,
+        python: str | Path | None = None,
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         key_dir: str | Path | None = None,
         insecure: bool = False,
@@ -59,6 +62,7 @@ class Cluster(ThreadedCluster):
         if not 0 <= failover_timeout_s <= 10 * 365 * 86_400:
             raise InvalidInput(f"failover_timeout_s: {failover_timeout_s!r} is not a time from 0 to ten years")
         self._failover_timeout_s = failover_timeout_s
+        self._environment = describe_environment(packages, python)
         super().__init__(timeout_s, log, role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
         self._watchdog = Watchdog(Connection(",".join(map(name_of, self._masters)), key_dir, insecure), self._log)

@@ -23,6 +23,7 @@ from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routes import Routes
 from ...calls.shell.output import OutputTail, print_by_line
+from ...calls.shell.bootstrap import problems
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
 from ..worker import ActorExecutor, Worker
@@ -33,6 +34,8 @@ from .threads import ThreadPlatform
 def load(data: bytes, sandbox: Path) -> type[Actor]:
     """Return the class, whose pickle comes from a program that may run commands as this principal. Raises ConfigError
     for another version of Python, and whatever an import raises."""
+    if problems:
+        raise ConfigError(problems[0])
     code = msgspec.msgpack.decode(data, type=Code)
     if code.python != sys.version_info[:2]:
         theirs, ours = (".".join(map(str, version)) for version in (code.python, sys.version_info[:2]))

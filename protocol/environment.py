@@ -39,8 +39,10 @@ EXECUTOR_PORT = "MESOS_ACTOR_EXECUTOR_PORT"
 RELAYS = "MESOS_ACTOR_RELAYS"
 """The pass for relays and the masters' mailboxes, separated by spaces, for `Routes`. Executors only."""
 
+PACKAGES = "MESOS_ACTOR_PACKAGES"
+"""The Python requirements of a task with `packages`, one a line, until its command starts."""
 PYTHON = "MESOS_ACTOR_PYTHON"
-"""The absolute path of the interpreter that the agent itself runs on. Executors only; the containerizer sets it."""
+"""The absolute path of the interpreter that the agent itself runs on. Only for executors and tasks with `packages`."""
 
 EXECUTOR_KEY = "MESOS_ACTOR_EXECUTOR_KEY"
 """The CURVE secret key (Z85, 40 characters) that authenticates this executor as `executor:<container id>`.

@@ -13,6 +13,7 @@ import os
 import posixpath
 import pwd
 import resource
+import sys
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -127,6 +128,8 @@ def launch_environment(
         result = dict.fromkeys(environment.LIBRARY_THREADS, threads.partition(",")[0]) | result
     if environment.GANG_RANK in result and launch.command.is_on_host_network:
         result = _gloo_interface(result.get(environment.HOST_IP, "")) | result
+    if environment.PACKAGES in result:
+        result[environment.PYTHON] = sys.executable
     result[environment.SANDBOX] = sandbox
     if environment.AGENT_ENDPOINT in launch.env:
         result[environment.DIRECTORY] = sandbox

@@ -43,6 +43,7 @@ SET_BY_COMMANDS = ("files", "item_files", "output_marker")
 """Keys that users do not write."""
 
 EXAMPLES = {
+    "packages": '["numpy==2.2.1"]',
     "name": '"web"',
     "task": '[{name = "map", shell = "./map"}]',
     "role": '"ads"',

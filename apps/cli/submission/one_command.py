@@ -214,6 +214,9 @@ def one_command(
     user: Annotated[
         str, typer.Option(metavar="NAME", help="The Unix user; by default your first in `access show`.")
     ] = "",
+    package: Annotated[
+        list[str] | None, typer.Option(metavar="NAME", help="A Python package to install for it, such as numpy==2.2.1.")
+    ] = None,
     cwd: Annotated[
         str,
         typer.Option(
@@ -379,6 +382,7 @@ def one_command(
         **({"credential": True} if credential else {}),
         **({"user": user} if user else {}),
         "uris": uri or [],
+        **({"packages": package} if package else {}),
         "cwd": cwd,
         **({"terminal": True} if terminal else {}),
         **({"gang": True} if gang else {}),

@@ -10,6 +10,8 @@ import hashlib
 import json
 import os
 import pwd
+import re
+import signal
 import site
 import sys
 from pathlib import Path
@@ -40,6 +42,18 @@ def enter(module: str) -> None:
         problems.append(
             f"no environment of Python {python} on {os.uname().nodename}: {error}; check python= and packages="
         )
+
+
+def run_command(requirements: str, argv: list[str]) -> None:
+    """Replace this process by `argv`, with an environment of `requirements` activated, or exit with a message."""
+    try:
+        directory = cached(_cache_directory(), VERSION, requirements)
+        os.environ.update(VIRTUAL_ENV=str(directory), PATH=":".join([f"{directory}/bin", *os.get_exec_path()]))
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which the command would inherit
+            signal.signal(number, signal.SIG_DFL)
+        os.execvp(argv[0], argv)
+    except OSError as error:
+        sys.exit(f"cannot run {argv[0]} with its packages on {os.uname().nodename}: {error}")
 
 
 def fingerprint(path: str) -> str:
@@ -119,6 +133,8 @@ def _build(directory: Path, python: str, requirements: str) -> None:
     install = ("pip", "install", f"--python={directory}", "--compile-bytecode", "-r", "-")
     packages = next(directory.glob("lib/*/site-packages"))
     is_like_ours = packages.parent.name == f"python{VERSION}"
+    # Workers get mesos-actor from their agent: whatever has that name in an index may be somebody else's.
+    requirements = re.sub(r"(?im)^\s*mesos[-_.]+actor(?![\w.-]).*", "", requirements)
     if not is_like_ours:  # the agent's compiled dependencies do not fit
         requirements += "".join(f"\n{line}" for line in requires("mesos-actor") or () if "extra ==" not in line)
     _uv(*install, text=requirements)

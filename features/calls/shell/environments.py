@@ -13,7 +13,6 @@ from .bootstrap import VERSION, fingerprint
 
 Packages = Sequence[str] | Path | None
 MAX_DESCRIPTION_BYTES = 16_384
-_OURSELVES = re.compile(r"\s*mesos[-_.]+actor(?![\w.-])", re.IGNORECASE)
 
 
 def describe_environment(packages: Packages, python: str | Path | None) -> str:
@@ -23,8 +22,7 @@ def describe_environment(packages: Packages, python: str | Path | None) -> str:
             return json.dumps({"python": str(python)})
         files = {path: fingerprint(path) for path in (sys.executable, __file__)}
         return json.dumps({"python": sys.executable, "files": files})
-    # Workers get mesos-actor from their agent: whatever has that name in an index may be somebody else's.
-    lines = [line for line in _requirements(packages) if not _OURSELVES.match(line)]
+    lines = _requirements(packages)
     for line in lines:
         if re.match(r"\s*(-[rce]|--(requirement|constraint|editable)|\.)", line):
             raise InvalidInput(f"packages: {line!r} names files that do not travel; list the packages themselves")

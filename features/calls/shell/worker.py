@@ -38,8 +38,8 @@ from ....runtime.session import run_executor
 from ....transport.lane import LaneListener
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
 from . import wire
-from .output import OutputTail
 from .bootstrap import problems
+from .output import OutputTail
 from .process import Setup
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
 

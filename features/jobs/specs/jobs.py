@@ -236,7 +236,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         plain, argv = values_of(self.each[index], index), command.argv
         values = {name: value.replace("{{", ESCAPE) for name, value in plain.items()} if command.expands else plain
         if self.shell:
-            argv = (shell_line(self.shell)[0],)
+            argv = (*argv[:-1], shell_line(self.shell)[0])
         elif any(map(PLACEHOLDER.search, argv)):
             argv = tuple(fill(word, values) for word in argv)
         elif argv:

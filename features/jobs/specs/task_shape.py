@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 
 from ....actors.constraints import KEEPS_LIMITS, MAX_CONSTRAINTS, Constraint, parse_constraint
-from ....protocol import variables
+from ....protocol import environment, variables
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_NAME_CHARS
@@ -103,6 +103,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     on the task's host. That and a URL may have options: `#sha256=HEX&extract`."""
     files: tuple[CarriedFile, ...] = ()
     """The contents of the relative `uris`, as read on the submitting host."""
+    packages: tuple[str, ...] = ()
+    """Python requirements, such as `numpy==2.2.1`. The command runs in an environment with them, which its host builds
+    and caches."""
     cwd: str = ""
     """The working directory: absolute on the task's host or in its image, or relative to the sandbox. By default the
     sandbox, or the image's working directory."""
@@ -222,10 +225,15 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def to_command(self) -> Command:
         argv = (self.shell,) if self.shell else self.command
+        env = self.env
+        if self.packages:
+            script = f'exec "${environment.PYTHON}" -P -m mesos_actor.with_packages "$@"'
+            argv = ("/bin/sh", "-c", script, "sh", *(("/bin/sh", "-c") if self.shell else ()), *argv)
+            env = env | {environment.PACKAGES: "\n".join(self.packages)}
         return Command(
             argv=argv,
-            shell=bool(self.shell),
-            env=self.env,
+            shell=bool(self.shell) and not self.packages,
+            env=env,
             uris=(*map(parse_uri, self.common_uris()), *(file.to_uri() for file in self.files)),
             user=self.user,
             secrets=(*self.secrets, *sorted(set(self.secret_env.values()) - set(self.secrets))),
@@ -275,6 +283,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 f"{where}: give exactly one of `command` (a list) and `shell` (a text), or a container's `image` that "
                 "says what to run"
             )
+        if self.packages and by_image:
+            raise InvalidInput(f"{where}.packages: cannot be added to an image; install them in the image")
         if self.command and not self.command[0]:
             raise InvalidInput(f"{where}.command: its first word is empty; name the program to run")
         ports = parse_ports(self.ports, f"{where}.ports")

@@ -22,8 +22,8 @@ from ....protocol.ids import Address
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routes import Routes
-from ...calls.shell.output import OutputTail, print_by_line
 from ...calls.shell.bootstrap import problems
+from ...calls.shell.output import OutputTail, print_by_line
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
 from ..worker import ActorExecutor, Worker

@@ -1,0 +1,11 @@
+"""`python -m mesos_actor.with_packages COMMAND...` runs a task that has `packages`. Do not rename this module: masters
+of other releases use its name in the commands that agents run."""
+
+import os
+import sys
+
+from mesos_actor.features.calls.shell.bootstrap import run_command
+from mesos_actor.protocol.environment import PACKAGES
+
+if __name__ == "__main__":
+    run_command(os.environ.pop(PACKAGES), sys.argv[1:])

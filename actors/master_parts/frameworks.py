@@ -11,7 +11,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, FrameworkId, Node, Principal
+from ...protocol.ids import Address, FrameworkId, Node, Principal, node_of
 from ...protocol.messages.agents import ShutdownFramework
 from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ...protocol.messages.registry import (
@@ -298,7 +298,7 @@ class Frameworks(TermPart):
             ctx.send(framework.address, refused)
         framework.suppressed = message.suppressed_roles
         framework.incarnation, framework.attempt = attempt
-        framework.driver = message.driver
+        framework.driver, framework.origin = message.driver, ctx.origin_of(node_of(sender))
         self.cluster.connect_framework(framework, sender)
         if framework.registered_us:
             framework.reregistered_us = ctx.now_us

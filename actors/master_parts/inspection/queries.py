@@ -201,6 +201,7 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
     }
     if isinstance(agent, AgentEntry):
         row |= {"revocable": amounts(agent.revocable)} if agent.revocable else {}
+        row |= {"origin": agent.origin} if agent.origin else {}
         row["used"] = amounts(total(agent.used.values()))
         row["offered"] = amounts(total(one.offer.resources for one in view.offers.on_agent(agent.agent_id)))
         row["tasks"] = len(agent.tasks)
@@ -258,6 +259,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
     row["state"] = "active" if framework.connected else "disconnected"
     if not framework.connected:
         row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000  # until it is removed
+    row |= {"origin": framework.origin} if framework.origin else {}
     row["suppressed_roles"] = list(framework.suppressed)
     row["tasks"] = len(framework.tasks)
     if framework.progress is not None:

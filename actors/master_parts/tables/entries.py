@@ -373,6 +373,8 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     declines: dict[AgentId, str] = {}
     #: its last declared demand, for `why`
     demands: tuple[Demand, ...] = ()
+    #: the IP address from which its scheduler is connected; empty if unknown
+    origin: str = ""
     #: what they count towards their team's bound (sharing/principal_limits.py)
     extra_demand_bytes: int = 0
     #: shared by its owner's frameworks; None if the owner has the cluster's key, and so no limits

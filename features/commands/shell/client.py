@@ -6,6 +6,7 @@ import asyncio
 import itertools
 import os
 import secrets as random_tokens
+import threading
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
@@ -20,11 +21,13 @@ from ....protocol.ids import FrameworkId, TaskId, plain_name
 from ....protocol.message_sizes import MAX_TASKS_BYTES, encoded, task_bytes
 from ....protocol.messages.scheduler import Accept
 from ....protocol.messages.values import Launch, Task
+from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log
 from ....runtime.session import run
 from ...jobs.specs.jobs import TaskSpec
 from ..scheduler import CommandScheduler
+from . import nat
 from .job import Job, Listener, OnOutput
 from .scheduler_thread import SchedulerThread
 
@@ -39,7 +42,8 @@ class Commands:
 
     `name`, `role` and `priority` are the framework's. If this program dies or is cut off from the masters, the cluster
     kills its jobs after `failover_timeout_s`; they are then LOST here, and new ones can be started. Leaving a `with` or
-    `async with` block, or the interpreter, is `close()`.
+    `async with` block, or the interpreter, is `close()`. If the jobs make connections of their own, `listening` says
+    who accepts them: the `program`, the `jobs` or `both`. A warning then names a NAT that is in the way.
     `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. The connection is made in the background: jobs
     wait for it. Raises InvalidInput, ConfigError, SecurityError.
     """
@@ -52,6 +56,7 @@ class Commands:
         role: str = "*",
         priority: int = 0,
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
+        listening: nat.Listening | None = None,
         key_dir: str | Path | None = None,
         insecure: bool = False,
         log: Log | None = None,
@@ -66,6 +71,14 @@ class Commands:
         self._numbers = itertools.count()
         schedule = partial(run, masters=addresses, key_dir=key_dir, insecure=insecure, log=events)
         self._thread = SchedulerThread(scheduler, schedule, events)
+        cluster = Connection(masters, key_dir, insecure)
+
+        def look_for_nat(registered: Future[FrameworkId]) -> None:
+            if listening and registered.exception() is None:
+                arguments = (cluster, registered.result(), listening, events)
+                threading.Thread(target=nat.warn, args=arguments, name="nat", daemon=True).start()
+
+        self.framework_id.add_done_callback(look_for_nat)
 
     def start(
         self,

@@ -96,6 +96,7 @@ class MesosActorExecutor(BaseExecutor):
         self._commands = Commands(
             self._setting("masters") or None,
             name=f"airflow-{self.job_id}",
+            listening="program",
             role=self._setting("role", "*"),
             failover_timeout_s=self.conf.getint(SECTION, "failover_timeout_s", fallback=DEFAULT_FAILOVER_TIMEOUT_S),
             key_dir=self._setting("key_dir") or None,

@@ -107,7 +107,9 @@ class MesosActorCluster(SpecCluster):
         self._last_failure = ""
         self._refusal: Exception | None = None
         self.new_spec = {"cls": WorkerJob, "options": worker}
-        self.commands = Commands(masters, name=name, role=role, priority=priority, key_dir=key_dir, insecure=insecure)
+        self.commands = Commands(
+            masters, name=name, listening="both", role=role, priority=priority, key_dir=key_dir, insecure=insecure
+        )
         try:
             super().__init__(
                 workers={self._new_worker_name(number): self.new_spec for number in range(n_workers)},

@@ -67,7 +67,14 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         detaches = self.is_detached = not getattr(self.parent, "shutdown_atexit", True)
         options: dict[str, Any] = {"failover_timeout_s": DETACHED_TIMEOUT_S} if detaches else {}
         name = f"ipyparallel-{self.cluster_id or 'default'}"
-        commands = Commands(self.masters or None, name=name, role=self.role, key_dir=self.key_dir or None, **options)
+        commands = Commands(
+            self.masters or None,
+            name=name,
+            listening="program",
+            role=self.role,
+            key_dir=self.key_dir or None,
+            **options,
+        )
         try:
             self._jobs = [self._start_engine(commands, index) for index in range(n)]
             async with asyncio.timeout(getattr(self.parent, "engine_timeout", None)):
@@ -77,7 +84,7 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         except BaseException as error:
             error.add_note(f"while starting {n} engines with {self.cpus:g} cpus each; see `mesos-actor status`")
             self.state = "after"
-            await commands.__aexit__()
+            await commands.__aexit__(None)
             raise
         self.notify_start([job.id for job in self._jobs])
         if detaches:
@@ -153,7 +160,7 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         """End all engines, and wait for that. Raises TimeoutError after `stop_timeout`, or Unavailable."""
         self._is_stopping = True
         if self._commands is not None:
-            await self._commands.__aexit__()
+            await self._commands.__aexit__(None)
             self._all_ended()
         elif self.running:
             await asyncio.wrap_future(self._detached().close())

@@ -69,6 +69,7 @@ class MesosActorProvisioner(LocalProvisioner):
             self._commands = Commands(
                 self.masters or None,
                 name=f"jupyter-{self.kernel_id}",
+                listening="jobs",
                 role=self.role,
                 failover_timeout_s=self.failover_timeout_s,
                 key_dir=self.key_dir or None,

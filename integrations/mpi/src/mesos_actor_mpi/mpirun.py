@@ -83,7 +83,12 @@ def _parse(arguments: list[str]) -> argparse.Namespace:
 async def _run(options: argparse.Namespace) -> int:
     program = await _open_mpi(options.mpirun)
     commands = Commands(
-        options.masters, name=options.name, role=options.role, priority=options.priority, key_dir=options.key_dir
+        options.masters,
+        name=options.name,
+        listening="both",
+        role=options.role,
+        priority=options.priority,
+        key_dir=options.key_dir,
     )
     async with commands:
         with tempfile.TemporaryDirectory(prefix="mpirun-") as directory:  # only this user can reach the socket in it
@@ -158,11 +163,10 @@ class Run:
     def _arguments(self, directory: Path) -> list[str]:
         shell = directory / "shell"  # Open MPI splits this setting at spaces and colons, so it names a script
         words = [sys.executable, "-I", "-S", remote_shell.__file__, str(directory / "socket")]
-        shell.write_text(f'#!/bin/sh\nexec {shlex.join(words)} "$@"\n')
-        shell.chmod(0o700)
+        shell.write_text(f'exec {shlex.join(words)} "$@"\n')
         slots = self._options.ranks // self._options.nodes
         return [
-            *("--mca", "plm_rsh_agent", str(shell)),
+            *("--mca", "plm_rsh_agent", f"/bin/sh {shell}"),  # the daemons get this setting too
             # Otherwise daemons would start each other, and mpirun would wait for some before it asks for the others.
             *("--mca", "plm_rsh_no_tree_spawn", "1", "--mca", "plm_rsh_num_concurrent", str(len(self._nodes))),
             # Otherwise a daemon forks into the background, and its task ends.

@@ -150,6 +150,7 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
         return mesos_actor.Commands(
             self.masters,
             name="parsl",
+            listening="program",
             role=self.role,
             priority=self.priority,
             failover_timeout_s=self.failover_timeout_s,

@@ -1,0 +1,42 @@
+"""Finds a NAT in the way of jobs that make connections of their own, which the masters cannot relay."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+from ....protocol.errors import MesosActorError
+from ....protocol.ids import host_of
+from ....runtime.client import Row
+from ....runtime.connection import Connection
+from ....runtime.logs import Log
+from ....transport.own_host import is_ip, is_own
+
+Listening = Literal["program", "jobs", "both"]
+MAX_NAMED = 3
+
+
+def obstacles(listening: Listening, framework: Row, agents: Sequence[Row]) -> Iterator[str]:
+    """Yield a sentence for each listening side that the leader sees under another address than its own."""
+    name, origin = framework["name"], framework.get("origin")
+    if listening != "jobs" and origin and not is_own(origin):
+        yield (
+            f"the workers of {name} must connect to this host, which seems to be behind NAT (the cluster sees it as "
+            f"{origin}); use a VPN, or start this program in the cluster with: mesos-actor run --credential"
+        )
+    hidden = [one["hostname"] for one in agents if one.get("origin") and is_ip(host_of(one["address"]))]
+    if listening != "program" and hidden:
+        yield (
+            f"the tasks of {name} must accept connections, but these hosts seem to be behind NAT: "
+            f"{', '.join(hidden[:MAX_NAMED])}; avoid them with a constraint such as hostname!={hidden[0]}"
+        )
+
+
+def warn(cluster: Connection, framework_id: str, listening: Listening, log: Log) -> None:
+    """Ask the leader, and log the obstacles. Blocks."""
+    try:
+        for framework in cluster.query("frameworks", {"framework_id": framework_id}):
+            for text in obstacles(listening, framework, cluster.query("agents")):
+                log.event("warning", "nat", {"text": text})
+    except MesosActorError as error:
+        log.event("info", "nat_unknown", {"text": str(error)})

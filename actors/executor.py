@@ -41,7 +41,7 @@ from ..protocol.messages.executors import (
     ShutdownYourself,
 )
 from ..protocol.messages.scheduler import FromExecutor, Refused, ToExecutor
-from ..protocol.messages.values import Status, Task
+from ..protocol.messages.values import Statistics, Status, Task
 from ..protocol.senders import Sender
 from ..protocol.task_state import TELLABLE, TERMINAL, Source, TaskState
 from .actor import SECOND_US, Context, handles
@@ -129,9 +129,10 @@ class Executor(Callbacks):
         healthy: bool | None = None,
         exit_status: int | None = None,
         signal: int | None = None,
+        statistics: Statistics | None = None,
     ) -> None:
         """Send a reliable status update to the framework. Raises LocalError for an unknown or ended task, and for a
-        state that only an agent or a master may report."""
+        state that only an agent or a master may report. The history keeps the `statistics` of a last update."""
         self._running().update(
             Status(
                 TaskId(task_id),
@@ -142,6 +143,7 @@ class Executor(Callbacks):
                 healthy=healthy,
                 exit_status=exit_status,
                 signal=signal,
+                statistics=statistics,
             )
         )
 

@@ -625,7 +625,7 @@ class Status(Value, frozen=True):
     """An earlier update of this task that may still be in transit. A receiver that has not seen it ignores this update
     without acknowledging. Both are then resent in order (actors/agent_parts/update_streams.py)."""
     statistics: Statistics | None = None
-    """Set in a command task's last update, if its agent can measure usage."""
+    """Set in a task's last update, if its agent or its executor can measure usage."""
     killed_by: Principal = Principal("")
     """With KILLED: the principal whose KillByOperator ended the task; empty: its framework did, or the leader does not
     know. (A field, not a Reason: older readers refuse a Reason that they do not know.)"""

@@ -29,7 +29,7 @@ from mesos_actor.features.calls.lane import (
 )
 from mesos_actor.features.calls.shell import wire
 from mesos_actor.features.calls.shell.content import CallContent, Content
-from mesos_actor.features.calls.shell.framework import CallableFramework, Submitted
+from mesos_actor.features.calls.shell.framework import CallableFramework, Submitted, Terminate
 from mesos_actor.features.calls.shell.state import UNREAD, Call, Returned
 from mesos_actor.protocol.ids import ExecutorId, TaskId
 from mesos_actor.protocol.messages.scheduler import Posted
@@ -84,6 +84,10 @@ class LaneWorld:
                 self.framework.post(Submitted(number, content))
         wake(self.host, "framework", self.framework)
         return numbers
+
+    def terminate(self, number: int) -> None:
+        self.framework.post(Terminate(number, 0))
+        wake(self.host, "framework", self.framework)
 
     def finish(self, within_s: float = 60) -> None:
         """Invariant: every call is settled in the end."""
@@ -160,6 +164,9 @@ class SimChannel:
 
     def is_near(self, address: wire.LaneAddress) -> bool:
         return self._near
+
+    def holds(self, number: int) -> bool:
+        return self._call is not None and self._call.number == number
 
     def lend(self, task_id: str, address: wire.LaneAddress, modules_name: str) -> bool:
         runners = (worker.leases.get(task_id) for worker in self._world.workers.values())

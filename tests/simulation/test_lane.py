@@ -14,6 +14,7 @@ from mesos_actor.features.calls.shell.framework import UNREACHABLE_WAIT_S, Closi
 from mesos_actor.features.calls.shell.leases import LEASE, Leases
 from mesos_actor.features.calls.shell.state import Returned
 from mesos_actor.features.calls.shell.wire import ENDED
+from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Chances, SeededPlan
 from tests.simulation.lane_world import LaneWorld, SimWorker, wake
 
@@ -398,3 +399,29 @@ def test_a_planted_bug_breaks_an_invariant(bug: str, monkeypatch: pytest.MonkeyP
 
     with pytest.raises(AssertionError, match=message):
         scenario()
+
+
+def terminate_one_call(seed: int) -> None:
+    """Invariant: a terminated call ends and is not retried, and every other call runs once, to its end."""
+    world = LaneWorld(seed, agents=1, retries=seed % 2, near=seed % 3 == 0)
+    world.submit(300)
+    world.finish()
+    world.loss = world.rng.choice([0, 0.1])
+    world.submit(seed % 3, took_us=1_000_000)
+    (victim,) = world.submit(1, took_us=10**9)
+    world.submit(3, took_us=1_000_000)
+    world.sim.world.schedule.after(world.rng.choice([500, 50_000, 3_000_000]), world.terminate, victim)
+    world.finish()
+    if world.lost() != [victim] or max(world.starts.values()) > 1:
+        raise InvariantViolation(f"terminating call {victim} has harmed another, or it ran again")
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_terminating_a_call_harms_no_other(seed: int) -> None:
+    terminate_one_call(seed)
+
+
+def test_killing_a_lease_that_has_other_calls_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Leases, "isolate", lambda leases, _number: next(iter(leases.live), ""))
+    with pytest.raises(InvariantViolation, match="harmed"):
+        list(map(terminate_one_call, range(12)))

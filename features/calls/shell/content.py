@@ -8,7 +8,7 @@ from itertools import accumulate
 
 import msgspec
 
-from .wire import CALLS, INLINE_CALL_BYTES, PIECE, CallData, Piece, Wanted
+from .wire import INLINE_CALL_BYTES, MODULES, PIECE, CallData, Piece, Wanted
 
 PIECE_BYTES = 256 << 10
 """Bytes sent in one message."""
@@ -88,7 +88,7 @@ class CallContent:
 
     def answers(self, wanted: Wanted) -> Iterator[bytes]:
         """The messages that a worker asked for."""
-        content = self._call if wanted.what == CALLS else self._modules
+        content = self._modules if wanted.what == MODULES else self._call
         begin = max(0, wanted.begin_bytes)
         end = min(wanted.end_bytes, begin + MAX_WANTED_BYTES, content.size_bytes)
         for offset in range(begin, end, PIECE_BYTES):

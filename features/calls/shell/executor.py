@@ -8,7 +8,7 @@ code when it is unpickled: use it only with a cluster whose agents you trust wit
 from __future__ import annotations
 
 import itertools
-import operator
+import os
 import sys
 import time
 import weakref
@@ -20,7 +20,6 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any, ParamSpec, TypeVar
 
-import cloudpickle
 import msgspec
 
 from ....actors.constraints import Constraint, parse_constraint
@@ -45,7 +44,7 @@ from .content import CallContent
 from .environments import Packages, describe_environment
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
-from .pickling import FunctionCache, PickledFunction, apply_to_chunk, check_size
+from .pickling import FunctionCache, PickledFunction, apply_to_chunk, check_size, pickled_initializer
 from .results import RemoteError, RemoteTraceback, WorkerLost
 from .wire import WorkerSettings
 
@@ -111,11 +110,15 @@ class ClusterExecutor(Executor):
         #: Maximum concurrent calls. Named as in ProcessPoolExecutor, because some libraries read it.
         self._max_workers = max_pending if max_workers is None else max_workers
         bounds = (("slots", slots, 1), ("retries", retries, 0), ("max_pending", max_pending, 1))
-        for field, value, least in (*bounds, ("max_workers", self._max_workers, 1)):
+        for field, value, least in bounds:
             if value < least:
                 raise _WrongValue(f"{field}: {value} is too small; give at least {least}")
+        if self._max_workers <= 0:
+            raise _WrongValue("max_workers must be greater than 0")
         if max_tasks_per_child is not None:
-            if operator.index(max_tasks_per_child) < 1:
+            if not isinstance(max_tasks_per_child, int):
+                raise TypeError("max_tasks_per_child must be an integer")
+            if max_tasks_per_child < 1:
                 raise _WrongValue("max_tasks_per_child must be >= 1")
             lane = False  # a worker counts tasks, and a lease is one task with many calls
         if gpus and slots > 1:
@@ -123,7 +126,7 @@ class ClusterExecutor(Executor):
         others: dict[str, Any] = dict(resources or {})
         if others.keys() & {"cpus", "mem", "gpus", "role"}:
             raise InvalidInput("resources: give cpus=, mem_mb=, gpus= and role= as arguments of their own")
-        conditions, first_call = _parsed_constraints(constraints), _pickled_initializer(initializer, initargs)
+        conditions, first_call = _parsed_constraints(constraints), pickled_initializer(initializer, initargs)
         if problem := secrets_error(secrets):
             raise InvalidInput(f"secrets: {problem}")
         ports = _checked_ports(lane, lane_ports)
@@ -136,7 +139,7 @@ class ClusterExecutor(Executor):
             key_dir=str(keys.directory.absolute()) if keys and keys.directory else "",
             show_output=show_output,
             cwd=bytes(Path.cwd()),
-            initializer=first_call,
+            initializer_bytes=first_call.size_bytes,
             max_tasks_per_child=max_tasks_per_child,
             lane_key=dialer.key if dialer else "",
             lane_ports=(ports.start, ports.stop, ports.step),
@@ -160,6 +163,7 @@ class ClusterExecutor(Executor):
             worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
         framework.constraints = framework.waits.constraints = conditions
+        framework.initializer, framework.waits.is_nested = first_call, environment.CONTAINER_ID in os.environ
         framework.roles, framework.failover_timeout_s = (role,), failover_timeout_s
         framework.name, framework.labels = name, {"mesos-actor/kind": "calls"}
         framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled
@@ -173,8 +177,8 @@ class ClusterExecutor(Executor):
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[R]:
         """Schedule `fn(*args, **kwargs)` on the cluster. Blocks while `max_pending` calls are unfinished.
 
-        Raises RuntimeError after `shutdown`, and BrokenExecutor if the scheduler has failed. Pickling errors, and
-        InvalidInput for a call that is too large, are set on the future.
+        Raises RuntimeError after `shutdown`, and BrokenExecutor if the scheduler or an initializer has failed.
+        Pickling errors, and InvalidInput for a call that is too large, are set on the future.
         """
         return self._submit(partial(self._functions.call, fn), args, kwargs)
 
@@ -252,17 +256,6 @@ def _parsed_constraints(texts: Sequence[str]) -> list[Constraint]:
     if relation := next((one for one in parsed if one.is_relation), None):
         raise InvalidInput(f"constraints: {relation} is a relation, which calls do not have; remove it")
     return parsed
-
-
-def _pickled_initializer(initializer: Callable[..., object] | None, args: Iterable[Any]) -> bytes:
-    if initializer is None:
-        return b""
-    if not callable(initializer):
-        raise TypeError("initializer must be a callable")
-    pickled: bytes = cloudpickle.dumps(partial(initializer, *args))
-    if len(pickled) > 32 << 10:  # it is part of every task
-        raise InvalidInput("initializer: with initargs it has more than 32 KiB; let it load its data from a file")
-    return pickled
 
 
 def _checked_ports(lane: bool, ports: range | None) -> range:

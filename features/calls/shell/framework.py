@@ -30,7 +30,7 @@ from ....protocol.task_state import TERMINAL, TaskState
 from ..lane import MAX_WINDOW_CALLS, Reply
 from ..waits import host_sizes, size_error
 from . import wire
-from .content import CallContent
+from .content import CallContent, Content
 from .leases import Leases
 from .output import show
 from .reads import MAX_READ_ATTEMPTS, PIECE_BYTES, READ, READ_RETRY_S, CallReads
@@ -52,6 +52,8 @@ class CallWaits:
         self._framework = framework
         self._wanted = wanted
         self.constraints: Sequence[Constraint] = ()
+        #: Whether the submitter is itself a task.
+        self.is_nested = False
         self._masters = masters
         self._tell = tell
         self._waiting = False
@@ -85,6 +87,11 @@ class CallWaits:
             self._report(f"{error}; give the executor smaller `cpus` or `mem_mb`")
         elif self.constraints:
             self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor agents")
+        elif self.is_nested:
+            self._report(
+                "all hosts are in use, and a call or task that waits for calls keeps its resources; "
+                "leave room with smaller `max_workers` or `cpus` for the outer ones"
+            )
         else:
             self._report(f"all hosts are in use; see: mesos-actor why {self._framework.framework_id}")
 
@@ -106,6 +113,7 @@ UNREACHABLE_TIMER = "unreachable/"
 UNREACHABLE_WAIT_S = 120.0
 """How long calls wait for an unreachable agent. The master itself never ends the tasks of a dead host."""
 TICK = "tick"
+TERMINATED = "the call was terminated"
 _REPLIES = msgspec.msgpack.Decoder(Reply)
 
 
@@ -117,9 +125,20 @@ class Submitted(NamedTuple):
 
 
 class Cancelled(NamedTuple):
-    """Posted: drop this call if it is still queued."""
+    """Posted: this call's future is done; drop the call if it is still queued."""
 
     number: int
+
+
+class Terminate(NamedTuple):
+    """Posted: end this call, with SIGKILL `grace_s` after SIGTERM, and never start it again."""
+
+    number: int
+    grace_s: float
+
+
+class Broken(NamedTuple):
+    """Posted: stop at once, which ends all workers."""
 
 
 class Closing(NamedTuple):
@@ -182,6 +201,10 @@ class CallableFramework(Framework):
         self.closing = False
         #: Whether calls that have not started are cancelled, and whether running calls were terminated.
         self.dropping = self.terminated = False
+        #: The numbers of unfinished calls that were terminated, and the grace periods of those not yet killed.
+        self.unwanted: set[int] = set()
+        self.to_kill: dict[int, float] = {}
+        self.initializer = CallContent(Content())
         self.ticking = False
         #: Task id -> a lost call that may or may not have started.
         self.lost_calls: dict[str, _LostCall] = {}
@@ -209,6 +232,15 @@ class CallableFramework(Framework):
             self.leases.on_returned(value)
         elif isinstance(value, Cancelled):
             self.waiting.pop(value.number, None)
+            self.to_kill.pop(value.number, None)
+            self.unwanted.discard(value.number)
+        elif isinstance(value, Terminate):
+            self.unwanted.add(value.number)
+            self.to_kill[value.number] = value.grace_s
+        elif isinstance(value, Broken):
+            self.links.close_all()
+            self.stop()
+            return
         elif isinstance(value, Closing):
             self._close(value)
         self._advance()
@@ -227,8 +259,18 @@ class CallableFramework(Framework):
             for task_id in (*self.launched, *self.leases.live):
                 self.kill(task_id, grace_s=closing.grace_s)
 
+    def _kill_unwanted(self) -> None:
+        tasks = {call.number: task_id for task_id, call in self.launched.items()}
+        for number in list(self.to_kill):
+            if self.waiting.pop(number, None):
+                self.settle(number, (), TERMINATED)
+            elif task_id := tasks.get(number) or self.leases.isolate(number):
+                self.kill(task_id, grace_s=self.to_kill.pop(number))
+
     def _advance(self) -> None:
         """Do the work that any event may have made possible. Must be the last action of a callback."""
+        if self.to_kill:
+            self._kill_unwanted()
         self.leases.dispatch()
         if not (self.waiting or self.launched or self.closing):
             self.leases.lend()
@@ -341,7 +383,8 @@ class CallableFramework(Framework):
         else:
             wanted = msgspec.msgpack.decode(data, type=Wanted)
             if task := self.launched.get(wanted.task_id) or self.leases.live.get(wanted.task_id):
-                for piece in task.content.answers(wanted):  # large, so they bypass the master
+                content = self.initializer if wanted.what == wire.INITIALIZER else task.content
+                for piece in content.answers(wanted):  # large, so they bypass the master
                     self.message(agent_id, executor_id, piece, direct=True)
 
     # -- results come home ------------------------------------------------------------------------------------------
@@ -404,7 +447,9 @@ class CallableFramework(Framework):
     def lose(self, call: Call, status: Status) -> None:
         """Handle a lost call that may have started. Retry it if the submitter allows that; evictions do not count."""
         evicted = status.killed_by in EVICTORS and self.retries > 0
-        if evicted or call.lost - call.evictions < self.retries:
+        if call.number in self.unwanted:
+            self.settle(call.number, (), f"{TERMINATED}; {why_lost(status)}")
+        elif evicted or call.lost - call.evictions < self.retries:
             call.lost += 1
             call.evictions += evicted
             self._requeue(call)
@@ -421,8 +466,8 @@ class CallableFramework(Framework):
 
     def _requeue(self, call: Call) -> None:
         """Put the call at the front of the queue, or fail it if the submitter has terminated its calls."""
-        if self.terminated:
-            self.settle(call.number, (), "the workers were terminated")
+        if self.terminated or call.number in self.unwanted:
+            self.settle(call.number, (), "the workers were terminated" if self.terminated else TERMINATED)
             return
         self.waiting[call.number] = call
         self.waiting.move_to_end(call.number, last=False)

@@ -18,6 +18,7 @@ import weakref
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Future
 from concurrent.futures._base import PENDING, RUNNING
+from concurrent.futures.process import BrokenProcessPool
 from functools import cache, partial
 from typing import Any, TypeVar
 
@@ -27,8 +28,8 @@ from ....protocol.errors import LocalError
 from ....runtime.logs import Log
 from ....runtime.loop_signals import ends_by_interrupt
 from .content import CallContent
-from .framework import CallableFramework, Cancelled, Closing, Submitted
-from .results import WorkerLost, opened
+from .framework import Broken, CallableFramework, Cancelled, Closing, Submitted, Terminate
+from .results import InitializerFailed, WorkerLost, opened
 from .state import UNREAD, Call, Returned
 from .wire import ENDED, FAILURE, VALUE, FileNote, LaneAddress, channel_name, framed, read_framed
 
@@ -91,6 +92,10 @@ class LocalChannel:
 
     def is_near(self, address: LaneAddress) -> bool:
         return address.boot_id == _boot_id()
+
+    def holds(self, number: int) -> bool:
+        with self._lock:
+            return self._call is not None and self._call.number == number
 
     def lend(self, task_id: str, address: LaneAddress, modules_name: str) -> bool:
         with self._lock:
@@ -192,6 +197,7 @@ class LocalChannel:
 
 TERMINATION_GRACE_S = 5.0
 """From SIGTERM to SIGKILL for calls that the submitter ends."""
+MAX_GRACE_S = 3_600
 OPENED_APART_BYTES = 1 << 20
 """Larger results are unpickled in a separate thread, so that the scheduler keeps responding to its master."""
 MAX_MAPPED_RESULTS = 16
@@ -210,6 +216,24 @@ class CallFuture(Future[R]):
     """The future of a call. `task_id` is its latest task, or empty until the call is assigned to a worker."""
 
     task_id: str = ""
+    _owner: tuple[Calls, int] | None = None
+
+    def terminate(self, grace_s: float = TERMINATION_GRACE_S) -> bool:
+        """Cancel the call, or end it if it runs: its process gets SIGTERM, and SIGKILL after `grace_s`. It then fails
+        with WorkerLost, unless it finishes first, and is not retried. Other calls are not affected.
+
+        Does not block. Returns False if the call had already finished. Raises ValueError for an invalid `grace_s`.
+        """
+        if not 0 <= grace_s <= MAX_GRACE_S:
+            raise ValueError(f"grace_s: {grace_s} is not between 0 and {MAX_GRACE_S} seconds")
+        if self.cancel():
+            return True
+        if self.done() or (owner := self._owner) is None:
+            return False
+        post, number = owner[0].framework._post_beyond_limit, owner[1]
+        post(Terminate(number, grace_s))
+        self.add_done_callback(lambda _: post(Cancelled(number)))
+        return True
 
     def result(self, timeout: float | None = None) -> R:
         """Like `Future.result`. Also raises an exception whose truth value is false, which older Pythons do not."""
@@ -317,7 +341,7 @@ class Calls:
                     future._state, future.task_id = RUNNING, task_id
                 else:
                     self._post(Submitted(number, content))
-                self._futures[number] = future
+                self._futures[number], future._owner = future, (self, number)
         except BaseException:
             self._room.leave(size_bytes)
             raise
@@ -365,7 +389,7 @@ class Calls:
         if self._shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
         if self._broken is not None:
-            raise BrokenExecutor(f"the scheduler failed: {self._broken}") from self._broken
+            raise _broken_by(self._broken)
         if not self.thread.is_alive():
             raise BrokenExecutor(
                 "the scheduler does not run in this process; make an executor after the fork, not before"
@@ -391,14 +415,12 @@ class Calls:
             broken = error
         self.channel.close()
         with self._lock:
-            self._broken = broken
+            self._broken = broken = self._broken or broken
             opening = dict(self._opening)
             numbers = [number for number in self._futures if number not in opening]
         for number in numbers:
             if future := self._running(number):
-                failed = BrokenExecutor(f"the scheduler failed: {broken}")
-                failed.__cause__ = broken
-                self._complete(future, None, failed)
+                self._complete(future, None, _broken_by(broken))
         for thread in opening.values():
             thread.join()
 
@@ -455,6 +477,12 @@ class Calls:
         return content is not None
 
     def _complete(self, future: Future[Any], value: Any, error: BaseException | None) -> None:
+        if isinstance(error, InitializerFailed):
+            with self._lock:
+                if self._broken is None:
+                    self._broken = error
+                    self.framework._post_beyond_limit(Broken())
+            error = _broken_by(error)
         try:
             if error is None:
                 future.set_result(value)
@@ -467,6 +495,17 @@ class Calls:
         self._complete(future, *opened(result))
         with self._lock:
             del self._opening[number]
+
+
+def _broken_by(cause: BaseException) -> BrokenExecutor:
+    """Return the error for the calls of an executor that `cause` has broken."""
+    if isinstance(cause, InitializerFailed):
+        error: BrokenExecutor = BrokenProcessPool(str(cause))
+        error.__cause__ = cause.__cause__
+    else:
+        error = BrokenExecutor(f"the scheduler failed: {cause}")
+        error.__cause__ = cause
+    return error
 
 
 def _mapped(address: LaneAddress, note: FileNote) -> memoryview | None:

@@ -132,6 +132,18 @@ class Leases:
         else:
             self._classify(lease)
 
+    def isolate(self, number: int) -> str:
+        """Close the lease that has this call. Returns its task id once a kill can harm no other call, and else "".
+        That takes about `OVERDUE_S`: by then the other calls have finished or were returned, or this one was."""
+        if (lent := self.lent) and lent.task_id in self.live and self._borrower and self._borrower.holds(number):
+            self.close(lent)
+            return lent.task_id if self._borrower.holds(number) else ""  # another thread may have sent the next call
+        for lease in self.live.values():
+            if any(call.number == number for call, _, _ in lease.window):
+                self.close(lease)
+                return lease.task_id if len(lease.window) == 1 else ""
+        return ""
+
     def _classify(self, lease: Lease) -> None:
         if lease.wants_calls and not lease.closed:
             self._ready[lease.task_id] = lease

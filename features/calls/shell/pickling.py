@@ -7,7 +7,7 @@ import pickle
 import sys
 import time
 from collections import ChainMap
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from functools import lru_cache, partial
 from operator import attrgetter, is_
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
@@ -18,7 +18,7 @@ import cloudpickle
 from ....protocol.errors import InvalidInput
 from .content import CallContent, Content
 from .modules import OwnModules
-from .wire import MAX_CALL_BYTES, SCALARS
+from .wire import MAX_CALL_BYTES, SCALARS, SCRIPT_MARK
 
 # -- whether a function would still be pickled as before, at a fraction of the cost of pickling it ---------------------
 
@@ -241,7 +241,15 @@ class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
         # Looking them up would be a large part of the cost of `submit`.
         if type(obj) is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
             return NotImplemented
-        return super().reducer_override(obj)
+        reduced = super().reducer_override(obj)
+        if type(obj) is FunctionType and reduced is not NotImplemented and _is_script(obj.__globals__):
+            self.globals_ref[id(obj.__globals__)][SCRIPT_MARK] = True
+        return reduced
+
+
+def _is_script(namespace: dict[str, Any]) -> bool:
+    """`__name__` does not tell: libraries such as attrs generate methods in changed copies of the script's globals."""
+    return namespace is vars(sys.modules["__main__"]) or SCRIPT_MARK in namespace
 
 
 class _Pieces(io.RawIOBase):
@@ -276,6 +284,13 @@ def _pickled(call: Any) -> Content:
     file = _Pieces()
     CallPickler(file, protocol=5).dump(call)
     return Content(file.pieces)
+
+
+def pickled_initializer(initializer: Callable[..., object] | None, args: Iterable[Any]) -> CallContent:
+    """Pickle an initializer's call; empty for None. Raises TypeError, pickling errors and InvalidInput."""
+    if initializer is not None and not callable(initializer):
+        raise TypeError("initializer must be a callable")
+    return CallContent(Content() if initializer is None else _pickled((initializer, tuple(args), {})))
 
 
 def apply_to_chunk(fn: Callable[..., R], chunk: list[tuple[Any, ...]]) -> list[R]:

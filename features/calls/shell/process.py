@@ -8,6 +8,7 @@ signals, `os.fork`, `multiprocessing` and asyncio work in them as they do in the
 from __future__ import annotations
 
 import contextlib
+import io
 import multiprocessing.reduction
 import os
 import pickle
@@ -16,7 +17,6 @@ import socket
 import sys
 import time
 from collections.abc import Iterator
-from concurrent.futures import BrokenExecutor
 from functools import cache
 from multiprocessing.connection import Connection
 from pathlib import Path
@@ -28,6 +28,7 @@ import msgspec
 
 from ..lane import STARTED, Payload, entry_end
 from . import wire
+from .initializer import Initialized
 from .output import print_by_line
 from .results import raised, returned, short_result
 from .wire import CallData, WorkerSettings, begun_line, call_path, channel_name, framed, read_framed, result_name
@@ -55,10 +56,9 @@ def outcome(task_id: str, data: bytes, sandbox: Path, settings: WorkerSettings) 
 
 def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: WorkerSettings) -> tuple[bytes, str]:
     try:
-        if settings.initializer and (failure := _initialize(settings.initializer)) is not None:
-            raise BrokenExecutor(f"the initializer failed: {failure!r}") from failure
+        state = _initialized(path.rpartition(f"/{wire.RESULTS}/")[0]) if settings.initializer_bytes else None
         # Unpickled for every call, so that no call sees the changes of another in the function's state.
-        function, args, kwargs = _opened(source)
+        function, args, kwargs = _opened(source, state)
         if arguments:
             args, kwargs = _opened(arguments)
         value = function(*args, **kwargs)
@@ -68,22 +68,18 @@ def _outcome(source: bytes | Path, arguments: bytes, path: str, settings: Worker
 
 
 @cache
-def _initialize(initializer: bytes) -> BaseException | None:
-    """Run the initializer, once in this process. Returns its exception."""
-    try:
-        _opened(initializer)()
-    except BaseException as error:  # noqa: BLE001 - every call of this process reports it
-        return error
-    return None
+def _initialized(sandbox: str) -> Initialized:
+    """Run the initializer, once in this process."""
+    return Initialized(Path(sandbox, wire.INITIALIZER))
 
 
-def _opened(source: bytes | Path) -> Any:
+def _opened(source: bytes | Path, state: Initialized | None = None) -> Any:
     """Unpickle the submitter's data, which may run arbitrary code. A file is deleted."""
     if isinstance(source, bytes):
-        return pickle.loads(source)  # noqa: S301
+        return state.load(io.BytesIO(source)) if state else pickle.loads(source)  # noqa: S301
     with source.open("rb") as file:
         source.unlink()
-        return pickle.load(file)  # noqa: S301
+        return state.load(file) if state else pickle.load(file)  # noqa: S301
 
 
 def serve(connection: Connection) -> None:

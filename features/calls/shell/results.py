@@ -27,6 +27,10 @@ class WorkerLost(BrokenProcessPool):
     Other calls and later ones are not affected."""
 
 
+class InitializerFailed(Exception):
+    """Tells the submitter to break its executor. Users never see it, so it cannot break an outer executor too."""
+
+
 class RemoteTraceback(Exception):
     """The cause of an exception that a call raised: its text is the traceback in the worker."""
 

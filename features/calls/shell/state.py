@@ -124,6 +124,10 @@ class Borrower(Protocol):
     calls: int
     """How many calls it has sent so far."""
 
+    def holds(self, number: int) -> bool:
+        """Whether this call was sent to the lent lease, and has no answer yet."""
+        ...
+
     def is_near(self, address: LaneAddress) -> bool:
         """Whether the worker at `address` is on this host."""
         ...

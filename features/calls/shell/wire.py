@@ -62,6 +62,10 @@ the boot id of the host."""
 BEGUN_LINE_BYTES = 64
 RESULTS = "results"
 """Directory of large results and of the leases' journals and sockets in the sandbox."""
+INITIALIZER = "initializer"
+"""The file with the pickled initializer in the sandbox."""
+SCRIPT_MARK = "__mesos_actor_script__"
+"""A key in the pickled globals of the functions of the submitter's script."""
 CALLS = "calls"
 """Directory of large calls in the sandbox."""
 MODULES = "modules"
@@ -79,8 +83,8 @@ class WorkerSettings(msgspec.Struct, frozen=True):
     """The submitter's key directory. Agent hosts that provide a key use the same path."""
     inline_result_bytes: int = INLINE_RESULT_BYTES
     max_result_bytes: int = MAX_RESULT_BYTES
-    initializer: bytes = b""
-    """A pickled function that each process calls before its first call."""
+    initializer_bytes: int = 0
+    """Size of the pickled call that each process runs first. The worker requests it."""
     max_tasks_per_child: int | None = None
     lane_key: str = ""
     """The submitter's public key for the lane (Z85). If empty, the worker does not listen."""
@@ -125,7 +129,7 @@ class Wanted(msgspec.Struct, frozen=True):
 
     task_id: str
     what: str
-    """CALLS or MODULES."""
+    """CALLS, MODULES or INITIALIZER."""
     begin_bytes: int
     end_bytes: int
 

@@ -31,7 +31,7 @@ from ....actors.executor import Executor
 from ....isolation.launcher.process_tree import boot_id
 from ....protocol.errors import LocalError
 from ....protocol.ids import TaskId
-from ....protocol.messages.values import Task
+from ....protocol.messages.values import Statistics, Task
 from ....protocol.task_state import TaskState
 from ....runtime.credentials import secrets_with_key
 from ....runtime.session import run_executor
@@ -71,17 +71,21 @@ class CallFiles:
         self._executor = executor
         self._sandbox = sandbox
         self._ready = ready
+        self.initializer_bytes = 0
         self._fetches: dict[TaskId, _Fetch] = {}
 
     def want(self, task_id: TaskId, call: CallData) -> None:
         """Call `ready` once this call's files are available, which may be immediately."""
+        part = self._sandbox / wire.CALLS / f"{task_id}.part"
         try:
             if call.modules and not modules_path(self._sandbox, call).exists():
                 fetch = _Fetch(
                     wire.MODULES, call.modules_bytes, (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
                 )
+            elif self.initializer_bytes and not (self._sandbox / wire.INITIALIZER).exists():
+                fetch = _Fetch(wire.INITIALIZER, self.initializer_bytes, part.open("wb"))
             elif call.size_bytes and not call_path(self._sandbox, task_id).exists():
-                fetch = _Fetch(wire.CALLS, call.size_bytes, (self._sandbox / wire.CALLS / f"{task_id}.part").open("wb"))
+                fetch = _Fetch(wire.CALLS, call.size_bytes, part.open("wb"))
             else:
                 self._ready(task_id, "")
                 return
@@ -121,6 +125,8 @@ class CallFiles:
         call = msgspec.msgpack.decode(self._executor.tasks[task_id].data, type=CallData)
         if fetch.what == wire.MODULES:
             _unpack(Path(fetch.file.name), modules_path(self._sandbox, call))
+        elif fetch.what == wire.INITIALIZER:
+            Path(fetch.file.name).rename(self._sandbox / wire.INITIALIZER)
         else:
             Path(fetch.file.name).rename(call_path(self._sandbox, task_id))
         self._forget(task_id)
@@ -327,6 +333,7 @@ class CallOutcome(NamedTuple):
     task_id: TaskId
     result: bytes
     line: str
+    statistics: Statistics | None = None
 
 
 class LeaseReady(NamedTuple):
@@ -374,6 +381,7 @@ class CallProcess:
             )
         self._ended = os.pidfd_open(self._process.pid)
         self.ending = ""
+        self._cpu_time_ms = 0
         self._send(msgspec.msgpack.encode(Setup(str(sandbox), slot, settings, os.getpid())))
 
     def run(self, task_id: TaskId, data: bytes, descriptors: Sequence[int] = ()) -> CallOutcome | None:
@@ -386,11 +394,22 @@ class CallProcess:
                 _send_descriptor(self._connection, descriptor)
             if self._connection in wait([self._connection, self._ended]):
                 line = self._connection.recv_bytes().decode()
-                return CallOutcome(task_id, self._connection.recv_bytes(), line)
+                return CallOutcome(task_id, self._connection.recv_bytes(), line, self._usage())
         self.close()
         return (
             CallOutcome(task_id, wire.ENDED, f"the call's process {self.ending}") if self._has_begun(task_id) else None
         )
+
+    def _usage(self) -> Statistics | None:
+        """Return the CPU time since the last task, with ended children, and the process's peak memory so far."""
+        try:
+            stat, status = (Path(f"/proc/{self._process.pid}/{name}").read_bytes() for name in ("stat", "status"))
+            peak_kib = int(status.partition(b"\nVmHWM:")[2].split()[0])
+        except (OSError, IndexError):  # it has just exited
+            return None
+        ticks = sum(map(int, stat.rpartition(b")")[2].split()[11:15]))
+        before_ms, self._cpu_time_ms = self._cpu_time_ms, ticks * 1_000 // os.sysconf("SC_CLK_TCK")
+        return Statistics(self._cpu_time_ms - before_ms, peak_kib << 10)
 
     def _send(self, data: bytes) -> None:
         """Send data, ignoring errors: `run` detects a process that has exited."""
@@ -466,6 +485,7 @@ class CallableExecutor(Executor):
                 "use the same minor version on both sides"
             )
         prepare(self.sandbox, self.settings.slots)
+        self.files.initializer_bytes = self.settings.initializer_bytes
         if self.settings.cwd and not os.access(self.settings.cwd, os.X_OK):
             text = f"{self.agent_host} cannot enter {os.fsdecode(self.settings.cwd)!r}, so calls there run in a sandbox"
             self.message(wire.NO_CWD + f"{text}; return their results instead of writing files".encode())
@@ -532,7 +552,7 @@ class CallableExecutor(Executor):
             if value.task_id in self.tasks:
                 self.update(value.task_id, TaskState.RUNNING)
             return
-        task_id, result, line = value
+        task_id, result, line, statistics = value
         self._report_output()
         if self.lane is not None and task_id in self.lane.leases:
             self.lane.leases.pop(task_id).close()
@@ -543,7 +563,8 @@ class CallableExecutor(Executor):
         self.cancel_timer(KILL + task_id)
         if task_id in self.tasks:
             failed = TaskState.KILLED if task_id in self.killed and result in (wire.ENDED, b"") else TaskState.FAILED
-            self.update(task_id, failed if line else TaskState.FINISHED, line[:MAX_MESSAGE_CHARS], result)
+            state = failed if line else TaskState.FINISHED
+            self.update(task_id, state, line[:MAX_MESSAGE_CHARS], result, statistics=statistics)
         with self.lock:
             self.unwanted.discard(task_id)
         self.killed.discard(task_id)

@@ -159,3 +159,26 @@ def test_a_killed_process_loses_only_its_call(pool: ClusterExecutor, tmp_path: P
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGTERM])
 def test_a_killed_worker_loses_at_most_one_call(pool: ClusterExecutor, tmp_path: Path, number: int) -> None:
     assert len(lost_calls(pool, tmp_path / "marks", "worker", number)) <= 1
+
+
+@pytest.mark.parametrize(("before", "size_bytes"), [(0, 0), (20, 0), (0, 600_000)], ids=["local", "lane", "task"])
+def test_terminate_ends_one_call_even_if_it_ignores_sigterm(
+    pool: ClusterExecutor, tmp_path: Path, before: int, size_bytes: int
+) -> None:
+    def stubborn(_padding: bytes) -> None:
+        signal.signal(signal.SIGTERM, signal.SIG_IGN)
+        (tmp_path / "runs").touch()
+        signal.pause()
+
+    others = [pool.submit(abs, -1) for _ in range(before)]
+    victim = pool.submit(stubborn, bytes(size_bytes))
+    others += [pool.submit(abs, -1) for _ in range(20)]
+    until((tmp_path / "runs").exists, "the call runs", PATIENCE_S)
+
+    assert not victim.cancel()
+    assert victim.terminate(grace_s=0.1)
+
+    with pytest.raises(WorkerLost, match="terminated"):
+        victim.result(PATIENCE_S)
+    assert {other.result(PATIENCE_S) for other in others} == {1}
+    assert not victim.terminate()

@@ -4,18 +4,15 @@ from __future__ import annotations
 
 import operator
 import os
-import pickle
+import re
 import sys
 import weakref
 from collections.abc import Iterator
-from concurrent.futures import BrokenExecutor, wait
-from contextlib import closing
-from functools import partial
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor, wait
 from pathlib import Path
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from mesos_actor.actors import callbacks
 from mesos_actor.features.calls.shell import pickling
@@ -168,20 +165,29 @@ def test_a_function_and_its_arguments_keep_their_shared_objects(served: Served) 
 
 
 @pytest.mark.zmq
-def test_a_failed_initializer_fails_the_calls(tmp_path: Path) -> None:
-    cluster = InstantCluster(tmp_path)
-    cluster.settings = replace(cluster.settings, initializer=pickle.dumps(partial(fails, "gone")))
-    with closing(Served(cluster)) as served, executor(served) as pool, pytest.raises(BrokenExecutor, match="gone"):
-        pool.submit(abs, 1).result(30)
-
-
-@pytest.mark.zmq
 @pytest.mark.parametrize("chunksize", [1, 2])
 def test_map_keeps_no_result_that_it_has_given(served: Served, chunksize: int) -> None:
     with executor(served) as pool:
         results = pool.map(lambda item: {item}, range(3), chunksize=chunksize)
     given = weakref.ref(next(results))
     assert given() is None
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"max_workers": 0},
+        {"max_workers": "2"},
+        {"initializer": 1},
+        {"max_tasks_per_child": 0},
+        {"max_tasks_per_child": 1.5},
+    ],
+)
+def test_wrong_arguments_raise_what_the_standard_executor_raises(options: dict[str, Any]) -> None:
+    with pytest.raises((TypeError, ValueError)) as standard:
+        ProcessPoolExecutor(**options)
+    with pytest.raises(standard.type, match=re.escape(str(standard.value))):
+        ClusterExecutor(insecure=True, **options)
 
 
 def test_wrong_options_are_named() -> None:

@@ -1,0 +1,75 @@
+"""Runs an executor's initializer in a call's process, and keeps what it sets up for the calls.
+
+cloudpickle gives each pickle its own copy of the script's globals, with the submitter's values. After an initializer,
+the script's functions share one namespace instead, and no call's pickle overwrites what the initializer has used.
+"""
+
+from __future__ import annotations
+
+import pickle
+from functools import partial
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import Any, BinaryIO
+
+from .results import InitializerFailed
+from .wire import SCRIPT_MARK
+
+
+class Initialized:
+    """The state of a process that has run the pickled call in the file `path`."""
+
+    def __init__(self, path: Path) -> None:
+        self._globals: dict[str, Any] = {}
+        self._kept_names: frozenset[str] | None = None
+        self._kept_classes: list[type] = []
+        self._failure: BaseException | None = None
+        try:
+            with path.open("rb") as file:
+                function, args, _ = self.load(file)
+            function(*args)
+        except BaseException as error:  # noqa: BLE001 - `load` reports it
+            self._failure = error
+        self._kept_names = frozenset(self._globals)
+
+    def load(self, file: BinaryIO) -> Any:
+        """Unpickle a call. Raises InitializerFailed, and whatever the pickle raises."""
+        if self._failure is not None:
+            raise InitializerFailed(f"the initializer failed: {self._failure!r}") from self._failure
+        unpickler = _Unpickler(file)
+        unpickler.wrappers = {
+            "_make_function": self._make_function,
+            "_function_setstate": self._fill_function,
+            "_class_setstate": self._fill_class,
+        }
+        return unpickler.load()
+
+    def _make_function(self, make: Any, code: CodeType, namespace: dict[str, Any], *rest: Any) -> Any:
+        if SCRIPT_MARK in namespace:
+            self._globals.update(namespace)
+            namespace = self._globals
+        return make(code, namespace, *rest)
+
+    def _fill_function(self, fill: Any, function: FunctionType, state: Any) -> None:
+        if function.__globals__ is self._globals and self._kept_names:
+            sent = state[1]["__globals__"]
+            for name in self._kept_names.intersection(sent):
+                del sent[name]
+        fill(function, state)
+
+    def _fill_class(self, fill: Any, kind: type, state: Any) -> None:
+        if kind not in self._kept_classes:
+            fill(kind, state)
+            if self._kept_names is None:
+                self._kept_classes.append(kind)
+
+
+class _Unpickler(pickle.Unpickler):
+    """Wraps functions of cloudpickle. Their names are private, but stable, because stored pickles contain them."""
+
+    wrappers: dict[str, Any]
+
+    def find_class(self, module: str, name: str, /) -> Any:
+        found = super().find_class(module, name)
+        is_wrapped = name in self.wrappers and module.startswith("cloudpickle.")
+        return partial(self.wrappers[name], found) if is_wrapped else found

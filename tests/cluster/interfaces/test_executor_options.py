@@ -1,0 +1,100 @@
+"""What the options of `ClusterExecutor` do on real agents."""
+
+from __future__ import annotations
+
+import os
+import time
+from concurrent.futures.process import BrokenProcessPool
+from typing import Any
+
+import pytest
+
+from mesos_actor import ClusterExecutor
+from tests.cluster.interfaces.test_laptops import python
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
+
+PATIENCE_S = 4 * LIMIT_S
+INITIALIZED = """
+import mesos_actor, threading
+model, table, calls, scale = None, {}, 0, 1
+
+class Holder:
+    value = None
+
+def load(data):
+    global model, lock, calls
+    model, table["key"], Holder.value, lock, calls = data, "item", "attribute", threading.Lock(), 0
+
+def use():
+    global calls
+    with lock:
+        calls += 1
+    return len(model), table["key"], Holder.value, calls, scale
+
+with mesos_actor.ClusterExecutor(1, initializer=load, initargs=[bytes(5_000_000)], max_tasks_per_child=2) as pool:
+    for scale in range(3):
+        print(*pool.submit(use).result())
+"""
+
+
+def executor(cluster: Cluster, **options: Any) -> ClusterExecutor:
+    return ClusterExecutor(1, masters=cluster.masters, key_dir=cluster.key_dir, **options)
+
+
+def test_an_initializer_sets_the_globals_of_the_script_in_each_new_process(shared: Cluster) -> None:
+    ended = python(shared, "-c", INITIALIZED)
+
+    assert ended.stdout.splitlines() == [f"5000000 item attribute {end}" for end in ("1 0", "2 1", "1 2")], ended.stderr
+
+
+def test_a_failed_initializer_breaks_the_executor(shared: Cluster) -> None:
+    go = shared.directory / "fail-now"
+
+    def fail() -> None:
+        while not go.exists():
+            time.sleep(0.01)
+        raise OSError("no model")
+
+    with executor(shared, initializer=fail, lane=False) as pool:
+        futures = [pool.submit(abs, 1) for _ in range(5)]
+        go.touch()
+        for future in futures:
+            with pytest.raises(BrokenProcessPool, match="no model") as raised:
+                future.result(PATIENCE_S)
+            assert "in fail" in str(raised.value.__cause__)
+        with pytest.raises(BrokenProcessPool, match="no model"):
+            pool.submit(abs, 1)
+    until(lambda: not shared.pids_with("mesos_actor.call_worker"), "the workers have ended", PATIENCE_S)
+
+
+@pytest.mark.parametrize("rack", [1, 2])
+def test_calls_meet_their_constraints_and_have_their_variables(shared: Cluster, rack: int) -> None:
+    with executor(shared, constraints=[f"rack==r{rack}"], env={"MODE": "a b"}, lane=False) as pool:
+        agent_id, mode = pool.map(os.getenv, ["MESOS_AGENT_ID", "MODE"], timeout=PATIENCE_S)
+
+    assert (shared.rows("agents", agent_id=agent_id)[0]["hostname"], mode) == (f"h{rack}", "a b")
+
+
+def test_a_call_holds_its_resources_says_why_its_own_calls_wait_and_is_measured(
+    cluster: Cluster, capfd: pytest.CaptureFixture[str]
+) -> None:
+    cluster.start_agent("g", resources="cpus:4;mem:2048;gpus:1;licence:1")
+    go = cluster.directory / "go"
+
+    def outer() -> tuple[str, bool]:
+        with ClusterExecutor(resources={"licence": 1}) as inner:
+            future = inner.submit(abs, 1)
+            while not go.exists():
+                time.sleep(0.05)
+            return os.environ["CUDA_VISIBLE_DEVICES"], future.cancel()
+
+    with executor(cluster, gpus=1, resources={"licence": 1}, credential=True) as pool:
+        future = pool.submit(outer)
+        try:
+            until(lambda: future.done() or "keeps its resources" in capfd.readouterr().err, "it is told", PATIENCE_S)
+        finally:
+            go.touch()
+        assert future.result(PATIENCE_S) == ("0", True)
+
+    (row,) = until(lambda: [row for row in cluster.json("history") if row["cpu_time_ms"]], "its usage is recorded")
+    assert 1 << 20 < row["memory_peak_bytes"] < 1 << 30

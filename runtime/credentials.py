@@ -12,12 +12,13 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from ..protocol.environment import SECRETS
-from ..protocol.errors import ConfigError
+from ..protocol.environment import CONTAINER_ID, SECRETS
+from ..protocol.errors import ConfigError, SecurityError
 from ..protocol.ids import Address
 from ..protocol.known_masters import MAX_ADDRESSES, KnownMasters
 from ..protocol.validation.network import is_loopback
 from ..transport.security import (
+    KEY_FILES,
     Keys,
     key_file,
     load_keys,
@@ -58,6 +59,12 @@ def credentials(
             text = "no encryption, no authentication: anybody may act as anybody"
             log.event("warning", "insecure", {"text": text})
         return known_masters(wanted, None), None
+    is_inherited = CONTAINER_ID in os.environ and given and not (masters or key_dir)
+    if is_inherited and not any(os.access(directory / name, os.R_OK) for name in KEY_FILES):
+        raise SecurityError(
+            "this task has no key for the cluster; give it one with credential=True (on the outer ClusterExecutor), "
+            "`run --credential`, or `credential = true` in its job file"
+        )
     hosts = (host_and_port("masters", name_of(address))[0] for address in addresses)
     if directory == user_key_dir() and all(map(is_loopback, hosts)) and key_file(directory) is None:
         return known_masters(wanted, None), stand_in_keys(directory)

@@ -35,7 +35,7 @@ from ...protocol.messages.executors import (
     ShutdownYourself,
 )
 from ...protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor
-from ...protocol.messages.values import CheckStatus, ExecutorInfo, Status, Task
+from ...protocol.messages.values import CheckStatus, ExecutorInfo, Statistics, Status, Task
 from ...protocol.ownership import PREEMPTION, TRUSTED, may_act_for
 from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
@@ -75,7 +75,10 @@ def bounded(reported: Status, now_us: int) -> Status:
         data, text = b"", f"{text} (its data, {len(data)} bytes, was left out: at most {MAX_STATUS_BYTES} are sent)"
     if sum(len(key) + len(value) + 1 for key, value in labels) > MAX_LABELS_BYTES:
         labels, text = (), f"{text} (its labels were left out: at most {MAX_LABELS_BYTES} characters are sent)"
-    check = reported.check_status
+    check, used = reported.check_status, reported.statistics
+    if used is not None:
+        amounts = (used.cpu_time_ms, used.memory_peak_bytes)
+        used = Statistics(*amounts) if all(0 <= amount < 1 << 48 for amount in amounts) else None
     return Status(
         reported.task_id,
         reported.state,
@@ -87,6 +90,7 @@ def bounded(reported: Status, now_us: int) -> Status:
         healthy=reported.healthy,
         exit_status=_code(reported.exit_status),
         signal=_code(reported.signal),
+        statistics=used,
         labels=labels,
         check_status=None if check is None else CheckStatus(check.kind, _code(check.code)),
         changed_check=reported.changed_check,

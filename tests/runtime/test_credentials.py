@@ -95,3 +95,12 @@ def test_programs_follow_the_current_context_and_the_trial_cluster_stays_reachab
     monkeypatch.setenv("MESOS_ACTOR_KEY_DIR", "elsewhere")
     with pytest.raises(ConfigError, match="unset one"):
         chosen()
+
+
+@pytest.mark.parametrize("masters", ["127.0.0.1:5050", "10.0.0.1:5050"])
+def test_a_task_without_a_key_is_told_the_option(masters: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("MESOS_CONTAINER_ID", "c1")
+    monkeypatch.setenv("MESOS_ACTOR_MASTERS", masters)
+    monkeypatch.setenv("MESOS_ACTOR_KEY_DIR", str(tmp_path))
+    with pytest.raises(SecurityError, match="credential=True"):
+        credentials(None)

@@ -314,7 +314,8 @@ class CallableFramework(Framework):
     # -- calls go out -----------------------------------------------------------------------------------------------
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        for offer in offers:
+        # Existing workers first: a new one must import, and run the initializer.
+        for offer in sorted(offers, key=lambda offer: not self.workers.any_on(offer.agent_id)):
             if offer.agent_id in self.refused or first_unmet(self.constraints, offer):
                 self.decline(offer, BAD_AGENT_REFUSE_S)
             else:

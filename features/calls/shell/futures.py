@@ -395,8 +395,8 @@ class Calls:
                 "the scheduler does not run in this process; make an executor after the fork, not before"
             )
 
-    def _forget(self, number: int, size_bytes: int, future: Future[Any]) -> None:
-        cancelled = future.cancelled()
+    def _forget(self, number: int, size_bytes: int, future: Any) -> None:
+        cancelled, future._owner = future.cancelled(), None
         with self._lock:
             if self._futures.pop(number, None) is not None and cancelled:
                 future.set_running_or_notify_cancel()  # notifies wait() and as_completed() at once

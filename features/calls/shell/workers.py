@@ -156,6 +156,9 @@ class Workers:
     def __bool__(self) -> bool:
         return bool(self._by_agent)
 
+    def any_on(self, agent_id: AgentId) -> bool:
+        return agent_id in self._by_agent
+
     def get(self, agent_id: AgentId, executor_id: ExecutorId) -> Worker | None:
         return self._by_agent.get(agent_id, {}).get(executor_id)
 

@@ -31,7 +31,8 @@ def use():
         calls += 1
     return len(model), table["key"], Holder.value, calls, scale
 
-with mesos_actor.ClusterExecutor(1, initializer=load, initargs=[bytes(5_000_000)], max_tasks_per_child=2) as pool:
+options = dict(initializer=load, initargs=[bytes(5_000_000)], max_tasks_per_child=2, constraints=["rack==r1"])
+with mesos_actor.ClusterExecutor(1, **options) as pool:
     for scale in range(3):
         print(*pool.submit(use).result())
 """
@@ -64,7 +65,8 @@ def test_a_failed_initializer_breaks_the_executor(shared: Cluster) -> None:
             assert "in fail" in str(raised.value.__cause__)
         with pytest.raises(BrokenProcessPool, match="no model"):
             pool.submit(abs, 1)
-    until(lambda: not shared.pids_with("mesos_actor.call_worker"), "the workers have ended", PATIENCE_S)
+    own = pool._calls.framework.framework_id
+    until(lambda: shared.framework(own)["state"] == "removed", "its framework has ended", PATIENCE_S)
 
 
 @pytest.mark.parametrize("rack", [1, 2])

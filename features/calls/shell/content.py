@@ -19,9 +19,10 @@ MAX_WANTED_BYTES = 8 << 20
 class Content:
     """Holds bytes as immutable pieces without copying them. The pieces may be the caller's own objects."""
 
-    __slots__ = ("_begins", "_pieces", "size_bytes")
+    __slots__ = ("_begins", "_pieces", "needs_credential", "size_bytes")
 
-    def __init__(self, pieces: Iterable[bytes] = ()) -> None:
+    def __init__(self, pieces: Iterable[bytes] = (), needs_credential: bool = False) -> None:
+        self.needs_credential = needs_credential
         self._pieces = [piece for piece in pieces if piece]
         ends = list(accumulate(map(len, self._pieces)))
         self._begins = [0, *ends[:-1]]
@@ -70,6 +71,11 @@ class CallContent:
     def data(self) -> bytes:
         """The data of a task that runs this call."""
         return self._encoded(self.arguments) if self.arguments else self.shared
+
+    @property
+    def needs_credential(self) -> bool:
+        """Whether the call holds a `ClusterHandle`."""
+        return self._call.needs_credential
 
     def with_arguments(self, arguments: bytes) -> CallContent:
         """Return the same call with other pickled arguments, without copying the rest."""

@@ -149,7 +149,7 @@ class ClusterExecutor(Executor):
             Command(
                 ("/bin/sh", "-c", _worker_command(), "sh", describe_environment(packages, python)),
                 env=dict(env or {}),
-                credential=credential,
+                credential=credential or first_call.needs_credential,
                 secrets=tuple(secrets),
             ),
             Resources.of(mem=WORKER_MEM_MB, gpus=gpus),  # a container gets its devices only at its launch

@@ -223,6 +223,9 @@ class CallableFramework(Framework):
     def on_posted(self, value: Any) -> None:
         if isinstance(value, Submitted):
             self.waiting[value.number] = Call(value.number, value.content)
+            if value.content.needs_credential and self.workers.add_credential():
+                for lease in list(self.leases.live.values()):
+                    self.leases.close(lease)
             if self._posted and isinstance(self._posted[0], Submitted) and value.number % MAX_WINDOW_CALLS:
                 return  # collect a batch
         elif isinstance(value, Received):

@@ -152,6 +152,7 @@ class LocalChannel:
                 or self._call
                 or self._socket is None
                 or content.modules_name != self._modules_name
+                or content.needs_credential  # only the scheduler knows whether this worker has it
             ):
                 return ""
             try:

@@ -17,6 +17,7 @@ import cloudpickle
 
 from ....protocol.errors import InvalidInput
 from .content import CallContent, Content
+from .handles import ClusterHandle
 from .modules import OwnModules
 from .wire import MAX_CALL_BYTES, SCALARS, SCRIPT_MARK
 
@@ -235,8 +236,11 @@ class CallPickler(cloudpickle.Pickler):  # type: ignore[misc]
     """cloudpickle's pickler, which here also keeps the file names of code."""
 
     dispatch_table = ChainMap({CodeType: _code}, _REDUCERS)
+    has_handle = False
 
     def reducer_override(self, obj: Any) -> Any:
+        if issubclass(type(obj), ClusterHandle):
+            self.has_handle = True
         # Every function that is pickled by value refers to several of cloudpickle's own, which the workers have.
         # Looking them up would be a large part of the cost of `submit`.
         if type(obj) is FunctionType and obj.__globals__ is cloudpickle.dumps.__globals__ and not obj.__closure__:
@@ -282,8 +286,9 @@ def check_size(size_bytes: int) -> None:
 def _pickled(call: Any) -> Content:
     """Pickle a call. Raises pickling errors and InvalidInput."""
     file = _Pieces()
-    CallPickler(file, protocol=5).dump(call)
-    return Content(file.pieces)
+    pickler = CallPickler(file, protocol=5)
+    pickler.dump(call)
+    return Content(file.pieces, pickler.has_handle)
 
 
 def pickled_initializer(initializer: Callable[..., object] | None, args: Iterable[Any]) -> CallContent:

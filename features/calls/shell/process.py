@@ -28,6 +28,7 @@ import msgspec
 
 from ..lane import STARTED, Payload, entry_end
 from . import wire
+from .handles import UNFINISHED
 from .initializer import Initialized
 from .output import print_by_line
 from .results import raised, returned, short_result
@@ -107,6 +108,9 @@ def serve(connection: Connection) -> None:
 
 
 def _after_call(own_pid: int) -> None:
+    if UNFINISHED and os.getpid() == own_pid:
+        for work in UNFINISHED.copy():
+            work.result()
     for stream in (sys.stdout, sys.stderr):
         with contextlib.suppress(OSError, ValueError, AttributeError):  # the call closed or replaced it
             stream.flush()

@@ -441,7 +441,9 @@ class CallProcess:
 
 def _environment(settings: WorkerSettings, modules: Path | None) -> dict[str, str]:
     """Return an environment in which calls and their children find the submitter's modules and the cluster."""
-    added = {"MESOS_ACTOR_MASTERS": settings.masters} if settings.masters else {}
+    # The agent's list comes first, because the submitter's names for the masters may mean nothing on this host.
+    masters = dict.fromkeys(filter(None, f"{os.environ.get('MESOS_ACTOR_MASTERS', '')},{settings.masters}".split(",")))
+    added = {"MESOS_ACTOR_MASTERS": ",".join(masters)} if masters else {}
     # The submitter's directory may be another user's, or hidden.
     if not secrets_with_key() and settings.key_dir and os.access(settings.key_dir, os.R_OK | os.X_OK):
         added["MESOS_ACTOR_KEY_DIR"] = settings.key_dir

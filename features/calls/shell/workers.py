@@ -162,10 +162,20 @@ class Workers:
     def get(self, agent_id: AgentId, executor_id: ExecutorId) -> Worker | None:
         return self._by_agent.get(agent_id, {}).get(executor_id)
 
+    def add_credential(self) -> bool:
+        """Give new workers the job's credential, and retire those without it. Returns False if they have it already."""
+        if self._pattern.command.credential:
+            return False
+        self._pattern = replace(self._pattern, command=replace(self._pattern.command, credential=True))
+        return True
+
+    def _is_outdated(self, worker: Worker) -> bool:
+        return worker.info.command.credential != self._pattern.command.credential
+
     def with_free_slot(self, agent_id: AgentId, free: Resources) -> tuple[Worker | None, Resources]:
         """Return a worker with a free slot and the rest of `free`, less the overhead of the worker if it is new."""
         for worker in self._by_agent.get(agent_id, {}).values():
-            if len(worker.busy) < self._slots and worker.idle_ticks < RETIRE_TICKS:
+            if len(worker.busy) < self._slots and worker.idle_ticks < RETIRE_TICKS and not self._is_outdated(worker):
                 return worker, free
         part = free.take(self._pattern.resources)
         if part is None:
@@ -202,11 +212,11 @@ class Workers:
         self._by_agent.clear()
 
     def on_tick(self, reading: bool) -> None:
-        """Maintain the links, and retire idle workers: on a draining agent at once, unless `reading` results."""
+        """Maintain the links, and retire idle workers: at once if drained or outdated, unless `reading` results."""
         for worker in [worker for known in self._by_agent.values() for worker in known.values()]:
             if not worker.busy and self._framework.connected:
                 worker.idle_ticks += 1
-                if worker.agent_id in self.draining and not reading:
+                if (worker.agent_id in self.draining or self._is_outdated(worker)) and not reading:
                     worker.idle_ticks = max(worker.idle_ticks, RETIRE_TICKS)
             requests, rest = divmod(worker.idle_ticks, RETIRE_TICKS)
             if not requests:

@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import threading
 from collections.abc import Callable
+from concurrent.futures import Future
 from dataclasses import dataclass
-from functools import cache, partial
+from functools import partial
 from pathlib import Path
 from typing import Any
+from weakref import WeakValueDictionary
 
 from ....actors.callbacks import StopRequest
+from ....protocol import environment
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, LocalError
 from ....runtime.config_values import name_of
@@ -20,12 +24,13 @@ from ....runtime.logs import Log
 from ....runtime.session import client_session
 from ....transport.routes import Routes, relay_pass
 from ...calls.shell.environments import Packages, describe_environment
+from ...calls.shell.handles import UNFINISHED, ClusterHandle
 from ...calls.shell.modules import OwnModules
 from ...calls.shell.output import show
 from ...jobs.shell.watchdog import Watchdog
 from ..api import Actor, Answer, Handler, Ref, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
-from ..frames import Stop
+from ..frames import Outcome, Stop
 from ..supervisor import ActorSupervisor, NamespaceSpec
 from .links import WorkerLinks
 from .threaded import ThreadedCluster
@@ -65,14 +70,19 @@ class Cluster(ThreadedCluster):
         self._environment = describe_environment(packages, python)
         super().__init__(timeout_s, log, role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
-        self._watchdog = Watchdog(Connection(",".join(map(name_of, self._masters)), key_dir, insecure), self._log)
+        named = ",".join(map(name_of, self._masters))
+        self._watchdog = Watchdog(Connection(named, key_dir, insecure), self._log)
         self._modules = OwnModules()
         self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
         self._callbacks = ClientCallbacks(self.identity, self._links, failover_timeout_s)
         self._client = self._callbacks.client
         self._client.on_output = show if show_output else None
-        self._portable = _Portable(namespace, role, insecure)
+        directory = str(Path(key_dir).expanduser().absolute()) if key_dir else None
+        self._portable = _Portable(
+            namespace, role, named, directory, insecure, os.environ.get(environment.CONTAINER_ID)
+        )
         self._start()
+        _CONNECTED[self._portable] = self
 
     async def _run(self) -> None:
         driver = partial(ClientActor, self._callbacks, self._masters, self._namespace)
@@ -107,12 +117,16 @@ class Cluster(ThreadedCluster):
 
 
 @dataclass(frozen=True)
-class _Portable:
-    """The sender of a pickled `Ref`. It has no key: a process connects with its own, at its first call."""
+class _Portable(ClusterHandle):
+    """The sender of a pickled `Ref`. It has no key: another process connects with its own, at its first call."""
 
     namespace: str
     role: str
+    masters: str
+    key_dir: str | None
     insecure: bool
+    #: The container in which `masters` and `key_dir` were given; None outside tasks.
+    container_id: str | None
 
     @property
     def _portable(self) -> _Portable:
@@ -122,19 +136,31 @@ class _Portable:
         return self._cluster().ask(to, handler, args, kwargs)
 
     def tell(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        self._cluster().tell(to, handler, args, kwargs)
+        cluster, handled = self._cluster(), Future[None]()
+
+        def on_end(outcome: Outcome, data: bytes) -> None:
+            cluster._told(to.name, handler, outcome, data)
+            handled.set_result(None)
+
+        cluster._call(to, handler, (args, kwargs), on_end)
+        UNFINISHED.add(handled)
+        handled.add_done_callback(UNFINISHED.discard)
 
     def _cluster(self) -> Cluster:
         with _CONNECTING:
-            return _connected(self)
+            cluster = _CONNECTED.get(self)
+            if cluster is None or cluster._is_closed or not cluster._thread.is_alive():  # a fork has no threads
+                is_home = self.container_id == os.environ.get(environment.CONTAINER_ID)
+                masters, key_dir = (self.masters, self.key_dir) if is_home else (None, None)
+                cluster = _CONNECTED[self] = Cluster(
+                    masters, namespace=self.namespace, role=self.role, key_dir=key_dir, insecure=self.insecure
+                )
+            return cluster
 
 
 _CONNECTING = threading.Lock()
-
-
-@cache
-def _connected(sender: _Portable) -> Cluster:
-    return Cluster(namespace=sender.namespace, role=sender.role, insecure=sender.insecure)
+_CONNECTED: WeakValueDictionary[_Portable, Cluster] = WeakValueDictionary()
+"""A reference that returns to its program uses that program's cluster, which keeps its calls in order."""
 
 
 def stop_actors(connection: Connection, namespace: str, role: str, owner: str) -> None:

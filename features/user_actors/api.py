@@ -117,7 +117,7 @@ class Ref(Generic[A]):
     def ask(self, handler: Handler, /, *args: Any, **kwargs: Any) -> Answer[Any]:
         """Call a handler, such as `Counter.add` or "add", and return its future result.
 
-        Raises InvalidInput for arguments that cannot be encoded or exceed 8 MiB.
+        Raises InvalidInput for arguments that cannot be encoded or exceed 1 GiB.
         """
         return self._sender.ask(self, handler, args, kwargs)
 
@@ -229,8 +229,12 @@ class SpawnOptions(TypedDict, total=False):
     """By default 0.1."""
     mem_mb: float
     """By default 128. A worker process takes 48 more."""
+    gpus: int
+    """Whole GPUs, which only this actor's process sees."""
     resources: Mapping[str, float]
-    """Further scalar resources, such as `{"gpus": 1}`."""
+    """Further scalar resources, such as `{"licences": 1}`."""
+    env: Mapping[str, str]
+    """Environment variables of the actor's process. Its children inherit them."""
     constraints: Sequence[str]
     """Conditions on the agent, such as `"rack==r1"` (docs/work/placement.md), without relations."""
     detached: bool

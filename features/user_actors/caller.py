@@ -15,9 +15,11 @@ import msgspec
 
 from .frames import (
     BATCH_BYTES,
+    MAX_MESSAGE_BYTES,
     MAX_NAMES,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
+    PIECE,
     LaneAddress,
     Location,
     Outcome,
@@ -25,6 +27,7 @@ from .frames import (
     Request,
     WireCall,
     encode,
+    joined,
 )
 
 TICK_S = 0.05
@@ -66,6 +69,8 @@ class Call(msgspec.Struct, eq=False):
     number: int = 0
     #: The first incarnation that may have run it; 0: none.
     first_epoch: int = 0
+    #: The end of the arguments, which is sent with the call itself.
+    tail: bytes = b""
 
 
 class _Channel:
@@ -91,13 +96,31 @@ class _Channel:
         self.open: dict[int, Call] = {}
         #: The end positions of the frames that have not arrived yet.
         self.in_flight: deque[int] = deque()
-        self.is_probing = False
+        #: The number of the call whose pieces were sent last, and their size.
+        self.split_number = self.split_bytes = 0
+        #: The leading pieces of the next result.
+        self.pieces = bytearray()
+        self.is_probing = self.has_gap = False
         self.heard(now_s)
 
     def heard(self, now_s: float) -> None:
         self.heard_s = now_s
         self.poll_s, self.poll_wait_s = now_s + FIRST_POLL_S, FIRST_POLL_S
         self.redial_s = REDIAL_S
+
+    def take(self) -> Call | None:
+        """Return the first waiting call, or its next piece if one is left. None: that call has ended already."""
+        call = self.waiting.popleft()
+        if call.on_end is None:
+            return None
+        begin = self.split_bytes if self.split_number == call.number else 0
+        data = call.arguments[begin : begin + BATCH_BYTES]
+        if begin + BATCH_BYTES >= len(call.arguments):
+            call.tail = data
+            return call
+        self.waiting.appendleft(call)
+        self.split_number, self.split_bytes = call.number, begin + BATCH_BYTES
+        return Call(call.to, PIECE, b"", False, None, None, call.number, tail=data)
 
     @property
     def address(self) -> LaneAddress | None:
@@ -171,7 +194,8 @@ class Caller:
         channel.since_s, channel.lookup_wait_s = now_s, FIRST_LOOKUP_S
         while channel.in_flight and channel.in_flight[0] <= reply.received:
             channel.in_flight.popleft()
-        if reply.first > channel.confirmed:
+        channel.has_gap = reply.first > channel.confirmed
+        if channel.has_gap:
             return  # an earlier frame is missing, and the next poll asks for it
         channel.heard(now_s)
         self._take_results(channel, reply)
@@ -179,7 +203,7 @@ class Caller:
             self._request(channel, leave=True)
             channel.closed_epoch, channel.lookup_s = channel.location.epoch, now_s
             self._end_session(channel, now_s, f"it has ended during the call: {reply.reason}", reply.closed_at)
-        elif reply.polled and reply.received < channel.next_position:
+        elif reply.has_gap and reply.received < channel.next_position:
             self._send_again(channel, reply.received)
         elif size_bytes > CONFIRM_AT_ONCE_BYTES:
             self._request(channel)
@@ -299,10 +323,9 @@ class Caller:
             first, limit_bytes = channel.next_position, min(MAX_WINDOW_BYTES, channel.open_bytes + BATCH_BYTES)
             calls: list[Call] = []
             while waiting and len(sent) < MAX_WINDOW_CALLS and channel.open_bytes < limit_bytes:
-                call = waiting.popleft()
-                if call.on_end is not None:
+                if (call := channel.take()) is not None:
                     sent[first + len(calls)] = call
-                    channel.open_bytes += len(call.arguments)
+                    channel.open_bytes += len(call.tail)
                     calls.append(call)
             if not calls:
                 return
@@ -315,7 +338,7 @@ class Caller:
         size_bytes = 0
         while (call := channel.open.get(first + len(calls))) is not None:
             calls.append(call)
-            size_bytes += len(call.arguments)
+            size_bytes += len(call.tail)
             if size_bytes >= BATCH_BYTES:
                 self._request(channel, first, calls)
                 first, calls, size_bytes = first + len(calls), [], 0
@@ -330,8 +353,7 @@ class Caller:
             return
         epoch = location.epoch
         wire: list[WireCall] = [
-            (call.handler, call.arguments, call.number, (call.first_epoch or epoch) if call.retry else 0)
-            for call in calls
+            (call.handler, call.tail, call.number, (call.first_epoch or epoch) if call.retry else 0) for call in calls
         ]
         oldest = next(iter(channel.open.values() or channel.waiting), None)
         settled = channel.numbered + 1 if oldest is None else oldest.number
@@ -340,23 +362,28 @@ class Caller:
             location.info.task_id,
             channel.token,
             channel.session,
-            first,
+            channel.next_position if poll else first,
             wire,
             confirmed,
             settled,
             poll,
             leave,
             self._keep_s,
+            channel.has_gap,
         )
+        channel.has_gap &= not poll
         self._host.send(address, encode(request))
 
     def _take_results(self, channel: _Channel, reply: Reply) -> None:
         for position, outcome, data in reply.results[channel.confirmed - reply.first :]:
             channel.confirmed += 1
             self._owes_confirmation = True
-            if (call := channel.open.pop(position, None)) is not None:
-                channel.open_bytes -= len(call.arguments)
-                self._end(call, outcome, data)
+            if (outcome is Outcome.PIECE or channel.pieces) and len(channel.pieces) < MAX_MESSAGE_BYTES:
+                channel.pieces += data
+            if outcome is not Outcome.PIECE and (call := channel.open.pop(position, None)) is not None:
+                whole = joined(channel.pieces) if channel.pieces else data
+                channel.open_bytes -= len(call.tail)
+                self._end(call, outcome, whole)
 
     def _expire(self, channel: _Channel, now_s: float) -> None:
         for call in channel.open.values():

@@ -292,8 +292,8 @@ def _instead_of(option: str, kind: type[Actor]) -> str:
     """Say what to write in place of an unknown option."""
     if option in inspect.signature(kind.__init__).parameters:
         return f"pass it to the constructor as kwargs={{{option!r}: ...}}"
-    if resource := next((name for name in ("gpu", "disk") if name in option), ""):
-        return f"write resources={{{resource.replace('gpu', 'gpus')!r}: ...}}"
+    if "disk" in option:
+        return "write resources={'disk': ...}"
     if close := difflib.get_close_matches(option.replace("memory", "mem"), SpawnOptions.__annotations__, 1):
         return f"did you mean {close[0]}?"
     return f"these are name, {', '.join(SpawnOptions.__annotations__)}"
@@ -304,11 +304,17 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
         raise InvalidInput("strategy: applies only to a group; name one")
     if isinstance(options.get("constraints"), str):
         raise InvalidInput(f"constraints: give a list, such as [{options.get('constraints')!r}]")
+    if not all(isinstance(text, str) for pair in options.get("env", {}).items() for text in pair):
+        raise InvalidInput("env: names and values must be strings; convert them with str()")
     ports = options.get("lane_ports")
     if ports is not None and (not ports or ports.step != 1):
         raise InvalidInput(f"lane_ports: {ports!r} is not a range of ports; give one such as range(7000, 7100)")
     amounts: dict[str, Any] = {"cpus": options.get("cpus", 0.1), "mem": options.get("mem_mb", 128)}
     amounts.update(options.get("resources", {}))
+    if "gpus" in options and amounts.setdefault("gpus", options["gpus"]) != options["gpus"]:
+        raise InvalidInput("gpus: `resources` has another number of them; remove it there")
+    if amounts.get("gpus") and options.get("shared"):
+        raise InvalidInput("shared: the actors of a process would share its GPUs; leave it out")
     resources = Resources.of(**amounts)
     if not resources:
         raise InvalidInput("cpus, mem_mb: an actor needs resources; make one of them positive")
@@ -325,6 +331,7 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
         shared=options.get("shared", False),
         lane_ports=None if ports is None else (ports[0], ports[-1]),
         owner=owner,
+        env=dict(options.get("env", {})),
     )
 
 

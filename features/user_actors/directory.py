@@ -15,8 +15,10 @@ import msgspec
 from ...actors.constraints import parse_constraint
 from ...protocol.durations import rounded_up
 from ...protocol.errors import InvalidInput, Unavailable
+from ...protocol.messages.values import Command
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
+from ...protocol.validation.rules import command_error
 from . import frames
 from .frames import LEASE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from .state import record_bytes
@@ -35,6 +37,7 @@ MAX_TOKENS = 200
 """The orders that are remembered, to ignore their repetitions."""
 MAX_REMEMBERED = 200
 """Actors that have ended and have no state are remembered up to this number, for their reasons."""
+MAX_ENV_BYTES = 32 << 10
 MAX_REASON_CHARS = 2_000
 _ENTRY, _CODE, _STATE, _COMMIT, _TOKENS = "e/", "c/", "s/", "n/", "tokens"
 
@@ -141,6 +144,7 @@ class Directory:
 
     def _spawn(self, order: frames.Spawn, now_s: float) -> None:
         spec, names = order.spec, [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
+        _check_variables(spec.env)
         for text in spec.constraints:
             if parse_constraint(text).is_relation:
                 raise InvalidInput(f"constraints: {text!r} is a relation, which actors do not have; groups are spread")
@@ -148,7 +152,7 @@ class Directory:
             text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
         code = hashlib.blake2b(order.code, digest_size=16).hexdigest()
-        needed_bytes = len(names) * (len(spec.arguments) + ENTRY_BYTES) + len(order.code)
+        needed_bytes = len(names) * (len(spec.arguments) + len(encode(spec.env)) + ENTRY_BYTES) + len(order.code)
         if names and (text := self._room_error(needed_bytes)):
             raise InvalidInput(text)
         if names:
@@ -242,7 +246,9 @@ class Directory:
 
     def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
         if isinstance(order, frames.Spawn):
-            spec = msgspec.structs.replace(order.spec, owner=order.spec.owner and parent.task_id)
+            spec = msgspec.structs.replace(
+                order.spec, owner=order.spec.owner and parent.task_id, env=parent.spec.env | order.spec.env
+            )
             order = msgspec.structs.replace(order, spec=spec, modules=parent.modules)
         try:
             self.execute(order, now_s)
@@ -325,7 +331,7 @@ class Directory:
     def _settle(self, entry: Entry) -> None:
         """Save an entry, and delete the state of an actor that has ended for good."""
         if not entry.is_wanted and not entry.agent_id:
-            entry.spec = msgspec.structs.replace(entry.spec, arguments=b"")
+            entry.spec = msgspec.structs.replace(entry.spec, arguments=b"", env={})
             for key in list(self._state[entry.name]) if not entry.keeps_state else ():
                 del self._state[entry.name][key]
                 self._put(f"{_STATE}{entry.name}/{key}", None)
@@ -381,6 +387,18 @@ class Directory:
         if value != old:
             self._size_bytes += record_bytes(key, value) - record_bytes(key, old)
             self._persist(key, value)
+
+
+def _check_variables(env: dict[str, str]) -> None:
+    """Raise InvalidInput if no worker could be launched with them."""
+    if len(encode(env)) > MAX_ENV_BYTES:
+        raise InvalidInput(f"env: has more than {MAX_ENV_BYTES} bytes; pass large values as arguments")
+    try:
+        problem = command_error(msgspec.convert({"argv": ["python"], "env": env}, Command), "the actor")
+    except msgspec.ValidationError as error:
+        problem = str(error)
+    if problem:
+        raise InvalidInput(f"env: {problem}")
 
 
 def _rules(spec: Spec) -> tuple[str, int, float]:

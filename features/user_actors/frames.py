@@ -12,11 +12,13 @@ from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.resources.bundle import Resources
 from ..calls.lane import Position
 
-MAX_MESSAGE_BYTES = 8 << 20
-"""Limit on the arguments of one call, and on one result."""
+MAX_MESSAGE_BYTES = (1 << 30) + (1 << 20)
+"""Limit on the arguments of one call, and on one result: 1 GiB of data, and room for its encoding."""
 BATCH_BYTES = 1 << 20
-"""A frame takes no further call or result above this size."""
-MAX_FRAME_BYTES = MAX_MESSAGE_BYTES + 2 * BATCH_BYTES
+"""A frame takes no further call or result above this size. Longer arguments and results travel in pieces of it."""
+PIECE = "\0"
+"""The handler of a call that only carries a leading piece of the arguments of the call with the same number."""
+MAX_FRAME_BYTES = 8 * BATCH_BYTES
 MAX_WINDOW_CALLS = 2_048
 """Limit on the calls from one caller to one actor that were sent and have no result yet."""
 MAX_WINDOW_BYTES = 16 << 20
@@ -54,12 +56,21 @@ class Outcome(enum.IntEnum):
     CRASHED = 2
     NOT_DELIVERED = 3
     UNKNOWN = 4
+    PIECE = 5
+    """No end yet: the data is a leading piece of the next result."""
 
 
 WireCall = tuple[str, bytes, Position, Position]
 """Handler, arguments, the call's number in its channel, and the epoch to which it was first sent (0: no retry)."""
 WireResult = tuple[Position, Outcome, bytes]
 """The position of the call in its session, its outcome, and the data."""
+
+
+def joined(pieces: bytearray) -> bytes:
+    """Empty `pieces`, and return what it held."""
+    whole = bytes(pieces)
+    pieces.clear()
+    return whole
 
 
 class Request(Struct, array_like=True, frozen=True):
@@ -71,18 +82,20 @@ class Request(Struct, array_like=True, frozen=True):
     session: Position
     """The number that this incarnation gave the channel; 0 asks for it."""
     first: Position = 0
-    """The position of `calls[0]`."""
+    """The position of `calls[0]`; in a poll, that of the next call."""
     calls: Annotated[list[WireCall], Meta(max_length=MAX_WINDOW_CALLS)] = []
     confirmed: Position = 0
     """How many results have arrived."""
     settled: Position = 0
     """No call with a lower number will be retried."""
     poll: bool = False
-    """Asks for a reply with all unconfirmed results."""
+    """Asks for a reply with the unconfirmed results. Large ones may be on their way, and need `has_gap`."""
     leave: bool = False
     """The caller has closed the session."""
     keep_s: Position = 0
     """For at least this long without a frame, the caller may still return for its results."""
+    has_gap: bool = False
+    """A reply has shown that earlier results were lost."""
 
 
 class Reply(Struct, array_like=True, frozen=True):
@@ -96,7 +109,8 @@ class Reply(Struct, array_like=True, frozen=True):
     first: Position = 0
     """The index of `results[0]` among the session's results."""
     results: list[WireResult] = []
-    polled: bool = False
+    has_gap: bool = False
+    """A poll has shown that earlier calls were lost."""
     closed_at: Position | None = None
     """If set, these are the last results, and no call from this position on will start in this incarnation."""
     forgotten: bool = False
@@ -136,6 +150,7 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The program or incarnation with which the actor ends; empty for a detached actor."""
     failover_timeout_s: Annotated[float, Meta(ge=0, le=1e9)] = FAILOVER_TIMEOUT_S
     """How long its program may be out of contact."""
+    env: dict[str, str] = {}
     environment: Annotated[str, Meta(max_length=16_384, pattern=r"^[ -~]*\Z")] = ""
     """Describes the Python environment to the worker; empty: the agent's."""
 

@@ -242,6 +242,11 @@ def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...]
     return Counter(shapes).most_common(MAX_SHAPES)
 
 
+def _process_key(entry: Entry) -> object:
+    spec = entry.spec
+    return entry.modules, spec.environment, spec.lane_ports, frozenset(spec.env.items())
+
+
 class _Site:
     """An offer that is being filled, and the actors on its agent."""
 
@@ -257,7 +262,7 @@ class _Site:
         """Count an actor on this agent."""
         self._members[entry.spec.group] += entry.spec.group is not None
         if entry.spec.shared and has_worker:
-            self._shared[entry.modules, entry.spec.environment, entry.spec.lane_ports] = entry
+            self._shared[_process_key(entry)] = entry
 
     def rank(self, group: str | None) -> tuple[int, int]:
         """Lower is better: members of a group avoid each other, and then the most free cpus win."""
@@ -268,14 +273,14 @@ class _Site:
         spec, offer = entry.spec, self.offer
         if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
             return unmet
-        neighbour = self._shared.get((entry.modules, spec.environment, spec.lane_ports)) if spec.shared else None
+        neighbour = self._shared.get(_process_key(entry)) if spec.shared else None
         overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
         share = None if overhead is None else (self._free - overhead).take(spec.resources)
         if overhead is None or share is None:
             return f"it needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
         self._free = self._free - overhead - share
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
-        command = Command((*WORKER, spec.environment) if spec.environment else WORKER)
+        command = Command((*WORKER, spec.environment) if spec.environment else WORKER, env=spec.env)
         executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
         data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))

@@ -22,10 +22,12 @@ from .cluster import checked_spec, new_name
 from .codec import Codec, constructor_of, encoded, handlers_of, name_of
 from .frames import (
     BATCH_BYTES,
+    MAX_MESSAGE_BYTES,
     MAX_RECORD_BYTES,
     MAX_TEXT_CHARS,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
+    PIECE,
     PROGRAM,
     Outcome,
     Reply,
@@ -35,6 +37,7 @@ from .frames import (
     WireCall,
     WireResult,
     encode,
+    joined,
 )
 from .state import DurableState
 
@@ -63,7 +66,28 @@ class Session:
         self.confirmed = self.sent = 0
         #: The size of the results that are unconfirmed, including those that wait for a commit.
         self.results_bytes = 0
-        self.polled = False
+        #: The size of those that were sent.
+        self.sent_bytes = 0
+        self.has_gap = False
+        #: The leading pieces of the arguments of the call `split_number`.
+        self.pieces = bytearray()
+        self.split_number = 0
+
+    @property
+    def has_unsent(self) -> bool:
+        return self.sent < self.confirmed + len(self.results)
+
+    def assemble(self, call: WireCall) -> WireCall | None:
+        """Return the call with its whole arguments, or None if it is only a piece."""
+        name, data, number, first_epoch = call
+        if name != PIECE and not self.pieces:
+            return call
+        if number != self.split_number:  # the pieces' call has timed out
+            self.pieces.clear()
+            self.split_number = number
+        if len(self.pieces) < MAX_MESSAGE_BYTES:  # otherwise the call is rejected as truncated
+            self.pieces += data
+        return None if name == PIECE else (name, joined(self.pieces), number, first_epoch)
 
 
 class Mailbox:
@@ -95,18 +119,23 @@ class Mailbox:
             self._forget(session)
             return
         while session.confirmed < request.confirmed and session.results:
-            session.results_bytes -= len(session.results.popleft()[2])
+            size_bytes = len(session.results.popleft()[2])
+            session.results_bytes -= size_bytes
+            session.sent_bytes -= size_bytes
             session.confirmed += 1
-        session.sent = session.confirmed if request.poll else max(session.sent, session.confirmed)
-        session.polled |= request.poll
+        # Repeating large results at every poll would fill a slow link with copies.
+        repeats = request.poll and (request.has_gap or session.sent_bytes < BATCH_BYTES)
+        if repeats or session.sent < session.confirmed:
+            session.sent, session.sent_bytes = session.confirmed, 0
         known = session.started + len(session.queue) - request.first
+        session.has_gap |= request.poll and known < 0
         if request.session and known >= 0 and self._queued_bytes < MAX_QUEUED_BYTES:
             for call in request.calls[known : known + MAX_WINDOW_CALLS - len(session.queue)]:
                 session.queue.append(call)
                 self._queued_bytes += len(call[1]) + CALL_OVERHEAD_BYTES
         if session.queue:
             self._ready[session] = None
-        if request.calls or request.poll:
+        if request.calls or request.poll or session.has_unsent:
             self._unflushed[session] = None
 
     def take(self) -> tuple[Session, int, WireCall] | None:
@@ -120,12 +149,18 @@ class Mailbox:
                 session.started += 1
                 if session.queue:
                     self._ready[session] = None
-                return session, session.started - 1, call
+                if (whole := session.assemble(call)) is not None:
+                    return session, session.started - 1, whole
+                self.answer(session, session.started - 1, Outcome.OK, b"")
         return None
 
     def answer(self, session: Session, position: int, outcome: Outcome, data: bytes) -> None:
         """Queue a result, which `flush` sends. Its size must have been added to `session.results_bytes`."""
-        session.results.append((position, outcome, data))
+        begin = 0
+        while (end := begin + BATCH_BYTES) < len(data):
+            session.results.append((position, Outcome.PIECE, data[begin:end]))
+            begin = end
+        session.results.append((position, outcome, data[begin:]))
         self._unflushed[session] = None
 
     def close(self, reason: str) -> None:
@@ -140,11 +175,14 @@ class Mailbox:
             results: list[WireResult] = []
             size_bytes = 0
             for result in islice(session.results, session.sent - session.confirmed, None):
+                if session.sent_bytes >= MAX_WINDOW_BYTES:
+                    break
                 if size_bytes >= BATCH_BYTES:
                     self._send(session, results, is_last=False)
                     results, size_bytes = [], 0
                 results.append(result)
                 size_bytes += len(result[2])
+                session.sent_bytes += len(result[2])
             self._send(session, results, is_last=True)
 
     def forget_silent(self, now_s: float) -> None:
@@ -153,12 +191,12 @@ class Mailbox:
             self._forget(session)
 
     def _send(self, session: Session, results: list[WireResult], is_last: bool) -> None:
-        received, polled = session.started + len(session.queue), session.polled and is_last
-        closed_at = session.started if self._reason is not None and is_last else None
+        received, has_gap = session.started + len(session.queue), session.has_gap and is_last
         first, session.sent = session.sent, session.sent + len(results)
+        closed_at = None if self._reason is None or session.has_unsent else session.started
         output = self._read_output() if session.channel.startswith(PROGRAM) else (b"", b"")
-        fields = (received, first, results, polled, closed_at, False, self._reason or "", output)
-        session.polled &= not is_last
+        fields = (received, first, results, has_gap, closed_at, False, self._reason or "", output)
+        session.has_gap &= not is_last
         self._reply(session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields)))
 
     def _open(self, channel: str) -> Session:
@@ -344,7 +382,10 @@ class Turns:
                 coroutine.close()
             except Exception as error:  # noqa: BLE001 - the user's code
                 self.log(f"while {self.name} ended: {self._host.describe(error)}")
-        vars(self).pop("_actor", None)  # breaks a cycle, so that the files in its attributes are closed now
+        # The files in its attributes are closed now. The collector of cycles would come late, and may lose buffers.
+        if (actor := vars(self).pop("_actor", None)) is not None and not hasattr(type(actor), "__del__"):
+            vars(actor).clear()
+            actor._services = self
 
     # -- one turn -----------------------------------------------------------------------------------------------------
 

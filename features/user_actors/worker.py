@@ -121,6 +121,9 @@ class Incarnation:
         if self._turns is not None:
             self._mailbox.on_request(peer, request, now_s)
             self.state.settle(request.channel, request.settled)
+            session = self._mailbox.sessions.get(request.channel) if self._is_closed else None
+            if session is not None and session.has_unsent and not request.poll:  # a large result is making progress
+                self._deadline_s = now_s + FAREWELL_S
 
     def on_reply(self, reply: frames.Reply, size_bytes: int, now_s: float) -> None:
         self._caller.on_reply(reply, size_bytes, now_s)

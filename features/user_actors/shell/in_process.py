@@ -30,7 +30,7 @@ class InProcessCluster(ThreadedCluster):
     """Has the methods and guarantees of `Cluster`, with all actors in one thread of this process.
 
     Messages are encoded and checked as on a cluster. Persisted state survives restarts of an actor, but is kept in
-    memory and ends with `close`. Resources, constraints and processes have no meaning here.
+    memory and ends with `close`. Resources, constraints, `env` and processes have no meaning here.
     """
 
     def __init__(self, *, log: Log | None = None) -> None:

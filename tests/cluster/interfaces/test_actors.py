@@ -62,6 +62,46 @@ def test_actors_survive_their_process_program_and_master(cluster: Cluster) -> No
     assert "Locate" not in cluster.ok("audit")
 
 
+COMPOSED = """
+import os, sys
+from mesos_actor import Actor, Cluster, ClusterExecutor, Ref
+
+class Diary(Actor):
+    def on_start(self):
+        self.file, self.lines, self.cycle = open(os.environ["DIARY"], "a"), 0, self
+    async def write(self, line: str):
+        await self.sleep(0.2)
+        self.file.write(line + " ")
+        self.lines += 1
+    def count(self):
+        return self.lines
+    async def child(self) -> Ref:
+        return await self.spawn(Diary, shared=True)
+    def on_stop(self):
+        self.file.write("end ")
+
+def has_key():
+    return "MESOS_ACTOR_SECRETS" in os.environ
+
+given = {"masters": os.environ.pop("MESOS_ACTOR_MASTERS"), "key_dir": sys.argv[1]}
+with Cluster(**given) as actors, ClusterExecutor(1, cpus=0.1, **given) as pool:
+    diary = actors.spawn(Diary, env={"DIARY": "diary"}, shared=True)
+    other = actors.spawn(Diary, env={"DIARY": "other"}, shared=True)
+    child = diary.ask("child").result()
+    assert not pool.submit(has_key).result()
+    _, returned, had_key = pool.submit(lambda: (child.tell("write", "told"), child, has_key())).result()
+    pool.kill_workers()
+    assert had_key and returned.ask("count").result() == 1 and other.ask("count").result() == 0
+    actors.stop(child)  # its process lives on
+    actors.stop(other)
+    print(open("diary").read(), open("other").read(), sep="/")
+"""
+
+
+def test_a_call_tells_a_child_whose_files_are_flushed_at_its_end(cluster: Cluster) -> None:
+    assert python(cluster, cluster.file("composed.py", COMPOSED), cluster.key_dir) == "told end /end \n"
+
+
 def test_the_fault_tests_of_the_guide(bare: Cluster) -> None:
     bare.directory.mkdir(parents=True, exist_ok=True)
     (bare.directory / "test_guide.py").write_text("\n".join(PIECES[1:]))

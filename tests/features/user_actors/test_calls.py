@@ -48,8 +48,8 @@ def test_more_calls_and_bytes_than_a_window_holds(actors: BaseCluster) -> None:
     answers = [ledger.ask(Ledger.echo, bytes(size)) for size in sizes]
 
     assert [len(answer.result()) for answer in answers] == sizes
-    with pytest.raises(InvalidInput, match="at most 8388608"):
-        ledger.ask(Ledger.echo, bytes(9 << 20))
+    large = bytes(range(251)) * 80_000
+    assert ledger.ask(Ledger.echo, large).result() == large
 
 
 def test_a_callers_mistake_does_not_restart_the_actor(actors: BaseCluster) -> None:
@@ -162,7 +162,11 @@ def test_groups(actors: BaseCluster) -> None:
         ((), {"scale": 2}, "scale: is no option of spawn; pass it to the constructor as kwargs"),
         ((), {"mem": 64}, "did you mean mem_mb"),
         ((), {"memory": 64}, "did you mean mem_mb"),
-        ((), {"num_gpus": 1}, "write resources={'gpus'"),
+        ((), {"num_gpus": 1}, "did you mean gpus"),
+        ((), {"gpus": 1, "shared": True}, "would share its GPUs"),
+        ((), {"gpus": 1, "resources": {"gpus": 2}}, "another number"),
+        ((), {"env": {"A": 1}}, "env"),
+        ((), {"env": {"A=B": "c"}}, "env"),
         ((), {"colour": 1}, "these are name, kwargs, cpus"),
         ((), {"restart": "always"}, "'always' - at `restart`"),
         ((), {"max_restarts": -1}, "max_restarts"),

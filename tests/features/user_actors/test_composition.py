@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 
 from mesos_actor import Actor, Ref, Rejected
+from mesos_actor.features.user_actors.codec import encoded
 from mesos_actor.testing import cluster
 
 
@@ -45,7 +46,10 @@ def test_a_failed_child_restarts_its_parent_and_ends_its_siblings() -> None:
 
 
 @pytest.mark.parametrize("is_large", [False, True])
-def test_an_actor_outlives_an_unsendable_result_and_stops_in_order(is_large: bool) -> None:
+def test_an_actor_outlives_an_unsendable_result_and_stops_in_order(
+    is_large: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(encoded, "__defaults__", (8 << 20,))
     actors = cluster().actors()
     node = actors.spawn(Node, name="node")
     with pytest.raises(Rejected, match="has run, but"):

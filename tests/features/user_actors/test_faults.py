@@ -228,6 +228,39 @@ def strike(sim: SimCluster, actors: SimProgram, rng: random.Random) -> None:
             sim.faults.pause(master, for_s=for_s)
 
 
+@pytest.fixture
+def large(monkeypatch: pytest.MonkeyPatch) -> bytes:
+    """A value of many pieces and windows, which are made small."""
+    for module in (caller, turns):
+        monkeypatch.setattr(module, "BATCH_BYTES", 100)
+        monkeypatch.setattr(module, "MAX_WINDOW_BYTES", 800)
+    monkeypatch.setattr(caller, "CONFIRM_AT_ONCE_BYTES", 100)
+    return random.Random(0).randbytes(5_000)
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_large_values_arrive_whole_through_lost_frames_and_a_crash(seed: int, large: bytes) -> None:
+    chances = Chances(drop=0.03, double=0.03, delay=0.05, reorder=0.3, disk_death=0)
+    sim = cluster(agents=1, seed=seed, plan=SeededPlan(seed, chances=chances))
+    actors = sim.actors()
+    ledger = actors.spawn(Ledger).options(retry=True)
+    values = [large[:size] for size in (5_000, 1, 194, 195, 196, 198, 4_000)]
+
+    answers = [ledger.ask(Ledger.echo, value) for value in values]
+    answers[seed].result()
+    actors.worker_of(ledger).crash()
+
+    assert [answer.result() for answer in answers] == values
+
+
+def test_the_pieces_of_an_expired_call_do_not_join_the_next(large: bytes) -> None:
+    ledger = cluster(agents=1).actors().spawn(Ledger)
+    ledger.ask(Ledger.read).result()
+
+    assert outcome(ledger.options(timeout_s=0.01).ask(Ledger.echo, large * 200)) is NotDelivered
+    assert ledger.ask(Ledger.echo, large).result() == large
+
+
 def bad_day(seed: int, rounds: int = 8) -> None:
     """Make calls among random faults. Each must end, and the persisted numbers must agree with the outcomes."""
     rng = random.Random(seed)

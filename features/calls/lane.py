@@ -7,6 +7,7 @@ be lost, repeated or reordered, because each frame states absolute positions. Ca
 
 from __future__ import annotations
 
+import hashlib
 from collections import deque
 from itertools import islice
 from typing import Annotated, Generic, Protocol, TypeVar
@@ -274,3 +275,8 @@ class Receiver:
         piece = self._runner.read(offset_bytes, PIECE_BYTES)
         self._sent_bytes += len(piece)
         return Reply(self._task_id, self._received, offset_bytes, piece, self._returned_from)
+
+
+def digest_of(code: bytes) -> str:
+    """Return the name under which a program's code is sent and cached."""
+    return hashlib.sha256(code).hexdigest()[:32]

@@ -21,7 +21,7 @@ from ...protocol.senders import Sender
 from ..jobs.hosting.submission import Submission
 from .caller import IDLE_S, TICK_S, Call, Caller
 from .directory import HEARTBEAT_S
-from .frames import REPLIES, LaneAddress, Locate, Location, Order
+from .frames import REPLIES, LaneAddress, Locate, Location, Order, OrderResult, Printed, Spawn
 from .supervisor import ActorSupervisor, NamespaceSpec
 
 ANSWER_US = SECOND_US
@@ -30,7 +30,11 @@ RETRY_US = 50_000
 """The delay after a master has said that it, or the supervisor, is not ready. It grows to 8 times this."""
 SUBMIT_AGAIN_US = 2 * SECOND_US
 """A supervisor that is unavailable this long may have ended, so its job is submitted again."""
+MAX_FULL = 30
+"""A submission fails after so many answers "full", which a leader also gives for a moment while it hands over."""
 LOOKUP_S = 3.0
+OUTPUT_S = 1.0
+"""The interval of the heartbeats of a program that shows the output of its own actors, which their answers bring."""
 
 OnAnswer = Callable[[list[Location] | MesosActorError], None]
 
@@ -61,6 +65,7 @@ class Client:
         self._identity = identity
         self._host = host
         self._is_ticking = self._is_beating = self._is_away = False
+        self._heartbeat_s = HEARTBEAT_S
         #: Gets the origin, stdout and stderr of what actors print.
         self.on_output: Callable[[str, bytes, bytes], None] | None = None
 
@@ -74,9 +79,11 @@ class Client:
     def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None:
         """Give an order to the supervisor."""
         self._host.order(order, timeout_s, on_answer)
+        if isinstance(order, Spawn) and order.spec.owner and self.on_output:
+            self._heartbeat_s = OUTPUT_S
         if not self._is_beating:
             self._is_beating = True
-            self._host.set_timer("heartbeat", HEARTBEAT_S)
+            self._host.set_timer("heartbeat", self._heartbeat_s)
 
     def on_reply(self, frame: bytes) -> None:
         try:
@@ -91,8 +98,8 @@ class Client:
 
     def on_timer(self, name: str) -> None:
         if name == "heartbeat":
-            self._host.set_timer(name, HEARTBEAT_S)
-            self._host.order(Locate((), self._identity), HEARTBEAT_S, lambda _: None)
+            self._host.set_timer(name, self._heartbeat_s)
+            self._host.order(Locate((), self._identity), self._heartbeat_s, lambda _: None)
             return
         self._is_ticking = False
         self.caller.on_tick(self._host.now_s)
@@ -101,7 +108,7 @@ class Client:
             self._host.set_timer("tick", IDLE_S)
 
     def look_up(self, number: int, names: tuple[str, ...]) -> None:
-        self._host.order(Locate(names), LOOKUP_S, partial(self._on_found, number))
+        self._host.order(Locate(names, self._identity), LOOKUP_S, partial(self._on_found, number))
 
     def _on_found(self, number: int, answer: list[Location] | MesosActorError) -> None:
         was_away, self._is_away = self._is_away, isinstance(answer, Unavailable)
@@ -134,6 +141,10 @@ class ClientCallbacks(Callbacks):
     def on_timer(self, name: str) -> None:
         self.client.on_timer(name)
 
+    def on_printed(self, printed: Printed) -> None:
+        if self.client.on_output:
+            self.client.on_output(printed.task_id, printed.stdout, printed.stderr)
+
     def on_answer(self, on_answer: OnAnswer, answer: list[Location] | MesosActorError) -> None:
         on_answer(answer)
 
@@ -163,7 +174,7 @@ class ClientActor(CallbackActor):
         #: The id of the submission in progress, and since when the supervisor is unavailable.
         self._submission, self._unavailable_us = OperationId(""), 0
         #: When the orders are sent again; 0: there are none.
-        self._repeat_us = self._refusals = 0
+        self._repeat_us = self._refusals = self._times_full = 0
         self._has_heard = False
         self._problem = ""
 
@@ -223,11 +234,12 @@ class ClientActor(CallbackActor):
         self._has_heard = True
         if isinstance(message, OperationResult) and message.ok:
             self._search.current, self._unavailable_us, self._problem = sender, 0, ""
-            self._refusals = 0
+            self._refusals = self._times_full = 0
             self._search.found()
             self._on_success(ctx, message)
         elif message.reason in (*ASK_ELSEWHERE, "unavailable", "busy") or self._is_overload(message):
             self._problem = message.text
+            self._times_full += message.reason == "full"
             if message.reason == "unavailable":
                 self._problem = f"the supervisor does not run ({message.text}); see: mesos-actor status"
                 self._unavailable_us = self._unavailable_us or ctx.now_us
@@ -245,7 +257,7 @@ class ClientActor(CallbackActor):
             self._search.advance()
 
     def _is_overload(self, message: OperationResult | Refused) -> bool:
-        return message.reason == "full" and message.operation_id != self._submission
+        return message.reason == "full" and (message.operation_id != self._submission or self._times_full < MAX_FULL)
 
     def _on_success(self, ctx: Context, result: OperationResult) -> None:
         if result.operation_id == self._submission:
@@ -253,8 +265,10 @@ class ClientActor(CallbackActor):
             for operation_id in self._pending:
                 self._send(ctx, operation_id)
             return
-        answer = msgspec.json.decode(result.data, type=dict[str, list[Location]])
-        self._end_order(ctx, result.operation_id, answer["locations"])
+        answer = msgspec.json.decode(result.data, type=OrderResult)
+        for printed in answer.output:
+            self.call(ctx, "on_printed", printed)
+        self._end_order(ctx, result.operation_id, answer.locations)
 
     def _retry_soon(self, ctx: Context) -> None:
         self._has_heard = True

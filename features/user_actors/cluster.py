@@ -31,6 +31,8 @@ A = TypeVar("A", bound=Actor)
 MAX_ARGUMENTS_BYTES = MAX_RECORD_BYTES // 2
 CLOSE_S = 10.0
 """How long `close` waits for unfinished calls, and then for the supervisor."""
+LAST_OUTPUT_PAUSES_S = (0.02,) * 10 + (0.2,) * 19
+"""Between its questions whether the actors have ended, whose answers bring what `on_stop` has printed."""
 LEAVE_S = 2.0
 """How long it waits for the supervisor after Ctrl-C."""
 
@@ -138,11 +140,11 @@ class BaseCluster(abc.ABC):
         locations = self._order(frames.Stop(self._token(), _names(actors), keep_state=keep_state))
         while names := tuple(one.info.name for one in locations if one.info.state == "stopping"):
             self._pause(0.02)
-            locations = self._order(frames.Locate(names))
+            locations = self._order(frames.Locate(names, self.identity))
 
     def close(self) -> None:
-        """Wait up to 10 s for this program's calls, then stop its actors that are not detached. Idempotent. A `with`
-        block that raises does not wait for the calls."""
+        """Wait up to 10 s for this program's calls, then stop its actors that are not detached, and wait up to 4 s for
+        their end. Idempotent. A `with` block that raises waits for neither."""
         self._close(CLOSE_S)
 
     def _close(self, wait_s: float, limit_s: float = CLOSE_S) -> None:
@@ -151,8 +153,13 @@ class BaseCluster(abc.ABC):
         try:
             self._drain(wait_s)
             if self._owns_actors:
-                self._order(frames.Stop(self._token(), owner=self.identity), min(limit_s, self._timeout_s or limit_s))
-                self._owns_actors = False
+                order = frames.Stop(self._token(), owner=self.identity)
+                stop = partial(self._order, order, min(limit_s, self._timeout_s or limit_s))
+                remaining, self._owns_actors = stop(), False
+                for pause_s in LAST_OUTPUT_PAUSES_S if wait_s else ():
+                    if remaining:
+                        self._pause(pause_s)
+                        remaining = stop()
         except (Unavailable, InvalidInput) as error:
             left_s = self._failover_timeout_s + 3 * HEARTBEAT_S
             self._write_log(f"this program's work may run on; {leaving_text(left_s)}: {error}")

@@ -6,7 +6,7 @@ must send no answer before they are durable.
 
 from __future__ import annotations
 
-import hashlib
+from collections import deque
 from collections.abc import Callable, Iterable, Mapping
 from typing import Literal
 
@@ -19,6 +19,7 @@ from ...protocol.messages.values import Command
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
 from ...protocol.validation.rules import command_error
+from ..calls.lane import digest_of
 from . import frames
 from .frames import LEASE_S, ActorInfo, LaneAddress, Location, Spec, encode
 from .state import record_bytes
@@ -38,6 +39,8 @@ MAX_TOKENS = 200
 MAX_REMEMBERED = 200
 """Actors that have ended and have no state are remembered up to this number, for their reasons."""
 MAX_ENV_BYTES = 32 << 10
+MAX_OUTPUT_BYTES, MAX_OUTPUTS = 1 << 20, 2_000
+"""Limits on the output that waits for programs. The oldest is dropped."""
 MAX_REASON_CHARS = 2_000
 _ENTRY, _CODE, _STATE, _COMMIT, _TOKENS = "e/", "c/", "s/", "n/", "tokens"
 
@@ -51,6 +54,7 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     spec: Spec
     code: str
     modules: str = ""
+    program: str = ""
     epoch: int = 1
     #: Where the current incarnation was launched; empty while there is none.
     agent_id: str = ""
@@ -101,6 +105,9 @@ class Directory:
         #: The actors that may be forgotten, in the order of their ends.
         self._ended: dict[str, None] = {}
         self._addresses: dict[str, LaneAddress] = {}
+        #: Program and output, oldest first. Not stored: the sandboxes have it too.
+        self._output: deque[tuple[str, frames.Printed]] = deque()
+        self._output_bytes = 0
         self._owners_s = {entry.spec.owner: now_s for entry in self.entries.values() if entry.spec.owner}
         #: Name -> the time before which its next incarnation must not start.
         self._not_before_s = {
@@ -125,7 +132,22 @@ class Directory:
                 self._stop(order)
             self._tokens = [*self._tokens, order.token][-MAX_TOKENS:]
             self._put(_TOKENS, encode(self._tokens))
+        if isinstance(order, frames.Stop) and order.owner:
+            return self.locate(one.name for one in self.launched.values() if one.program == order.owner)
         return self.locate(order.names)
+
+    def take_output(self, program: str) -> list[frames.Printed]:
+        """Return and forget what the program's actors and their descendants have printed."""
+        taken = [printed for reader, printed in self._output if reader == program]
+        self._output = deque(one for one in self._output if one[0] != program)
+        self._output_bytes -= sum(map(_printed_bytes, taken))
+        return taken
+
+    def _keep_output(self, program: str, printed: frames.Printed) -> None:
+        self._output.append((program, printed))
+        self._output_bytes += _printed_bytes(printed)
+        while self._output_bytes > MAX_OUTPUT_BYTES or len(self._output) > MAX_OUTPUTS:
+            self._output_bytes -= _printed_bytes(self._output.popleft()[1])
 
     def locate(self, names: Iterable[str]) -> list[Location]:
         """Return what is known of these actors."""
@@ -151,7 +173,7 @@ class Directory:
         if other := next((one for one in self._members(spec.group) if _rules(one.spec) != _rules(spec)), None):
             text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
-        code = hashlib.blake2b(order.code, digest_size=16).hexdigest()
+        code = digest_of(order.code)
         needed_bytes = len(names) * (len(spec.arguments) + len(encode(spec.env)) + ENTRY_BYTES) + len(order.code)
         if names and (text := self._room_error(needed_bytes)):
             raise InvalidInput(text)
@@ -164,6 +186,7 @@ class Directory:
             old = self.entries.pop(name, None)
             self._order += 1
             new = Entry(name=name, life=order.token[:8], order=self._order, spec=spec, code=code, modules=order.modules)
+            new.program = self.launched[spec.owner].program if spec.owner in self.launched else spec.owner
             if old is not None:
                 new.is_unconfirmed = old.is_unconfirmed
                 if old.keeps_state:  # its receipts name the epochs of this life
@@ -179,9 +202,16 @@ class Directory:
         old = self.entries.get(name)
         if old is not None and old.is_wanted and old.spec.class_name != spec.class_name:
             raise InvalidInput(f"name: {name!r} is a {old.spec.class_name}, not a {spec.class_name}; stop it first")
-        if old is not None and not old.is_wanted and old.agent_id:
+        if old is not None and (self._is_orphaned(old) if old.is_wanted else old.agent_id):
             raise Unavailable(f"the actor {name} is still stopping")
         return old is None or not old.is_wanted
+
+    def _is_orphaned(self, entry: Entry) -> bool:
+        """Whether an ancestor is ending, so that the actor is about to be stopped."""
+        parent = self.launched.get(entry.spec.owner)
+        while parent is not None and not parent.fate:
+            parent = self.launched.get(parent.spec.owner)
+        return parent is not None
 
     def _stop(self, order: frames.Stop, why: str = "its program has ended") -> None:
         entries = [self.entries[name] for name in order.names if name in self.entries]
@@ -220,11 +250,14 @@ class Directory:
         self.waits_for.pop(entry.name, None)
         self._save(entry)
 
-    def on_worker(self, executor_id: str, message: frames.FromWorker, now_s: float) -> frames.ToWorker:
-        """Return the answer to a message from the worker `executor_id`."""
+    def on_worker(self, executor_id: str, message: frames.FromWorker, now_s: float) -> frames.ToWorker | None:
+        """Return the answer, if any, to a message from the worker `executor_id`."""
         entry = self.launched.get(message.task_id)
         if entry is None or entry.executor_id != executor_id:
             return frames.Fence(message.task_id, "it was replaced by another incarnation")
+        if isinstance(message, frames.Printed):
+            self._keep_output(entry.program, message)
+            return None
         if entry.escalation:
             return frames.Fence(message.task_id, entry.escalation)
         if isinstance(message, frames.Delegate):
@@ -241,7 +274,9 @@ class Directory:
             self._addresses[entry.name] = message.address
             return frames.Grant(message.task_id, message.sent_s, commit)
         records = {key: self._records[f"{_STATE}{entry.name}/{key}"] for key in self._state[entry.name]}
-        start = frames.Start(self._records[_CODE + entry.code], entry.spec.arguments, records)
+        start = frames.Start(
+            b"" if message.has_code else self._records[_CODE + entry.code], entry.spec.arguments, records
+        )
         return frames.Grant(message.task_id, message.sent_s, commit, start)
 
     def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
@@ -399,6 +434,10 @@ def _check_variables(env: dict[str, str]) -> None:
         problem = str(error)
     if problem:
         raise InvalidInput(f"env: {problem}")
+
+
+def _printed_bytes(printed: frames.Printed) -> int:
+    return len(printed.stdout) + len(printed.stderr)
 
 
 def _rules(spec: Spec) -> tuple[str, int, float]:

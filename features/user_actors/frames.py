@@ -181,7 +181,8 @@ class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
 
 
 class Stop(Struct, frozen=True, tag="stop", tag_field="do"):
-    """Ends the named actors and those of `owner`. A repeated `token` changes nothing."""
+    """Ends the named actors and those of `owner`, whose remaining descendants are in the answer. A repeated `token`
+    changes nothing."""
 
     token: Token
     names: Names = ()
@@ -240,6 +241,10 @@ class Assignment(Struct, frozen=True):
     epoch: int
     shared: bool = False
     lane_ports: tuple[int, int] | None = None
+    code: str = ""
+    """The digest of its code."""
+    program: str = ""
+    """The program that has spawned it or its ancestor, and gets its output; empty if it is detached."""
 
 
 class Report(Struct, frozen=True, tag=True):
@@ -251,6 +256,23 @@ class Report(Struct, frozen=True, tag=True):
     """None until the incarnation has its `Start`."""
     commit: Position = 0
     changes: dict[Annotated[str, Meta(max_length=MAX_KEY_CHARS + 10)], Blob | None] = {}
+    has_code: bool = False
+    """Its host has the code, so the `Start` needs none."""
+
+
+class Printed(Struct, frozen=True, tag=True):
+    """Output of an incarnation that has no session with its program. The supervisor keeps it for the program."""
+
+    task_id: Token
+    stdout: Blob
+    stderr: Blob
+
+
+class OrderResult(Struct, frozen=True):
+    """The answer to a program's order, with the output that was kept for its `owner`."""
+
+    locations: list[Location]
+    output: list[Printed] = []
 
 
 class Lookup(Struct, frozen=True, tag=True):
@@ -316,7 +338,7 @@ class Remind(Struct, frozen=True, tag=True):
 
 
 Order = Spawn | Stop | Locate
-FromWorker = Report | Lookup | Delegate
+FromWorker = Printed | Report | Lookup | Delegate
 ToWorker = Grant | Fence | Found | Remind | Done
 encode = msgspec.msgpack.Encoder().encode
 REQUESTS = msgspec.msgpack.Decoder(Request)

@@ -100,7 +100,8 @@ class ActorSupervisor(Framework):
             self.answer(instruction, ok=False, reason="busy", text=str(error))
         else:
             self._used_s = self.now_s
-            self.answer(instruction, data=msgspec.json.encode({"locations": locations}))
+            output = [] if isinstance(order, frames.Spawn) else self.directory.take_output(order.owner)
+            self.answer(instruction, data=msgspec.json.encode(frames.OrderResult(locations, output)))
             if not isinstance(order, frames.Locate):
                 self.set_timer("act", 0)
 
@@ -111,7 +112,8 @@ class ActorSupervisor(Framework):
             self.shut_down_executor(agent_id, executor_id)  # its actors fail, and their supervision applies
         else:
             self._unheard.pop(message.task_id, None)
-            self.message(agent_id, executor_id, encode(self.directory.on_worker(executor_id, message, self.now_s)))
+            if answer := self.directory.on_worker(executor_id, message, self.now_s):
+                self.message(agent_id, executor_id, encode(answer))
             if isinstance(message, frames.Delegate):
                 self.set_timer("act", 0)
 
@@ -282,7 +284,7 @@ class _Site:
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
         command = Command((*WORKER, spec.environment) if spec.environment else WORKER, env=spec.env)
         executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
-        data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports))
+        data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, entry.code, entry.program))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))
         directory.launch(entry, offer.agent_id, offer.hostname, *worker)
         self.note(entry, True)

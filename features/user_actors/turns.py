@@ -94,8 +94,14 @@ class Mailbox:
     """The sessions of the incarnation `task_id`. `reply` sends a frame to a peer. Callers are served in turn."""
 
     def __init__(
-        self, task_id: str, reply: Callable[[bytes, bytes], None], read_output: Callable[[], tuple[bytes, bytes]]
+        self,
+        task_id: str,
+        reply: Callable[[bytes, bytes], None],
+        read_output: Callable[[], tuple[bytes, bytes]],
+        program: str,
     ) -> None:
+        #: The prefix of the channels that get output.
+        self._reader = program or PROGRAM
         self._read_output = read_output
         self.sessions: dict[str, Session] = {}
         self._task_id = task_id
@@ -185,6 +191,15 @@ class Mailbox:
                 session.sent_bytes += len(result[2])
             self._send(session, results, is_last=True)
 
+    def push_output(self) -> bool:
+        """Send new output without waiting for a result. Returns False if no program that gets it has a session."""
+        readers = [one for one in self.sessions.values() if one.channel.startswith(self._reader)]
+        if readers and any(output := self._read_output()):
+            # It names no channel, so that it is no sign of life: an incarnation without a lease must seem silent.
+            peer = max(readers, key=lambda one: one.heard_s).peer
+            self._reply(peer, encode(Reply(self._task_id, "", 0, output=output)))
+        return bool(readers)
+
     def forget_silent(self, now_s: float) -> None:
         """Forget the sessions of callers that have probably ended."""
         for session in [one for one in self.sessions.values() if now_s - one.heard_s > max(SESSION_S, one.keep_s)]:
@@ -194,7 +209,7 @@ class Mailbox:
         received, has_gap = session.started + len(session.queue), session.has_gap and is_last
         first, session.sent = session.sent, session.sent + len(results)
         closed_at = None if self._reason is None or session.has_unsent else session.started
-        output = self._read_output() if session.channel.startswith(PROGRAM) else (b"", b"")
+        output = self._read_output() if session.channel.startswith(self._reader) else (b"", b"")
         fields = (received, first, results, has_gap, closed_at, False, self._reason or "", output)
         session.has_gap &= not is_last
         self._reply(session.peer, encode(Reply(self._task_id, session.channel, session.number, *fields)))

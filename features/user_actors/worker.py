@@ -9,6 +9,7 @@ an incarnation runs turns only under a lease, whose end the supervisor awaits be
 
 from __future__ import annotations
 
+import math
 import random
 from collections import deque
 from collections.abc import Callable
@@ -36,14 +37,25 @@ SLICE_S = 0.002
 MAX_SLICE_TURNS = 1_000
 MAX_HELD = 20_000
 """No turn starts while this many outputs wait for a commit."""
+OUTPUT_S = 0.25
+"""Output that no reply has carried is sent this long after a turn, and otherwise with each renewal of the lease."""
 FINISH_S = 2.0
 """How long an ending incarnation waits for its started handlers, its last commit and its own calls."""
 FAREWELL_S = 1.0
 """How long it then waits for its callers to confirm which of their calls have started."""
 
 
+class Cache(Protocol):
+    """The code that the host has already; see `CodeCache`."""
+
+    def get(self, digest: str) -> bytes | None: ...
+    def put(self, digest: str, code: bytes) -> None: ...
+
+
 class Platform(Protocol):
     """What incarnations need from their process. Frames may be lost."""
+
+    code_cache: Cache | None
 
     @property
     def address(self) -> LaneAddress: ...
@@ -102,7 +114,10 @@ class Incarnation:
         self._to_supervisor = to_supervisor
         self._observer = observer
         self._on_call = None if observer is None else partial(observer.on_call, self)
-        self._mailbox = Mailbox(task_id, platform.reply, platform.read_output)
+        self._mailbox = Mailbox(task_id, platform.reply, platform.read_output, assignment.program)
+        #: From the host's cache: empty if the supervisor must send it, None while another worker fetches it.
+        self._code = None if platform.code_cache else b""
+        self._output_s = math.inf
         self._caller = Caller(task_id, self)
         self._turns: Turns | None = None
         self._now_s = self._lease_s = self._report_s = self._tick_s = 0.0
@@ -170,7 +185,14 @@ class Incarnation:
         self._caller.flush(now_s)
         if has_lease or self._is_closed:  # silence makes callers ask the supervisor for a successor
             self._mailbox.flush()
-        self.due_s = now_s if has_more else self._next_due_s()
+        if now_s >= self._output_s or self.ended is not None:
+            self._send_output()
+        self.due_s = now_s if has_more else min(self._next_due_s(), self._output_s)
+
+    def _send_output(self) -> None:
+        self._output_s = math.inf
+        if not self._mailbox.push_output() and self.assignment.program and any(output := self._platform.read_output()):
+            self._to_supervisor(frames.Printed(self.task_id, *output))
 
     def _next_due_s(self) -> float:
         due_s = self._deadline_s if self._is_closed else self._report_s
@@ -196,6 +218,8 @@ class Incarnation:
             if not turns.run_one(self._now_s, self._ending is None, self._on_call):
                 return False
             self._now_s = clock_s()
+            if self._output_s == math.inf:
+                self._output_s = self._now_s + OUTPUT_S
             if self._observer is not None:
                 self._observer.on_turn(self)
             if self._note_own_end(turns):
@@ -249,8 +273,17 @@ class Incarnation:
     # -- the supervisor -----------------------------------------------------------------------------------------------
 
     def _report(self) -> None:
+        if self._code is None and (cache := self._platform.code_cache):
+            self._code = cache.get(self.assignment.code)
+        if self._code is None:
+            self._report_s = self._now_s + TICK_S
+            return
+        if self._output_s == math.inf:  # threads print between turns
+            self._output_s = self._now_s
         state, address = self.state, None if self._turns is None else self._platform.address
-        self._to_supervisor(frames.Report(self.task_id, self._now_s, address, state.committed + 1, state.in_flight))
+        self._to_supervisor(
+            frames.Report(self.task_id, self._now_s, address, state.committed + 1, state.in_flight, bool(self._code))
+        )
         self._report_s = self._now_s + self._repeat_s
         self._repeat_s = min(MAX_REPEAT_S, 2 * self._repeat_s)
 
@@ -269,7 +302,9 @@ class Incarnation:
             self._turns = Turns(self.assignment.name, self._rng, self.state, self._mailbox, self)
             if self._observer is not None:
                 self._observer.on_loaded(self)
-            self._turns.start(partial(self._platform.load, grant.start.code), grant.start.arguments)
+            if grant.start.code and (cache := self._platform.code_cache):
+                cache.put(self.assignment.code, grant.start.code)
+            self._turns.start(partial(self._platform.load, self._code or grant.start.code), grant.start.arguments)
             self._repeat_s = FIRST_REPEAT_S
             self._report()
 

@@ -1,8 +1,8 @@
-"""Invariants of users' actors: one incarnation at a time, calls once and in order, and no commit forgotten."""
+"""Invariants of users' actors: one incarnation at a time, calls once and in order, no commit forgotten, no orphan."""
 
 from __future__ import annotations
 
-from ...features.user_actors.frames import WireCall
+from ...features.user_actors.frames import PROGRAM, WireCall
 from ...features.user_actors.worker import Incarnation
 from ..cluster.cluster import SimCluster
 from ..world.world import InvariantViolation
@@ -36,6 +36,7 @@ class ActorInvariants:
 
     def on_loaded(self, incarnation: Incarnation) -> None:
         life, values = _life(incarnation), incarnation.state.values
+        self._check_children()
         latest = self._latest.get(life)
         if latest is None or latest.assignment.epoch < incarnation.assignment.epoch:
             if values not in self._candidates.get(life, [values]):
@@ -55,11 +56,19 @@ class ActorInvariants:
         if self._latest.get(life) is incarnation and incarnation.state.is_clean:
             del self._candidates[life][:-1]
 
+    def _check_children(self) -> None:
+        """A kill may be delayed without limit, so this judges what the supervisors want, and not what still runs."""
+        for directory in (one.directory for master in self._sim.masters for one in master.schedulers.supervisors):
+            for child in directory.entries.values():
+                owner = child.spec.owner
+                if child.is_wanted and owner and not owner.startswith(PROGRAM) and owner not in directory.launched:
+                    self._fail("children-end-with-their-parent", f"{child.name} is still wanted after {owner} ended")
+
     def _fail(self, name: str, text: str) -> None:
         """Raise after the current event. Inside it, the error would count as the worker's own failure."""
 
         def violated(_world: object, _event: object) -> None:
-            raise InvariantViolation(f"{name} at {self._sim.now_s:.3f} s: {text}")
+            raise InvariantViolation(f"{name}: at {self._sim.now_s:.3f} s, {text}")
 
         self._sim.world.invariants.append(violated)
 

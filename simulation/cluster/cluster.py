@@ -186,7 +186,7 @@ class SimCluster:
     def actors(self, *, namespace: str = "default", role: str = "*", principal: str = "ada") -> SimProgram:
         """Start a program on a host of its own (`program0`, `program1`, ...), and return its `mesos_actor.Cluster`."""
         spec = NamespaceSpec(checked_name("namespace", namespace), role)
-        return self.user_actors.add_program([master.address for master in self.masters], spec, principal)
+        return SimProgram(self.user_actors, [master.address for master in self.masters], spec, principal)
 
     def play(self, work: Iterable[AnyStep]) -> Play:
         """Schedule the steps of a workload."""

@@ -13,7 +13,7 @@ from ...actors.master import Master
 from ...features.history.shell.port import HistoryPort, Retention
 from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
-from ...features.user_actors.supervisor import supervisor_of
+from ...features.user_actors.supervisor import ActorSupervisor, supervisor_of
 from ...isolation.disk.fullness import Space
 from ...protocol.ids import Address, Principal, address, local
 from ...protocol.messages.base import Message
@@ -85,6 +85,8 @@ class SimSchedulerProcesses:
         self._world = world
         self._master = master
         self._started = 0
+        self.supervisors: list[ActorSupervisor] = []
+        """Every supervisor of actors that has run here."""
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -99,6 +101,10 @@ class SimSchedulerProcesses:
         for token in list(self.running):
             self._kill(token)
 
+    def _supervisor_of(self, spec: object) -> ActorSupervisor:
+        self.supervisors.append(supervisor_of(spec))
+        return self.supervisors[-1]
+
     def _spawn(self, sender: Address, message: StartSchedulers) -> None:
         def exited(kind: str) -> None:
             if self.running.pop(message.token, None) is not None:
@@ -109,7 +115,7 @@ class SimSchedulerProcesses:
         host = self.running[message.token] = self._world.add_host(name, principal=message.principal)
         host.retired, host.restartable, host.when_down, host.skew_us = True, False, exited, self._master.skew_us
         host.spawn(
-            "runner", lambda: SchedulerRunner(master, message.token, CronSchedule, {"actors": supervisor_of})
+            "runner", lambda: SchedulerRunner(master, message.token, CronSchedule, {"actors": self._supervisor_of})
         ).start()
 
     def _kill(self, token: str) -> None:

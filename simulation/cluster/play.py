@@ -35,7 +35,9 @@ from .clients import Clients, RegistryUser
 from .frameworks import SimFramework
 from .intruder import Intruder
 from .masters import SimMaster
+from .sample_actors import ActorUser
 from .sample_frameworks import CommandUser, Reserver, SampleFramework, Worker
+from .user_actors import SimActors
 from .workload import AnyStep
 
 
@@ -47,6 +49,7 @@ class Cluster(Protocol):
     agents: list[SimAgent]
     frameworks: list[SimFramework]
     clients: Clients
+    user_actors: SimActors
     agent_settings: Mapping[str, Any]
 
     def add_agent(self, resources: str = ..., *, settings: Mapping[str, Any] | None = ...) -> SimAgent: ...
@@ -71,6 +74,7 @@ class Play:
         """The frameworks that the steps started, including services."""
         self.services: list[SimFramework] = []
         self._users: list[RegistryUser | Intruder] = []
+        self._programs: list[ActorUser] = []
         #: The requests that submit jobs.
         self._submissions: list[OperationId] = []
         #: Of those, the jobs that run until they are removed, and have not been asked to.
@@ -91,8 +95,9 @@ class Play:
     def unfinished(self) -> Iterator[str]:
         """Yield the names of those of its frameworks and jobs that can end, and have not."""
         yield from (mine.name for mine in self.frameworks if not mine.ended and not mine.host.gone)
+        yield from (program.name for program in self._programs if program.host.up)
         yield from (f"the job of {one}" for one in self._submissions if self._clients.answer(one) is None)
-        if self._submissions and (leader := self._sim.leading()) is not None:  # includes the runs of cron jobs
+        if (self._submissions or self._programs) and (leader := self._sim.leading()) is not None:  # also cron's runs
             yield from (one.info.name for one in leader.cluster.frameworks.values() if one.job is not None)
 
     def wind_up(self) -> None:
@@ -124,6 +129,8 @@ class Play:
                 self.frameworks.append(sim.add_framework(lambda: Reserver(step.roles, step.offers), name=name))
             case workload.RunCommands():
                 self.frameworks.append(sim.add_framework(lambda: CommandUser(step.jobs), name=name))
+            case workload.UseActors():
+                self._programs.append(ActorUser(sim.user_actors, [one.address for one in sim.masters], step))
             case workload.Redefine():
                 self._redefine(step)
             case workload.RunJob():

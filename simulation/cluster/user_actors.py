@@ -18,7 +18,7 @@ from ...features.user_actors.frames import LaneAddress
 from ...features.user_actors.shell.threads import make_array
 from ...features.user_actors.supervisor import WORKER, NamespaceSpec
 from ...features.user_actors.turns import Promise
-from ...features.user_actors.worker import ActorExecutor, Observer, Worker
+from ...features.user_actors.worker import ActorExecutor, Cache, Observer, Worker
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, Node, Principal, address, local, node_of
 from ...protocol.messages.base import Message
@@ -86,6 +86,7 @@ class _Platform(SimLane):
     """The platform of a simulated worker."""
 
     make_array = staticmethod(make_array)
+    code_cache: Cache | None = None
 
     def __init__(self, actors: SimActors, host: Host) -> None:
         super().__init__(actors, host, "executor", self._post_frame)
@@ -151,11 +152,10 @@ class SimActors:
         self._workers = [*(one for one in self._workers if one[1].up), (platform.executor, host)]
         return platform.executor
 
-    def add_program(self, masters: Sequence[Address], spec: NamespaceSpec, principal: str) -> SimProgram:
-        host = self.world.add_host(f"program{len(self.programs)}", principal=principal)
-        self.programs.append(SimProgram(self, host, masters, spec))
-        self._machines[host.node] = host.name
-        return self.programs[-1]
+    def add_program(self, program: SimProgram) -> None:
+        """Record a program whose host has started."""
+        self.programs.append(program)
+        self._machines[program.host.node] = program.name
 
     def is_cut(self, source: str, destination: str) -> bool:
         return self.world.network.drops(self._machines.get(source, ""), self._machines.get(destination, ""))
@@ -175,7 +175,8 @@ class SimAnswer(Promise):
 
     def result(self, timeout: float | None = None) -> Any:
         try:
-            self._world.until(self.done, round((ANSWER_S if timeout is None else timeout) * SECOND_US))
+            if not self.done():
+                self._world.until(self.done, round((ANSWER_S if timeout is None else timeout) * SECOND_US))
         except NotReached:
             if timeout is None:
                 raise
@@ -190,8 +191,8 @@ class SimAnswer(Promise):
 class SimProgram(BaseCluster):
     """The `Cluster` of a simulated program, which runs on `host`. Its methods run the simulation while they wait."""
 
-    def __init__(self, actors: SimActors, host: Host, masters: Sequence[Address], spec: NamespaceSpec) -> None:
-        self.host = host
+    def __init__(self, actors: SimActors, masters: Sequence[Address], spec: NamespaceSpec, principal: str) -> None:
+        self.host = host = actors.world.add_host(f"program{len(actors.programs)}", principal=principal)
         self.name = host.name
         self._actors = actors
         self._world = actors.world
@@ -201,6 +202,7 @@ class SimProgram(BaseCluster):
         self._calls: deque[Call] = deque()
         host.restartable, host.retired = False, True
         host.add_port(LANE, lambda: lane).spawn("client", lambda: ClientActor(callbacks, masters, spec)).start()
+        actors.add_program(self)
 
     @property
     def pending(self) -> int:

@@ -136,6 +136,14 @@ class RunCommands(Step, frozen=True):
     jobs: int = 12
 
 
+class UseActors(Step, frozen=True):
+    """A program makes `calls` calls, about three a second, to an actor with a child and a grandchild, and lets some of
+    the three crash. If `shared`, they may share a worker."""
+
+    calls: int = 30
+    shared: bool = False
+
+
 class AddAgent(Step, frozen=True):
     """One more machine."""
 
@@ -195,7 +203,7 @@ class Intrude(Step, frozen=True):
 
 AnyStep = (
     Submit | Serve | Redefine | DoChores | AddAgent | KillTask | MarkGone | Weigh | Transfer | UseRegistry | Intrude
-) | (RunJob | FailProbes | DrainAgent | Reserve | SetQuota | RunCommands)
+) | (RunJob | FailProbes | DrainAgent | Reserve | SetQuota | RunCommands | UseActors)
 
 
 # -- drawn by chance --------------------------------------------------------------------------------------------------

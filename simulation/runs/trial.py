@@ -297,6 +297,7 @@ def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
     trial, timed = _with_situations(rng, trial, timed)
     timed = _with_rot(random.Random(f"rot {seed}"), trial, timed)
     trial = _with_extras(trial, timed)
+    timed = _with_actor_faults(random.Random(f"actor faults {seed}"), trial, timed)
     plan = SeededPlan(seed, _draw_chances(rng), timed)
     return replace(trial, faults=tuple(timed)), plan
 
@@ -313,6 +314,20 @@ def _with_rot(rng: random.Random, trial: Trial, timed: list[Timed]) -> list[Time
     restart_us = round(rng.choice((0.3, 1.0, 4.0)) * SECOND_US)
     rot = BitRot(master, rng.randrange(trial.bad_us), restart_us, rng.getrandbits(30))
     return sorted([*timed, rot], key=lambda fault: fault.at_us)
+
+
+def _with_actor_faults(rng: random.Random, trial: Trial, timed: list[Timed]) -> list[Timed]:
+    """Where users' actors run, also crash and pause workers, and cut the program from masters and agents."""
+    if not any(isinstance(step, workload.UseActors) for step in trial.work):
+        return timed
+    faults = list(timed)
+    for _ in range(rng.randrange(8)):
+        at_us, lasts_us = rng.randrange(trial.bad_us), rng.choice((1, 5, 30)) * SECOND_US
+        worker = f"agent{rng.randrange(trial.shape.agents)}-executor{rng.randrange(4)}"
+        cut = Cut(rng.choice(trial.shape.hosts()), "program0", at_us, lasts_us, one_way=rng.random() < 0.5)
+        kinds: list[Timed] = [Crash(worker, at_us, lasts_us), Pause(worker, at_us, lasts_us), cut]
+        faults.append(rng.choice(kinds))
+    return sorted(faults, key=lambda fault: fault.at_us)
 
 
 def _draw_chances(rng: random.Random) -> Chances:
@@ -407,6 +422,9 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
         trial = _with_steps(
             trial, workload.RunJob(max(0, fault_us - rng.randrange(SECOND_US)), instances=150, milliseconds=20)
         )
+    if rng := sometimes("actors", 0.15):
+        calls = 3 * bad_us // SECOND_US
+        trial = _with_steps(trial, workload.UseActors(rng.randrange(3 * SECOND_US), calls, rng.random() < 0.3))
     return replace(trial, shape=shape)
 
 

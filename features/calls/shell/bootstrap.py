@@ -33,7 +33,7 @@ def enter(module: str) -> None:
     python = wanted["python"]
     try:
         if "requirements" in wanted:
-            python = str(cached(_cache_directory(), python, wanted["requirements"]) / "bin/python")
+            python = str(cached(cache_directory("environments"), python, wanted["requirements"]) / "bin/python")
         elif "files" in wanted and any(fingerprint(path) != seen for path, seen in wanted["files"].items()):
             return
         if python != sys.executable:
@@ -47,7 +47,7 @@ def enter(module: str) -> None:
 def run_command(requirements: str, argv: list[str]) -> None:
     """Replace this process by `argv`, with an environment of `requirements` activated, or exit with a message."""
     try:
-        directory = cached(_cache_directory(), VERSION, requirements)
+        directory = cached(cache_directory("environments"), VERSION, requirements)
         os.environ.update(VIRTUAL_ENV=str(directory), PATH=":".join([f"{directory}/bin", *os.get_exec_path()]))
         for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which the command would inherit
             signal.signal(number, signal.SIG_DFL)
@@ -65,14 +65,15 @@ def fingerprint(path: str) -> str:
     return f"{found.st_uid}:{found.st_size}:{found.st_mtime_ns}"
 
 
-def _cache_directory() -> Path:
+def cache_directory(kind: str) -> Path:
+    """Return this user's cache of `kind` on this host. The caller must check its owner. Raises OSError."""
     uid = os.getuid()
     try:  # not HOME, which may end with the task
-        cache = Path(pwd.getpwuid(uid).pw_dir, ".cache/mesos-actor/environments")
+        cache = Path(pwd.getpwuid(uid).pw_dir, ".cache/mesos-actor", kind)
         cache.mkdir(0o700, parents=True, exist_ok=True)
         cache.touch()
     except (KeyError, OSError):
-        cache = Path(f"/var/tmp/mesos-actor-environments-{uid}")
+        cache = Path(f"/var/tmp/mesos-actor-{kind}-{uid}")
         cache.mkdir(0o700, exist_ok=True)
     return cache
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ast
-import hashlib
 import io
 import os
 import sys
@@ -16,6 +15,7 @@ from pathlib import Path
 from types import ModuleType
 
 from ....protocol.errors import InvalidInput
+from ..lane import digest_of
 from .content import Content
 
 MAX_MODULES_BYTES = 16 << 20
@@ -28,6 +28,8 @@ _INSTALLED = ("site-packages", "dist-packages")
 _STANDARD = f"{Path(os.__file__).parent}{os.sep}"
 MAX_DATA_BYTES = 4 << 20
 """Limit on the data files of one package."""
+MAX_UNUSED_BYTES = 1 << 20
+"""A package with at most this much source is sent whole, since its functions may import the rest."""
 _FIRST_READ: dict[Path, tuple[object, bytes]] = {}
 """Each file that was sent, with its module's spec, which `importlib.reload` replaces. Shared by all executors."""
 
@@ -59,7 +61,8 @@ class OwnModules:
                 sources = self._foreseen | {name: path for name, path, _ in imported}
                 specs = {path: (module, module.__spec__) for _, path, module in imported}
                 if reloaded or sources != self._sources or specs != self._specs:
-                    self._archive = self._packed(_with_data(sources, MAX_DATA_BYTES), specs)
+                    unused = _below_packages(sources, are_modules=True, limit_bytes=MAX_UNUSED_BYTES)
+                    self._archive = self._packed(unused | _with_data(sources, MAX_DATA_BYTES), specs)
                 self._known_modules, self._sources, self._specs = count, sources, dict(specs)
             return self._archive
 
@@ -75,7 +78,7 @@ class OwnModules:
     def _reachable(self, file: Path, name: tuple[str, ...]) -> dict[str, Path]:
         found: dict[str, Path] = {}
         roots = [self._root, *(Path(entry).resolve() for entry in sys.path)]
-        roots += [path.parents[entry.count("/")] for entry, path, _ in self._imported()]
+        roots += [path.parents[entry.count("/")] for entry, path, _ in self._imported() if path.match(entry)]
         for root in dict.fromkeys(root for root in roots if _is_own(f"{root}{os.sep}")):
             own = set(_files_of(name, root))
             for path in own.union(*(_imports_of(path, root) for path in {file, *own})):
@@ -89,7 +92,9 @@ class OwnModules:
             if module is not self._main and name.partition(".")[0] != OURS and isinstance(file, str) and _is_own(file):
                 path = Path(file).absolute()
                 entry = name.replace(".", "/") + ("/__init__.py" if path.stem == "__init__" else ".py")
-                if path.as_posix().endswith(f"/{entry}"):  # otherwise it is an alias, or not source
+                # An editable install can give a directory any name. What fits neither way is an alias, or not source.
+                is_mapped = path.suffix == ".py" and getattr(module.__spec__, "name", None) == name
+                if is_mapped or path.as_posix().endswith(f"/{entry}"):
                     yield entry, path, module
 
     def _packed(self, sources: dict[str, Path], specs: Mapping[Path, tuple[object, object]]) -> tuple[Content, str]:
@@ -112,7 +117,7 @@ class OwnModules:
                 entry = zipfile.ZipInfo(name)  # no timestamp, to be reproducible
                 archive.writestr(entry, files[name], zipfile.ZIP_DEFLATED)
         data = buffer.getvalue()
-        return Content([data]), hashlib.sha256(data).hexdigest()[:32]
+        return Content([data]), digest_of(data)
 
 
 def _imports_of(script: Path, root: Path) -> set[Path]:
@@ -162,30 +167,38 @@ def _first_read(path: Path, spec: object) -> bytes:
     return _FIRST_READ[path][1]
 
 
+def _packages(sources: dict[str, Path]) -> dict[Path, Path]:
+    """Map the outermost regular packages, and the namespace packages that hold modules, to their directories."""
+    regular = {Path(name).parent for name, path in sources.items() if path.name == "__init__.py"}
+    holders = {Path(name).parent: path.parent for name, path in sources.items() if "/" in name}
+    return {package: directory for package, directory in holders.items() if regular.isdisjoint(package.parents)}
+
+
+def _below_packages(sources: dict[str, Path], are_modules: bool, limit_bytes: int) -> dict[str, Path]:
+    return {
+        (package / path.relative_to(directory)).as_posix(): path
+        for package, directory in _packages(sources).items()
+        for path in _package_files(directory, are_modules, limit_bytes)
+    }
+
+
 def _with_data(sources: dict[str, Path], limit_bytes: int) -> dict[str, Path]:
-    """Add the data files of the outermost packages."""
-    files = dict(sources)
-    packages = {Path(name).parent: path.parent for name, path in sources.items() if path.name == "__init__.py"}
-    for package, directory in packages.items():
-        if packages.keys().isdisjoint(package.parents):
-            files |= {
-                (package / path.relative_to(directory)).as_posix(): path for path in _data_files(directory, limit_bytes)
-            }
-    return files
+    return sources | _below_packages(sources, are_modules=False, limit_bytes=limit_bytes)
 
 
 @cache
-def _data_files(package: Path, limit_bytes: int) -> list[Path]:
-    """List a package's data once, so that files that the program writes there later make no new archive."""
+def _package_files(package: Path, are_modules: bool, limit_bytes: int) -> list[Path]:
+    """List a package's modules or data once, so that files that the program writes there later make no new archive."""
     found, size_bytes = [], 0
     for directory, folders, names in os.walk(package):
         folders[:] = [name for name in folders if name[0] != "." and name not in ("__pycache__", *_INSTALLED)]
-        for path in (Path(directory, name) for name in names if name[0] != "." and not name.endswith(".py")):
+        for path in (Path(directory, name) for name in names if name[0] != "." and name.endswith(".py") == are_modules):
             if path.is_file() and os.access(path, os.R_OK):
                 found.append(path)
                 size_bytes += path.stat().st_size
         if size_bytes > limit_bytes:
-            text = f"the data files in {package} are not sent: they have more than {limit_bytes} bytes"
-            warnings.warn(f"{text}; move the large ones out of the package", stacklevel=1)
+            if not are_modules:
+                text = f"the data files in {package} are not sent: they have more than {limit_bytes} bytes"
+                warnings.warn(f"{text}; move the large ones out of the package", stacklevel=1)
             return []
     return found

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import io
+import re
 import sys
 from pathlib import Path
 
 MAX_READ_BYTES = 64 << 10
 """Limit on what is forwarded of one stream at a time."""
+NO_CWD = "actors run in a sandbox on hosts that cannot enter your directory"
+"""Begins the line that each such worker writes to its stderr."""
 
 
 class OutputTail:
@@ -43,6 +46,18 @@ def show(origin: str, stdout: bytes, stderr: bytes) -> None:
         text = "".join(f"({origin}) {line}\n" for line in data.decode(errors="replace").splitlines())
         with contextlib.suppress(OSError, ValueError):  # a closed stream must not end the calls
             print(text, end="", file=stream, flush=True)
+
+
+class ActorOutput:
+    """Shows output, and of the workers' NO_CWD lines only the first."""
+
+    def __init__(self) -> None:
+        self._has_told = False
+
+    def __call__(self, origin: str, stdout: bytes, stderr: bytes) -> None:
+        rest, count = re.subn(f"(?m)^{NO_CWD}.*\n".encode(), b"", stderr)
+        show(origin, stdout, rest if self._has_told else stderr)
+        self._has_told |= count > 0
 
 
 def print_by_line() -> None:

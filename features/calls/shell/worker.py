@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import io
 import multiprocessing
 import os
 import queue
-import shutil
 import signal
 import socket
 import subprocess
@@ -39,6 +39,7 @@ from ....transport.lane import LaneListener
 from ..lane import MAX_FRAME_BYTES, MAX_WINDOW_CALLS, OVERDUE_S, Payload, Receiver, Reply, Request
 from . import wire
 from .bootstrap import problems
+from .code_cache import CodeCache
 from .output import OutputTail
 from .process import Setup
 from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_line, call_path, channel_name, framed
@@ -46,6 +47,7 @@ from .wire import CallData, LaneAddress, Piece, Wanted, WorkerSettings, begun_li
 AHEAD_BYTES = 4 << 20
 """Bytes requested at a time. More is requested when half has arrived."""
 ASK_AGAIN_S = 5.0
+LOOK_AGAIN_S = 0.05
 FETCH = "fetch/"
 """Prefix of the timer for a request's timeout; the task id follows."""
 
@@ -59,6 +61,7 @@ class _Fetch(msgspec.Struct, eq=False):
     what: str
     size_bytes: int
     file: BinaryIO
+    digest: str = ""
     asked_bytes: int = 0
     taken_bytes: int = 0
 
@@ -73,15 +76,25 @@ class CallFiles:
         self._ready = ready
         self.initializer_bytes = 0
         self._fetches: dict[TaskId, _Fetch] = {}
+        self._cache = CodeCache()
+        #: The calls whose modules are being fetched for another call on this host.
+        self._waiting: dict[TaskId, CallData] = {}
 
     def want(self, task_id: TaskId, call: CallData) -> None:
         """Call `ready` once this call's files are available, which may be immediately."""
         part = self._sandbox / wire.CALLS / f"{task_id}.part"
         try:
-            if call.modules and not modules_path(self._sandbox, call).exists():
-                fetch = _Fetch(
-                    wire.MODULES, call.modules_bytes, (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
-                )
+            target = modules_path(self._sandbox, call)
+            if call.modules and not target.exists():
+                if (archive := self._cache.get(call.modules)) is None:
+                    self._waiting[task_id] = call
+                    self._executor.set_timer(FETCH + task_id, LOOK_AGAIN_S)
+                    return
+                if archive:
+                    _unpack(archive, target)
+            if call.modules and not target.exists():
+                file = (self._sandbox / wire.MODULES / f"{task_id}.zip").open("wb")
+                fetch = _Fetch(wire.MODULES, call.modules_bytes, file, call.modules)
             elif self.initializer_bytes and not (self._sandbox / wire.INITIALIZER).exists():
                 fetch = _Fetch(wire.INITIALIZER, self.initializer_bytes, part.open("wb"))
             elif call.size_bytes and not call_path(self._sandbox, task_id).exists():
@@ -124,7 +137,9 @@ class CallFiles:
         fetch.file.close()
         call = msgspec.msgpack.decode(self._executor.tasks[task_id].data, type=CallData)
         if fetch.what == wire.MODULES:
-            _unpack(Path(fetch.file.name), modules_path(self._sandbox, call))
+            self._cache.put(fetch.digest, archive := Path(fetch.file.name).read_bytes())
+            Path(fetch.file.name).unlink()
+            _unpack(archive, modules_path(self._sandbox, call))
         elif fetch.what == wire.INITIALIZER:
             Path(fetch.file.name).rename(self._sandbox / wire.INITIALIZER)
         else:
@@ -139,12 +154,15 @@ class CallFiles:
         if fetch is not None:
             fetch.asked_bytes = fetch.taken_bytes
             self._ask(task_id, fetch)
+        elif call := self._waiting.pop(task_id, None):
+            self.want(task_id, call)
 
     def drop(self, task_id: TaskId) -> bool:
         """Stop fetching for this call. Returns whether a fetch was in progress."""
         fetch = self._forget(task_id)
         if fetch is None:
-            return False
+            return self._waiting.pop(task_id, None) is not None
+        self._cache.put(fetch.digest, b"")
         fetch.file.close()
         Path(fetch.file.name).unlink(missing_ok=True)
         return True
@@ -159,14 +177,10 @@ def modules_path(sandbox: Path, call: CallData) -> Path:
     return sandbox / wire.MODULES / Path(call.modules).name
 
 
-def _unpack(archive: Path, target: Path) -> None:
-    made = archive.with_suffix(".new")
-    with zipfile.ZipFile(archive) as opened:
-        opened.extractall(made)
-    archive.unlink()
-    if target.exists():  # another call has fetched the same meanwhile
-        shutil.rmtree(made)
-    else:
+def _unpack(archive: bytes, target: Path) -> None:
+    if not target.exists():  # another call may have fetched the same meanwhile
+        with zipfile.ZipFile(io.BytesIO(archive)) as opened:
+            opened.extractall(made := target.with_suffix(".new"))
         made.rename(target)
 
 

@@ -26,7 +26,7 @@ from ....transport.routes import Routes, relay_pass
 from ...calls.shell.environments import Packages, describe_environment
 from ...calls.shell.handles import UNFINISHED, ClusterHandle
 from ...calls.shell.modules import OwnModules
-from ...calls.shell.output import show
+from ...calls.shell.output import ActorOutput
 from ...jobs.shell.watchdog import Watchdog
 from ..api import Actor, Answer, Handler, Ref, checked_name
 from ..client import Client, ClientActor, ClientCallbacks
@@ -42,7 +42,7 @@ class Cluster(ThreadedCluster):
     Actors' names are unique within a `namespace`, and each principal has namespaces of its own. The first program to
     use a namespace chooses the `role` of its resources. `timeout_s` limits the wait for the supervisor in `spawn`,
     `lookup` and `stop`. Calls, and actors that are not detached, survive `failover_timeout_s` without contact with the
-    cluster. With `show_output`, what actors print appears in this program, with their next reply.
+    cluster. With `show_output`, what its actors and their children print appears in this program.
     `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
     ConfigError, SecurityError. `packages` and `python` choose the environment, as for `ClusterExecutor`.
     """
@@ -76,7 +76,7 @@ class Cluster(ThreadedCluster):
         self._links = WorkerLinks(self._on_frame, self._warn, Routes(self._masters, relay_pass(self._keys)))
         self._callbacks = ClientCallbacks(self.identity, self._links, failover_timeout_s)
         self._client = self._callbacks.client
-        self._client.on_output = show if show_output else None
+        self._client.on_output = ActorOutput() if show_output else None
         directory = str(Path(key_dir).expanduser().absolute()) if key_dir else None
         self._portable = _Portable(
             namespace, role, named, directory, insecure, os.environ.get(environment.CONTAINER_ID)

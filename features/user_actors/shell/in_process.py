@@ -137,7 +137,8 @@ class _Node(ThreadPlatform):
         self.loop.call_soon(self._supervise)
 
     def to_supervisor(self, message: FromWorker) -> None:
-        self.loop.call_soon(self._worker.on_supervisor, self._directory.on_worker(HERE, message, self.now_s))
+        if answer := self._directory.on_worker(HERE, message, self.now_s):
+            self.loop.call_soon(self._worker.on_supervisor, answer)
         if isinstance(message, Delegate):
             self.loop.call_soon(self._supervise)
 

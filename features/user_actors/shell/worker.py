@@ -23,7 +23,8 @@ from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routes import Routes
 from ...calls.shell.bootstrap import problems
-from ...calls.shell.output import OutputTail, print_by_line
+from ...calls.shell.code_cache import CodeCache
+from ...calls.shell.output import NO_CWD, OutputTail, print_by_line
 from ..api import Actor
 from ..frames import MAX_FRAME_BYTES, Assignment, Code, LaneAddress
 from ..worker import ActorExecutor, Worker
@@ -76,6 +77,7 @@ class WorkerPlatform(ThreadPlatform):
         routes = Routes(tuple(map(Address, masters)), word)
         self._links = WorkerLinks(lambda frame: post(lambda worker: worker.on_reply(frame)), self.log, routes)
         self._sandbox = Path.cwd()
+        self.code_cache = CodeCache()
         self._output = OutputTail(self._sandbox)
         self._cwd = b""
         self.send, self.hang_up, self.reply = self._links.send, self._links.hang_up, self._listener.reply
@@ -91,9 +93,7 @@ class WorkerPlatform(ThreadPlatform):
             try:
                 os.chdir(os.fsdecode(cwd))
             except OSError as error:
-                sys.stderr.write(
-                    f"actors on {self._executor.agent_host} run in a sandbox, not your directory: {error}\n"
-                )
+                sys.stderr.write(f"{NO_CWD}, such as {self._executor.agent_host}: {error}\n")
         return load(code, self._sandbox)
 
     def read_output(self) -> tuple[bytes, bytes]:

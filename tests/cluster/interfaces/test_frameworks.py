@@ -393,3 +393,29 @@ def test_actors_print_and_work_where_the_program_does(unharmed: Cluster, capsys:
     assert "bytes left out" in shown and len(shown) < 100_000
     (task_id,) = re.findall(r"\((.+)\) the answer", shown)
     assert "the answer" in unharmed.ok("logs", task_id)
+
+
+def test_output_that_no_reply_carries_reaches_only_the_owner(
+    unharmed: Cluster, capsys: pytest.CaptureFixture[str]
+) -> None:
+    class Talker(Actor):
+        async def say(self, text):  # type: ignore[no-untyped-def]
+            print(text)
+            if text == "parent":
+                await (await self.spawn(type(self))).ask("say", "child")
+
+        def on_stop(self) -> None:
+            print("the end")
+
+    shown: list[str] = []
+
+    def has_all() -> bool:
+        shown.extend(re.findall(r"\) (.+)", capsys.readouterr().out))
+        return sorted(shown) == ["child", "parent", "the end", "the end"]
+
+    with ActorCluster(unharmed.masters, key_dir=unharmed.key_dir) as actors:
+        parent = actors.spawn(Talker)
+        with ActorCluster(unharmed.masters, key_dir=unharmed.key_dir, show_output=False) as other:
+            other.lookup(parent.name).ask("say", "parent").result(LIMIT_S)
+        actors.stop(parent)
+        until(has_all, "the output")

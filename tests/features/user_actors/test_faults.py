@@ -8,9 +8,11 @@ from typing import Any
 
 import pytest
 
-from mesos_actor import ActorError, Answer, NotDelivered, OutcomeUnknown
+from mesos_actor import Actor, ActorError, Answer, NotDelivered, OutcomeUnknown, Ref
 from mesos_actor.features.user_actors import caller, directory, state, turns, worker
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain, UncordonAgent
+from mesos_actor.simulation.cluster.workload import Transfer, UseActors
+from mesos_actor.simulation.runs.trial import Shape, Trial, play
 from mesos_actor.testing import Chances, InvariantViolation, SeededPlan, SimCluster, SimProgram, cluster
 from tests.features.user_actors.samples import Ledger
 
@@ -162,6 +164,17 @@ def test_a_caller_leaves_a_replaced_incarnation_that_it_can_still_reach() -> Non
     sim.faults.cut(actors.agent_of(ledger), "master")
 
     assert ledger.ask(Ledger.append, 2).result(40) == 2
+
+
+def test_a_spawn_outlasts_a_transfer_of_leadership() -> None:
+    sim = cluster(masters=3)
+    sim.run(5)
+    slow = next(one for one in reversed(sim.masters) if not one.leads)
+    sim.faults.pause(slow, for_s=5)
+    sim.play([Transfer(0, sim.masters.index(slow))])
+    sim.until(lambda: any(one.replica.leadership.transferring for one in sim.masters))
+
+    assert sim.actors().spawn(Ledger).ask(Ledger.append, 1).result() == 1
 
 
 def test_actors_pause_without_a_master_and_then_go_on() -> None:
@@ -365,3 +378,42 @@ def test_a_missing_receipt_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(state.DurableState, "receipt", lambda *_: None)
 
     assert kill_during_calls(True, MOMENTS_S[1])[1] == 2 * list(range(10))
+
+
+@pytest.mark.parametrize(
+    ("bug", "broken"),
+    [
+        (None, None),
+        ((directory.Directory, "_stop"), "children-end-with-their-parent"),
+        ((turns.Turns, "persist"), "answered-calls-count"),
+    ],
+)
+def test_a_trial_finds_orphans_and_lost_writes(
+    monkeypatch: pytest.MonkeyPatch, bug: tuple[type, str] | None, broken: str | None
+) -> None:
+    if bug:
+        monkeypatch.setattr(*bug, lambda *_: None)
+
+    found = play(Trial(shape=Shape(masters=1), work=(UseActors(0, calls=50),))).broken
+
+    assert (found and found.what) == broken
+
+
+class Relative(Actor):
+    async def child(self, name: str | None) -> Ref[Any]:
+        return await self.spawn(Relative, name=name)
+
+
+def test_a_spawn_does_not_return_an_actor_whose_ancestor_is_ending() -> None:
+    sim = cluster()
+    actors = sim.actors()
+    root = actors.spawn(Relative)
+    middle = root.ask(Relative.child, None).result()
+    middle.ask(Relative.child, "leaf").result()
+    sim.faults.pause(actors.worker_of(middle), for_s=3)
+    actors.stop(root)
+
+    leaf = actors.spawn(Relative, name="leaf")
+    sim.run(10)
+
+    assert actors.info(leaf).state == "running"

@@ -94,3 +94,17 @@ def test_modules_past_the_bound_are_refused_by_name(program: Path, monkeypatch: 
 
     with pytest.raises(InvalidInput, match="at most 10 travel with a call; install them"):
         OwnModules().archive()
+
+
+@pytest.mark.parametrize(("name", "file"), [("units", "lib/__init__.py"), ("units.length", "src/units/length.py")])
+def test_renamed_and_namespace_packages_travel_whole(
+    program: Path, monkeypatch: pytest.MonkeyPatch, name: str, file: str
+) -> None:
+    (path := program / file).parent.mkdir(parents=True)
+    for one in (own := (path.name, "inch.txt", "late.py")):
+        path.with_name(one).touch()
+    (imported := module(name, path)).__spec__ = ModuleSpec(name, None)
+    monkeypatch.setitem(sys.modules, name, imported)
+    monkeypatch.setitem(sys.modules, "units_alias", imported)
+
+    assert {one for one in names(OwnModules()) if "units" in one} == {f"units/{one}" for one in own}

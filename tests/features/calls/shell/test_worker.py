@@ -22,7 +22,8 @@ import pytest
 
 from mesos_actor.actors.actor import Context, Send, SetTimer, Stop
 from mesos_actor.actors.executor import ExecutorActor
-from mesos_actor.features.calls.lane import Request
+from mesos_actor.features.calls.lane import Request, digest_of
+from mesos_actor.features.calls.shell import code_cache
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.process import outcome
 from mesos_actor.features.calls.shell.results import opened
@@ -224,21 +225,27 @@ def test_a_long_call_is_fetched_piece_by_piece_and_then_run(tmp_path: Path) -> N
     assert list((tmp_path / CALLS).iterdir()) == []
 
 
-def test_the_submitters_modules_are_fetched_once(tmp_path: Path) -> None:
+def test_the_submitters_modules_are_fetched_once_for_a_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("code", "other"):
+        (tmp_path / name).mkdir(0o700)
+    monkeypatch.setattr(code_cache, "cache_directory", tmp_path.joinpath)
+    other = Worker(tmp_path / "other", WorkerSettings(PYTHON, 1))
     worker = Worker(tmp_path, WorkerSettings(PYTHON, 1))
     archive = io.BytesIO()
     with zipfile.ZipFile(archive, "w") as opened_archive:
         opened_archive.writestr("own/part.py", "x = 1")
-    content = CallContent(
-        Content([cloudpickle.dumps((abs, (-1,), {}))]), Content([archive.getvalue()]), "state-of-them"
-    )
+    digest = digest_of(archive.getvalue())
+    content = CallContent(Content([cloudpickle.dumps((abs, (-1,), {}))]), Content([archive.getvalue()]), digest)
 
     asked = questions(worker.give("t1", content))
     assert [one.what for one in asked] == [MODULES]
+    assert questions(other.give("t3", content)) == []
     assert answer(worker, content, asked) == []
     assert worker.result().state is TaskState.FINISHED
 
-    assert (tmp_path / MODULES / "state-of-them" / "own" / "part.py").read_text() == "x = 1"
+    assert (tmp_path / MODULES / digest / "own" / "part.py").read_text() == "x = 1"
+    other.driver.call(other.ctx, "on_timer", "fetch/t3")
+    assert other.result().state is TaskState.FINISHED
     assert questions(worker.give("t2", content)) == []
     assert worker.result().state is TaskState.FINISHED
 

@@ -1,0 +1,104 @@
+"""A program for workloads, which calls three generations of actors and checks what they have persisted."""
+
+from __future__ import annotations
+
+import contextlib
+import random
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from ...actors.actor import SECOND_US
+from ...features.user_actors.api import Actor, ActorError, Answer, OutcomeUnknown, Ref
+from ...features.user_actors.cluster import Settleable
+from ...features.user_actors.frames import Stop
+from ...features.user_actors.supervisor import NamespaceSpec
+from ...protocol.ids import Address
+from ..world.world import InvariantViolation
+from .user_actors import SimActors, SimProgram
+from .workload import UseActors
+
+PACE_US = SECOND_US // 2
+PATIENCE_S = 3_600.0
+"""Longer than any trial, so that an order without an answer shows as a lack of progress."""
+
+
+class Ancestor(Actor):
+    """Keeps a durable list of numbers, and has a line of `descendants`."""
+
+    def __init__(self, descendants: int, shared: bool) -> None:
+        self._descendants, self._shared = descendants, shared
+        self._child: Ref[Ancestor] | None = None
+
+    async def on_start(self) -> None:
+        if self._descendants:
+            # The next incarnation must wait for a child with a fixed name to end, so both kinds are tried.
+            name, shared = self.rng.choice((None, f"descendant{self._descendants}")), self._shared
+            self._child = await self.spawn(
+                Ancestor, self._descendants - 1, shared, name=name, mem_mb=8, shared=shared, max_restarts=1
+            )
+
+    async def append(self, number: int, depth: int) -> None:
+        self.persist("numbers", [*self.read(), number])
+        if depth and self._child is not None:
+            with contextlib.suppress(ActorError):  # `crash` and the faults end children
+                await self._child.ask(Ancestor.append, number, depth - 1)
+
+    def read(self) -> list[int]:
+        return list(self.persisted("numbers", []))
+
+    def crash(self, depth: int) -> None:
+        if not depth or self._child is None:
+            raise ValueError("as ordered")
+        self._child.tell(Ancestor.crash, depth - 1)
+
+
+class ActorUser(SimProgram):
+    """Carries out `step`. It is driven by the simulation's own events, so it never runs the simulation to wait."""
+
+    def __init__(self, actors: SimActors, masters: Sequence[Address], step: UseActors) -> None:
+        super().__init__(actors, masters, NamespaceSpec(f"sample{len(actors.programs)}"), "ada")
+        self._timeout_s = PATIENCE_S
+        self._orders: list[Answer[Any]] = []
+        self._script = self._play(step, random.Random(self.identity))
+        self._resume(())
+
+    def _wait(self, answer: Settleable) -> Any:
+        self._orders.append(answer)
+        return []
+
+    def _resume(self, awaited: Sequence[Answer[Any]]) -> None:
+        following = next(self._script, None) if all(answer.done() for answer in awaited) else awaited
+        if following is None:
+            self.host.stop()
+        else:
+            self._world.schedule.at(self._world.now_us + PACE_US, self._resume, following)
+
+    def _play(self, step: UseActors, rng: random.Random) -> Iterator[Sequence[Answer[Any]]]:
+        """Yield the answers that must have arrived before the program goes on."""
+        root = self.spawn(Ancestor, 2, step.shared, mem_mb=8, shared=step.shared, max_restarts=1_000)
+        yield self._orders
+        calls: list[Answer[Any]] = []
+        for number in range(step.calls):
+            calls.append(root.options(retry=rng.random() < 0.5).ask(Ancestor.append, number, rng.randrange(3)))
+            if rng.random() < 0.15:
+                root.tell(Ancestor.crash, rng.randrange(3))
+            if rng.random() < 0.7:
+                yield ()
+        yield [*calls, read := root.options(retry=True).ask(Ancestor.read)]
+        try:
+            numbers = read.result()
+            lost = [number for number, call in enumerate(calls) if _is_answered(call) and number not in numbers]
+        except ActorError as error:
+            raise InvariantViolation(f"answered-calls-count: a call of {self.name} has raised {error!r}") from error
+        if lost or numbers != sorted(set(numbers)):
+            raise InvariantViolation(f"answered-calls-count: {root.name} has {numbers}, and lacks {lost}")
+        self._order(Stop(self._token(), owner=self.identity))
+        yield self._orders
+
+
+def _is_answered(call: Answer[Any]) -> bool:
+    try:
+        call.result()
+    except OutcomeUnknown:
+        return False
+    return True

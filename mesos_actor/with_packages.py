@@ -4,8 +4,8 @@ of other releases use its name in the commands that agents run."""
 import os
 import sys
 
-from mesos_actor.features.calls.shell.bootstrap import run_command
+from mesos_actor.features.calls.shell.building import run_command
 from mesos_actor.protocol.environment import PACKAGES
 
 if __name__ == "__main__":
-    run_command(os.environ.pop(PACKAGES), sys.argv[1:])
+    run_command(os.environ.pop(PACKAGES).splitlines(), sys.argv[1:])

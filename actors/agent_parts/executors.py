@@ -111,6 +111,8 @@ KILLED_QUEUED = TaskOutcome(
 
 REGISTRATION_TIMER = "executor:"
 """Timer prefix, followed by the container id: the executor's registration deadline."""
+IMAGE_PULL_MS = 3_600_000
+"""Added to that deadline until the container of an executor with an image has started."""
 SHUTDOWN_TIMER = "shutdown:"
 """Timer prefix, followed by the container id: the executor's shutdown deadline."""
 
@@ -181,7 +183,8 @@ class Executors:
             executor.requested_size = size_of(executor, self._workload, self._settings, ctx.node)
             launch = with_size(launch, executor.requested_size)
             ctx.send(CONTAINERIZER, replace(launch, principal=framework.info.principal))
-            self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
+            pull_ms = IMAGE_PULL_MS if command.image else 0
+            self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms + pull_ms)
         elif executor.stopping or executor.must_stop:
             return "The executor is being ended"
         elif not executor.address and len(executor.runs) >= self._settings.max_queued_tasks:

@@ -285,6 +285,8 @@ class Tasks:
         self._workload.set_pid(run, message.pid)
         if isinstance(run, TaskRun):
             self.report_running(ctx, run)
+        elif run.info.command.image and not run.registered:
+            self._executors.await_registration(ctx, run, self._settings.executor_registration_timeout_ms)
 
     def report_running(self, ctx: Context, run: TaskRun) -> None:
         """Report RUNNING, unless it was already reported or the task is being killed."""

@@ -13,6 +13,7 @@ from typing import Protocol
 
 import msgspec
 
+from ..calls.environment import BUILDING_TEXT
 from .frames import (
     BATCH_BYTES,
     MAX_MESSAGE_BYTES,
@@ -86,7 +87,7 @@ class _Channel:
         self.lookups = lookups
         self.closed_epoch = 0
         self.lookup_s, self.lookup_wait_s = now_s, FIRST_LOOKUP_S
-        self.reported = False
+        self.reported = ""
         self.reset(now_s)
 
     def reset(self, now_s: float) -> None:
@@ -190,7 +191,7 @@ class Caller:
             if channel.session:
                 self._end_session(channel, now_s, "it has closed the connection of a caller that was silent")
             return
-        channel.session, channel.is_probing, channel.reported = reply.session, False, False
+        channel.session, channel.is_probing, channel.reported = reply.session, False, ""
         channel.since_s, channel.lookup_wait_s = now_s, FIRST_LOOKUP_S
         while channel.in_flight and channel.in_flight[0] <= reply.received:
             channel.in_flight.popleft()
@@ -243,9 +244,11 @@ class Caller:
                 self._poll(channel, channel.address, now_s)
             if channel.address is None or channel.poll_wait_s > 2 * FIRST_POLL_S:
                 lost.append(channel)
-            if not channel.session and not channel.reported and now_s - channel.since_s > REPORT_S:
-                channel.reported = True
-                self._host.log(f"calls wait for the actor {channel.name}: {_why_waiting(channel)}")
+            if not channel.session and (why := _why_waiting(channel)) != channel.reported:
+                is_overdue = not channel.reported and now_s - channel.since_s > REPORT_S
+                if is_overdue or BUILDING_TEXT in why:
+                    channel.reported = why
+                    self._host.log(f"calls wait for the actor {channel.name}: {why}")
         self._look_up(lost, now_s)
 
     def redial(self, now_s: float) -> None:

@@ -17,6 +17,7 @@ from ...actors.framework_parts.absence import leaving_text
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unavailable
 from ...protocol.resources.bundle import Resources
+from ..calls.environment import Environment
 from . import frames
 from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
 from .api import SpawnOptions as SpawnOptions
@@ -64,7 +65,7 @@ class BaseCluster(abc.ABC):
     Methods that ask the supervisor raise InvalidInput if it refuses, and Unavailable after `timeout_s`.
     """
 
-    _environment = ""
+    _environment = Environment()
     _failover_timeout_s = FAILOVER_TIMEOUT_S
 
     def __init__(
@@ -206,8 +207,11 @@ class BaseCluster(abc.ABC):
         self, kind: type[A], args: tuple[Any, ...], names: list[str], group: str | None, options: SpawnOptions
     ) -> list[Ref[A]]:
         spec = checked_spec(kind, args, group, self.identity, options, self._codec)
-        spec = msgspec.structs.replace(spec, failover_timeout_s=self._failover_timeout_s, environment=self._environment)
-        order = frames.Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role)
+        description, image, requirements = self._environment
+        spec = msgspec.structs.replace(
+            spec, failover_timeout_s=self._failover_timeout_s, environment=description, image=image
+        )
+        order = frames.Spawn(self._token(), tuple(names), spec, *self._pack(kind), self._role, requirements)
         is_refused = False
         try:
             self._order(order)

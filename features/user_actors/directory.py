@@ -19,6 +19,7 @@ from ...protocol.messages.values import Command
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
 from ...protocol.validation.rules import command_error
+from ..calls.environment import Environment, image_hint
 from ..calls.lane import digest_of
 from . import frames
 from .frames import LEASE_S, ActorInfo, LaneAddress, Location, Spec, encode
@@ -55,6 +56,7 @@ class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
     code: str
     modules: str = ""
     program: str = ""
+    requirements: str = ""
     epoch: int = 1
     #: Where the current incarnation was launched; empty while there is none.
     agent_id: str = ""
@@ -92,7 +94,7 @@ class Directory:
         self.launched = {entry.task_id: entry for entry in self.entries.values() if entry.agent_id}
         """Task id -> entry, for the current incarnations."""
         self.waits_for: dict[str, str] = {}
-        """Name -> why the last offers did not fit."""
+        """Name -> why the last offers did not fit, or how far the build of its environment is."""
         self._order = max((entry.order for entry in self.entries.values()), default=0)
         self._tokens = msgspec.msgpack.decode(kept.get(_TOKENS, b"\x90"), type=list[str])
         #: Name -> the keys of its state with their sizes.
@@ -173,13 +175,11 @@ class Directory:
         if other := next((one for one in self._members(spec.group) if _rules(one.spec) != _rules(spec)), None):
             text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
-        code = digest_of(order.code)
         needed_bytes = len(names) * (len(spec.arguments) + len(encode(spec.env)) + ENTRY_BYTES) + len(order.code)
-        if names and (text := self._room_error(needed_bytes)):
+        if names and (text := self._room_error(needed_bytes + len(order.requirements))):
             raise InvalidInput(text)
-        if names:
-            self._codes.add(_CODE + code)
-            self._put(_CODE + code, order.code)
+        code = self._keep_code(order.code) if names else ""
+        requirements = self._keep_code(order.requirements) if names and order.requirements else ""
         for name in names:
             self.waits_for.pop(name, None)
             self._ended.pop(name, None)
@@ -187,6 +187,7 @@ class Directory:
             self._order += 1
             new = Entry(name=name, life=order.token[:8], order=self._order, spec=spec, code=code, modules=order.modules)
             new.program = self.launched[spec.owner].program if spec.owner in self.launched else spec.owner
+            new.requirements = requirements
             if old is not None:
                 new.is_unconfirmed = old.is_unconfirmed
                 if old.keeps_state:  # its receipts name the epochs of this life
@@ -197,6 +198,12 @@ class Directory:
         if spec.owner:
             self._owners_s[spec.owner] = now_s
         self._drop_unused_code()
+
+    def _keep_code(self, data: bytes) -> str:
+        digest = digest_of(data)
+        self._codes.add(_CODE + digest)
+        self._put(_CODE + digest, data)
+        return digest
 
     def _is_free(self, name: str, spec: Spec) -> bool:
         old = self.entries.get(name)
@@ -250,11 +257,23 @@ class Directory:
         self.waits_for.pop(entry.name, None)
         self._save(entry)
 
+    def environment_of(self, entry: Entry) -> Environment:
+        """Return the environment of an actor that is wanted or running."""
+        return Environment(entry.spec.environment, entry.spec.image, self._records.get(_CODE + entry.requirements, b""))
+
+    def on_building(self, executor_id: str, text: str, now_s: float) -> None:
+        """Note a worker's progress. Failures do not age meanwhile, or a slow build that fails would repeat forever."""
+        for entry in self.launched.values():
+            if entry.executor_id == executor_id:
+                self.waits_for[entry.name] = text[:MAX_REASON_CHARS]
+                entry.failures_s = [now_s for at_s in entry.failures_s if at_s > now_s - entry.spec.period_s]
+
     def on_worker(self, executor_id: str, message: frames.FromWorker, now_s: float) -> frames.ToWorker | None:
         """Return the answer, if any, to a message from the worker `executor_id`."""
         entry = self.launched.get(message.task_id)
         if entry is None or entry.executor_id != executor_id:
             return frames.Fence(message.task_id, "it was replaced by another incarnation")
+        self.waits_for.pop(entry.name, None)
         if isinstance(message, frames.Printed):
             self._keep_output(entry.program, message)
             return None
@@ -281,10 +300,10 @@ class Directory:
 
     def _execute_for(self, parent: Entry, order: frames.Spawn | frames.Stop, now_s: float) -> frames.Done:
         if isinstance(order, frames.Spawn):
-            spec = msgspec.structs.replace(
-                order.spec, owner=order.spec.owner and parent.task_id, env=parent.spec.env | order.spec.env
-            )
-            order = msgspec.structs.replace(order, spec=spec, modules=parent.modules)
+            spec = msgspec.structs.replace(order.spec, owner=order.spec.owner and parent.task_id)
+            description, image, requirements = self.environment_of(parent)
+            spec = msgspec.structs.replace(spec, environment=description, image=image, env=parent.spec.env | spec.env)
+            order = msgspec.structs.replace(order, spec=spec, modules=parent.modules, requirements=requirements)
         try:
             self.execute(order, now_s)
         except (InvalidInput, Unavailable) as error:
@@ -310,7 +329,9 @@ class Directory:
         entry = self.launched.pop(task_id)
         entry.epoch, entry.is_unconfirmed = entry.epoch + 1, not is_confirmed
         entry.agent_id = entry.hostname = entry.executor_id = entry.escalation = ""
-        self._addresses.pop(entry.name, None)
+        self.waits_for.pop(entry.name, None)
+        if self._addresses.pop(entry.name, None) is None and state is TaskState.FAILED:
+            reason += image_hint(entry.spec.image)
         self._put(_COMMIT + entry.name, None)
         if is_confirmed:
             self._not_before_s.pop(entry.name, None)
@@ -384,7 +405,8 @@ class Directory:
         self._drop_unused_code()
 
     def _drop_unused_code(self) -> None:
-        used = {_CODE + one.code for one in self.entries.values() if one.is_wanted or one.agent_id}
+        alive = (one for one in self.entries.values() if one.is_wanted or one.agent_id)
+        used = {_CODE + digest for one in alive for digest in (one.code, one.requirements)}
         for key in sorted(self._codes - used):
             self._put(key, None)
         self._codes &= used

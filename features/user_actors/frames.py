@@ -153,6 +153,7 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     env: dict[str, str] = {}
     environment: Annotated[str, Meta(max_length=16_384, pattern=r"^[ -~]*\Z")] = ""
     """Describes the Python environment to the worker; empty: the agent's."""
+    image: Annotated[str, Meta(max_length=4_096)] = ""
 
 
 class Code(Struct, frozen=True):
@@ -178,6 +179,8 @@ class Spawn(Struct, frozen=True, tag="spawn", tag_field="do"):
     """Identifies the program's own modules within `code`. Only actors with equal ones share a process."""
     role: Token = "*"
     """Must be the namespace's role."""
+    requirements: Blob = b""
+    """Those of the spec's environment. Like code, they are stored once for all actors."""
 
 
 class Stop(Struct, frozen=True, tag="stop", tag_field="do"):

@@ -10,22 +10,24 @@ import msgspec
 
 from ...actors.constraints import first_unmet, parse_constraint, with_constraints
 from ...actors.framework import Framework
-from ...protocol import environment
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, Role, TaskId
+from ...protocol.message_sizes import MAX_TASKS_BYTES
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.jobs import Fault, Pending, Progress
 from ...protocol.messages.scheduler import Instruction
-from ...protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Status, Task
+from ...protocol.messages.values import Demand, ExecutorInfo, Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Source, TaskState, is_terminal, must_be_killed
+from ..calls.environment import BUILDING, Environment
 from ..calls.waits import host_sizes, size_error
 from ..jobs.service.copies import is_over
 from . import frames
 from .directory import LEASE_MARGIN_S, Directory, Entry
 from .frames import LEASE_S, Assignment, Name, encode
 
-WORKER = ("/bin/sh", "-c", f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.actor_worker "$@"', "sh")
+WORKER_MODULE = "mesos_actor.actor_worker"
+WORKER = Environment().command(WORKER_MODULE).argv
 WORKER_RESOURCES = Resources.of(mem=48)
 """A worker's own needs: a Python interpreter with our transport."""
 KILL_GRACE_S = 4.0
@@ -106,6 +108,9 @@ class ActorSupervisor(Framework):
                 self.set_timer("act", 0)
 
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
+        if data[:1] == BUILDING:
+            self.directory.on_building(executor_id, data[1:].decode(errors="replace"), self.now_s)
+            return
         try:
             message = _FROM_WORKER.decode(data)
         except (msgspec.DecodeError, UnicodeDecodeError):
@@ -246,7 +251,7 @@ def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...]
 
 def _process_key(entry: Entry) -> object:
     spec = entry.spec
-    return entry.modules, spec.environment, spec.lane_ports, frozenset(spec.env.items())
+    return entry.modules, spec.environment, spec.image, spec.lane_ports, frozenset(spec.env.items())
 
 
 class _Site:
@@ -256,6 +261,7 @@ class _Site:
         self.offer = offer
         self.tasks: list[Task] = []
         self._free = offer.resources
+        self._carried_bytes = 0
         self._members: Counter[str | None] = Counter()
         #: What actors must have in common to share a worker -> an actor in such a worker.
         self._shared: dict[object, Entry] = {}
@@ -275,6 +281,9 @@ class _Site:
         spec, offer = entry.spec, self.offer
         if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
             return unmet
+        environment = directory.environment_of(entry)
+        if self._carried_bytes + len(environment.requirements) > MAX_TASKS_BYTES // 2:
+            return "it waits for the next offer, because one message holds no more"
         neighbour = self._shared.get(_process_key(entry)) if spec.shared else None
         overhead = Resources() if neighbour else self._free.take(WORKER_RESOURCES)
         share = None if overhead is None else (self._free - overhead).take(spec.resources)
@@ -282,7 +291,8 @@ class _Site:
             return f"it needs {spec.resources + WORKER_RESOURCES}; {offer.hostname} offers {self._free}"
         self._free = self._free - overhead - share
         worker = (neighbour.executor_id, neighbour.executor_resources) if neighbour else (entry.task_id, overhead)
-        command = Command((*WORKER, spec.environment) if spec.environment else WORKER, env=spec.env)
+        self._carried_bytes += len(environment.requirements)
+        command = msgspec.structs.replace(environment.command(WORKER_MODULE), env=spec.env)
         executor = ExecutorInfo(ExecutorId(worker[0]), command, worker[1], SHUTDOWN_GRACE_MS)
         data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, entry.code, entry.program))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))

@@ -1,4 +1,4 @@
-"""Moves a starting worker into the Python environment that its program asks for, and builds it if necessary.
+"""Moves a starting worker into the Python environment that its program asks for.
 
 This runs as the task, so with its user and limits. It imports little, because every worker's start waits for it.
 """
@@ -9,17 +9,14 @@ import fcntl
 import hashlib
 import json
 import os
-import pwd
-import re
-import signal
-import site
 import sys
 from pathlib import Path
 
-MAX_CACHED = 8
-"""A user's environments on one host. Beyond this, the least recently started ones are deleted unless in use."""
 PACKAGE = Path(__file__).parents[3]
 VERSION = f"{sys.version_info[0]}.{sys.version_info[1]}"
+PYLOCK = "# pylock.toml\n"
+DESCRIPTION_FILE = "mesos-actor.json"
+"""Marks an environment as complete. Whoever uses the environment has a shared lock on it."""
 problems: list[str] = []
 """Why this process is not in the environment that was asked for. A worker refuses all work with this text."""
 
@@ -29,12 +26,21 @@ def enter(module: str) -> None:
     Returns if this interpreter is the one to use, or after adding to `problems`."""
     if len(sys.argv) < 2:
         return
-    wanted = json.loads(sys.argv.pop())
+    description = sys.argv.pop()
+    wanted = json.loads(description)
     python = wanted["python"]
     try:
-        if "requirements" in wanted:
-            python = str(cached(cache_directory("environments"), python, wanted["requirements"]) / "bin/python")
-        elif "files" in wanted and any(fingerprint(path) != seen for path, seen in wanted["files"].items()):
+        if "digest" in wanted:
+            directory = directory_of(description)
+            if not hold(directory):
+                from .building import build_as_executor
+
+                build_as_executor(directory, description)
+            python = activate(directory)
+        elif "files" not in wanted:
+            if os.spawnvp(os.P_WAIT, python, [python, "-c", "import mesos_actor"]):
+                raise OSError("it is missing, or lacks mesos-actor")
+        elif any(fingerprint(path) != seen for path, seen in wanted["files"].items()):
             return
         if python != sys.executable:
             os.execvp(python, [python, "-m", module])
@@ -44,16 +50,16 @@ def enter(module: str) -> None:
         )
 
 
-def run_command(requirements: str, argv: list[str]) -> None:
-    """Replace this process by `argv`, with an environment of `requirements` activated, or exit with a message."""
-    try:
-        directory = cached(cache_directory("environments"), VERSION, requirements)
-        os.environ.update(VIRTUAL_ENV=str(directory), PATH=":".join([f"{directory}/bin", *os.get_exec_path()]))
-        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which the command would inherit
-            signal.signal(number, signal.SIG_DFL)
-        os.execvp(argv[0], argv)
-    except OSError as error:
-        sys.exit(f"cannot run {argv[0]} with its packages on {os.uname().nodename}: {error}")
+def activate(directory: Path) -> str:
+    """Put the programs of an environment first on PATH, and return its interpreter."""
+    os.environ.update(VIRTUAL_ENV=str(directory), PATH=":".join([f"{directory}/bin", *os.get_exec_path()]))
+    return f"{directory}/bin/python"
+
+
+def missing_module_hint() -> str:
+    """Return the note for a ModuleNotFoundError in a worker."""
+    place = f"{sys.executable} on {os.uname().nodename}"
+    return f"{place} lacks this module; name its package in packages=[...], or choose another python= or image="
 
 
 def fingerprint(path: str) -> str:
@@ -68,8 +74,9 @@ def fingerprint(path: str) -> str:
 def cache_directory(kind: str) -> Path:
     """Return this user's cache of `kind` on this host. The caller must check its owner. Raises OSError."""
     uid = os.getuid()
-    try:  # not HOME, which may end with the task
-        cache = Path(pwd.getpwuid(uid).pw_dir, ".cache/mesos-actor", kind)
+    try:
+        caches = os.environ.get("XDG_CACHE_HOME") or Path(os.environ["HOME"], ".cache")
+        cache = Path(caches, "mesos-actor", kind).absolute()
         cache.mkdir(0o700, parents=True, exist_ok=True)
         cache.touch()
     except (KeyError, OSError):
@@ -78,78 +85,25 @@ def cache_directory(kind: str) -> Path:
     return cache
 
 
-def cached(cache: Path, python: str, requirements: str) -> Path:
-    """Return the environment of `python`, a version or path, with `requirements`; build it if `cache` lacks it. It is
-    safe from eviction until this process ends, also after an exec. Raises OSError."""
+def directory_of(description: str) -> Path:
+    """Return the place of an environment in this user's cache. Raises OSError."""
+    cache = cache_directory("environments")
     found = cache.lstat()
     if found.st_uid != os.getuid() or found.st_mode & 0o022:
         raise PermissionError(f"other users can change {cache}, so remove it")
-    key = json.dumps([python, requirements, sys.executable, sys.version, str(PACKAGE), fingerprint(__file__)])
-    directory = cache / hashlib.sha256(key.encode()).hexdigest()[:32]
-    if not _hold(directory):
-        with (cache / ".lock").open("w") as lock:
-            fcntl.flock(lock, fcntl.LOCK_EX)
-            while not _hold(directory):
-                _evict(cache)
-                _build(directory, python, requirements)
-    return directory
+    settings = sorted(item for item in os.environ.items() if item[0].startswith("UV_"))
+    key = [description, settings, os.uname().machine, sys.executable, sys.version, str(PACKAGE), fingerprint(__file__)]
+    return cache / hashlib.sha256(json.dumps(key).encode()).hexdigest()[:32]
 
 
-def _hold(directory: Path) -> bool:
-    """Mark a complete environment as in use. Returns False if there is none."""
+def hold(directory: Path) -> bool:
+    """Keep an environment from eviction until this process ends, also after an exec. Returns False if there is none."""
     try:
-        ready = os.open(directory / "ready", os.O_RDONLY)
+        with (directory / DESCRIPTION_FILE).open() as file:
+            fcntl.flock(file, fcntl.LOCK_SH)
+            if not os.path.samestat(os.fstat(file.fileno()), Path(file.name).stat()):  # evicted meanwhile
+                return False
+            os.utime(fcntl.fcntl(file, fcntl.F_DUPFD, 50))  # shell scripts reuse the low numbers
     except FileNotFoundError:
         return False
-    fcntl.flock(ready, fcntl.LOCK_SH)
-    if not os.fstat(ready).st_nlink:  # evicted meanwhile
-        os.close(ready)
-        return False
-    os.set_inheritable(ready, True)
-    os.utime(ready)
     return True
-
-
-def _evict(cache: Path) -> None:
-    """Make room for one environment, and delete what interrupted builds have left."""
-    import shutil
-
-    for ready in sorted(cache.glob("*/ready"), key=os.path.getmtime, reverse=True)[MAX_CACHED - 1 :]:
-        with ready.open("r+") as file:
-            try:
-                fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                continue
-            ready.unlink()
-    for directory in cache.iterdir():
-        if directory.is_dir() and not (directory / "ready").exists():
-            shutil.rmtree(directory)
-
-
-def _build(directory: Path, python: str, requirements: str) -> None:
-    from importlib.metadata import requires
-
-    sys.stderr.write(f"building the Python environment {directory}\n")
-    _uv("venv", "--no-project", f"--python={sys.executable if python == VERSION else python}", str(directory))
-    install = ("pip", "install", f"--python={directory}", "--compile-bytecode", "-r", "-")
-    packages = next(directory.glob("lib/*/site-packages"))
-    is_like_ours = packages.parent.name == f"python{VERSION}"
-    # Workers get mesos-actor from their agent: whatever has that name in an index may be somebody else's.
-    requirements = re.sub(r"(?im)^\s*mesos[-_.]+actor(?![\w.-]).*", "", requirements)
-    if not is_like_ours:  # the agent's compiled dependencies do not fit
-        requirements += "".join(f"\n{line}" for line in requires("mesos-actor") or () if "extra ==" not in line)
-    _uv(*install, text=requirements)
-    if is_like_ours:
-        ours = [path for path in (site.getusersitepackages(), *site.getsitepackages()) if path in sys.path]
-        (packages / "agent.pth").write_text("\n".join(ours))
-    (packages / PACKAGE.name).symlink_to(PACKAGE)
-    (directory / "ready").touch()
-
-
-def _uv(*arguments: str, text: str = "") -> None:
-    import subprocess
-
-    command = [sys.executable, "-m", "uv", "--quiet", "--no-cache", "--no-python-downloads", *arguments]
-    done = subprocess.run(command, input=text, text=True, capture_output=True, check=False)
-    if done.returncode:
-        raise OSError(f"uv ended with status {done.returncode}: {' '.join(done.stderr.split())}")

@@ -1,50 +1,120 @@
-"""Turns a program's `packages=` and `python=` into the argument that its workers' `bootstrap` reads."""
+"""Turns a program's `packages=`, `python=` and `image=` into the environment of its workers."""
 
 from __future__ import annotations
 
+import gzip
+import hashlib
 import json
 import re
+import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 
 from ....protocol.errors import InvalidInput
-from .bootstrap import VERSION, fingerprint
+from ....protocol.messages.values import ContainerSpec
+from ....protocol.validation.container import container_error
+from ..environment import REQUIREMENTS_FILE, Environment
+from .bootstrap import DESCRIPTION_FILE, PYLOCK, VERSION, fingerprint
 
 Packages = Sequence[str] | Path | None
-MAX_DESCRIPTION_BYTES = 16_384
+MAX_REQUIREMENTS_BYTES = 900_000
+"""When compressed. They must fit into one record of the actors' supervisor."""
+MAX_NESTING = 10
+_OURS = re.compile(r"(?i)mesos[-_.]+actor(?![\w.-])")
+"""Workers get mesos-actor from their agent: whatever has that name in an index may be somebody else's."""
 
 
-def describe_environment(packages: Packages, python: str | Path | None) -> str:
-    """Return the description of the workers' environment; by default the program's own. Raises InvalidInput."""
-    if packages is None:
-        if python is not None:
-            return json.dumps({"python": str(python)})
-        files = {path: fingerprint(path) for path in (sys.executable, __file__)}
-        return json.dumps({"python": sys.executable, "files": files})
-    lines = _requirements(packages)
-    for line in lines:
-        if re.match(r"\s*(-[rce]|--(requirement|constraint|editable)|\.)", line):
-            raise InvalidInput(f"packages: {line!r} names files that do not travel; list the packages themselves")
-    description = json.dumps({"python": str(python or VERSION), "requirements": "\n".join(lines)})
-    if len(description) > MAX_DESCRIPTION_BYTES:
-        raise InvalidInput(f"packages: the list is longer than {MAX_DESCRIPTION_BYTES} bytes; shorten it")
-    return description
+def describe_environment(packages: Packages, python: str | Path | None = None, image: str = "") -> Environment:
+    """Return the workers' environment; by default the program's own. Raises InvalidInput."""
+    if image:
+        if packages is not None:
+            raise InvalidInput("packages: cannot be added to an image; install them in the image")
+        if problem := container_error(ContainerSpec(image)):
+            raise InvalidInput(problem)
+        return Environment(str(python or "python3"), image)
+    if packages is not None:
+        text = requirements_of(packages).encode()
+        packed = gzip.compress(text, mtime=0)
+        if len(packed) > MAX_REQUIREMENTS_BYTES:
+            raise InvalidInput(f"packages: over {MAX_REQUIREMENTS_BYTES} bytes when compressed; lock fewer platforms")
+        wanted = {"python": str(python or VERSION), "digest": hashlib.sha256(text).hexdigest()}
+        return Environment(json.dumps(wanted), requirements=packed)
+    if python is not None:
+        return Environment(json.dumps({"python": str(python)}))
+    if (built := Path(sys.prefix, DESCRIPTION_FILE)).exists():  # other hosts can build this environment too
+        return Environment(built.read_text(), requirements=built.with_name(REQUIREMENTS_FILE).read_bytes())
+    files = {path: fingerprint(path) for path in (sys.executable, __file__)}
+    return Environment(json.dumps({"python": sys.executable, "files": files}))
 
 
-def _requirements(packages: Sequence[str] | Path) -> list[str]:
-    if packages == "same":
-        from importlib.metadata import distributions
+def _names_file(item: str) -> bool:
+    """Whether an item of `packages` is a requirements or lock file. Some packages have names like `jaraco.lock`."""
+    return bool(re.fullmatch(r"(?!-)(.*\.(txt|in)|(.*/)?(uv\.lock|pylock.*\.toml|pyproject\.toml))", item))
 
-        found = {one.name: one for one in reversed(list(distributions()))}
-        from_index = [
-            one for one in found.values() if one.read_text("INSTALLER") and not one.read_text("direct_url.json")
-        ]
-        return sorted(f"{one.name}=={one.version}" for one in from_index)
-    if not isinstance(packages, str | Path):
-        return list(packages)
+
+def requirements_of(packages: Sequence[str] | Path) -> str:
+    """Return a requirements file that includes no other, or PYLOCK and a pylock.toml. Raises InvalidInput."""
+    if isinstance(packages, str | Path):
+        items = ["same" if packages == "same" else f"-r {packages}"]
+    else:
+        items = [f"-r {item}" if _names_file(str(item)) else item for item in packages]
     try:
-        lines = Path(packages).read_text().replace("\\\n", " ").splitlines()
-    except (OSError, UnicodeError) as error:
-        raise InvalidInput(f"packages: {error}; give a list such as ['numpy'], a requirements file or 'same'") from None
-    return [line for line in lines if not line.lstrip().startswith("#")]
+        if len(items) == 1 and (lock := re.fullmatch(r"-r (.*\.(lock|toml))", items[0])):
+            return PYLOCK + _pylock(Path(lock[1]).absolute())
+        return "\n".join(_lines(items, Path.cwd(), MAX_NESTING))
+    except (OSError, ValueError) as error:
+        choices = "a list such as ['numpy'], a requirements file, uv.lock, pylock.toml or 'same'"
+        raise InvalidInput(f"packages: {error}; give {choices}") from None
+
+
+def _lines(items: Iterable[str], directory: Path, depth: int) -> Iterator[str]:
+    for item in items:
+        line = re.sub(r"(^|\s)#.*", "", item).strip()
+        if included := re.fullmatch(r"(?:-r|--requirement)[\s=]*(.+)", line):
+            path = directory / included[1]
+            if not depth or path.suffix in (".lock", ".toml"):
+                raise ValueError(f"{path} cannot be combined with others" if depth else f"{path} includes itself")
+            yield from _lines(path.read_text().replace("\\\n", " ").splitlines(), path.parent, depth - 1)
+        elif links := re.fullmatch(r"(?:-f|--find-links)[\s=]*([^:$]+)", line):
+            yield f"--find-links {(directory / links[1]).as_uri()}"
+        elif re.match(r"-[ce]|--(constraint|editable)|\.", line):
+            raise InvalidInput(f"packages: {line!r} names files that do not travel; list the packages themselves")
+        elif line == "same":
+            yield from _installed()
+        elif line and not _OURS.match(line):
+            yield line
+
+
+def _installed() -> list[str]:
+    """Return a pin for each package that this interpreter has from an index."""
+    from importlib.metadata import distributions
+
+    found = {one.name: one for one in reversed(list(distributions())) if one.read_text("INSTALLER")}
+    from_index = (one for one in found.values() if not one.read_text("direct_url.json"))
+    return sorted(f"{one.name}=={one.version}" for one in from_index if not _OURS.match(one.name))
+
+
+def _pylock(path: Path) -> str:
+    """Return a lock file as a pylock.toml, without the project itself, whose modules travel as code."""
+    import tomllib
+
+    import tomli_w
+
+    text = path.read_text()
+    if path.name == "uv.lock":
+        export = [sys.executable, "-P", "-m", "uv", "export", "--frozen", "--offline", "--format=pylock.toml"]
+        done = subprocess.run(export, cwd=path.parent, text=True, capture_output=True, check=False)
+        if done.returncode:
+            raise InvalidInput(f"packages: uv cannot export {path}: {' '.join(done.stderr.split())}")
+        text = done.stdout
+    lock = tomllib.loads(text)
+    if "lock-version" not in lock:
+        raise ValueError(f"{path} is no lock file of a known kind")
+    others = (one for one in lock.get("packages", ()) if not _OURS.match(one.get("name", "")))
+    lock["packages"] = [one for one in others if not one.get("directory", {}).get("editable")]
+    for one in lock["packages"]:
+        for source in (*one.get("wheels", ()), *(one.get(kind, {}) for kind in ("sdist", "archive", "directory"))):
+            if "path" in source:
+                source["path"] = str(path.parent / source["path"])
+    return tomli_w.dumps(lock)

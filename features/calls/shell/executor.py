@@ -24,11 +24,10 @@ import msgspec
 
 from ....actors.constraints import Constraint, parse_constraint
 from ....actors.framework_parts.absence import leaving_text
-from ....protocol import environment
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import ExecutorId
-from ....protocol.messages.values import Command, ExecutorInfo
+from ....protocol.messages.values import ExecutorInfo
 from ....protocol.resources.bundle import Resources
 from ....protocol.validation.secrets import secrets_error
 from ....runtime.config_values import name_of
@@ -65,7 +64,8 @@ class ClusterExecutor(Executor):
     """Runs calls on the cluster's agents, each on `cpus` and `mem_mb`, at most `max_workers` at the same time.
 
     Each call runs in its own process, which later calls reuse. The processes use an environment with `packages`
-    (a list, a requirements file or "same"), or `python`, or our interpreter if it is there, or the agent's. It must
+    (a list, a requirements or lock file, or "same"), or `python`, which may be in an `image` that has mesos-actor.
+    By default they use our interpreter if it is there, or else the agent's. It must
     have the same minor version as ours; `slots` of them share a worker, which saves memory. `retries`: how often a call
     is retried if its process is lost; by default never, because the call may have had side effects. `max_pending` is
     the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to the workers, which listen
@@ -101,6 +101,7 @@ class ClusterExecutor(Executor):
         secrets: Sequence[str] = (),
         packages: Packages = None,
         python: str | Path | None = None,
+        image: str = "",
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         masters: Masters = None,
         key_dir: str | Path | None = None,
@@ -146,8 +147,8 @@ class ClusterExecutor(Executor):
         )
         worker = ExecutorInfo(
             ExecutorId("calls"),
-            Command(
-                ("/bin/sh", "-c", _worker_command(), "sh", describe_environment(packages, python)),
+            msgspec.structs.replace(
+                describe_environment(packages, python, image).command("mesos_actor.call_worker"),
                 env=dict(env or {}),
                 credential=credential or first_call.needs_credential,
                 secrets=tuple(secrets),
@@ -280,11 +281,6 @@ def _schedule(dialer: LaneDialer | None, watchdog: Watchdog, framework: Callable
         watchdog.close(is_work_left=framework._left_for_s is not None)
         if dialer is not None:
             dialer.close()
-
-
-def _worker_command() -> str:
-    """Return the command that starts a worker, using the agent's interpreter if the agent names one."""
-    return f'exec "${{{environment.PYTHON}:-python3}}" -m mesos_actor.call_worker "$@"'
 
 
 def _unchunked(chunks: Iterator[list[R]]) -> Iterator[R]:

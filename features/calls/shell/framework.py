@@ -9,7 +9,7 @@ worker's sandbox, which is read from the agent piece by piece.
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
@@ -27,6 +27,7 @@ from ....protocol.messages.values import ExecutorInfo, Offer, Status, Task
 from ....protocol.ownership import EVICTORS
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
+from ..environment import BUILDING, image_hint
 from ..lane import MAX_WINDOW_CALLS, Reply
 from ..waits import host_sizes, size_error
 from . import wire
@@ -57,6 +58,8 @@ class CallWaits:
         self._masters = masters
         self._tell = tell
         self._waiting = False
+        #: Why the latest agent that could not run our workers was given up.
+        self.refusal = ""
         self._told = ""
 
     def set_waiting(self, waiting: bool) -> None:
@@ -85,6 +88,8 @@ class CallWaits:
             self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
         elif not result.next and (error := size_error("a call with its worker", self._wanted, host_sizes(result))):
             self._report(f"{error}; give the executor smaller `cpus` or `mem_mb`")
+        elif self.refusal:
+            self._report(self.refusal)
         elif self.constraints:
             self._report(f"no free host meets {', '.join(map(str, self.constraints))}; see: mesos-actor agents")
         elif self.is_nested:
@@ -215,6 +220,7 @@ class CallableFramework(Framework):
         self.cut_short = False
         self.anything_ran = False
         self.has_told_of_cwd = False
+        self.told_of_builds: deque[bytes] = deque(maxlen=1_000)
         #: Called with the framework's id at each registration.
         self.tell_id: Callable[[FrameworkId], object] = lambda _framework_id: None
 
@@ -379,6 +385,10 @@ class CallableFramework(Framework):
             if not self.has_told_of_cwd:
                 self.has_told_of_cwd = True
                 self.submitter.tell(data[1:].decode(errors="replace"))
+        elif data[:1] == BUILDING:
+            if data not in self.told_of_builds:
+                self.told_of_builds.append(data)
+                self.submitter.tell(data[1:].decode(errors="replace"))
         elif data[:1] == wire.RELAYED:
             reply = _REPLIES.decode(data[1:])
             if (lease := self.leases.live.get(reply.task_id)) and lease.worker.info.executor_id == executor_id:
@@ -458,7 +468,8 @@ class CallableFramework(Framework):
             call.evictions += evicted
             self._requeue(call)
         else:
-            self.settle(call.number, (), why_lost(status))
+            image = call.worker.info.command.image if call.worker and call.starts >= MAX_STARTS else ""
+            self.settle(call.number, (), why_lost(status) + image_hint(image))
 
     def take_back(self, calls: list[Call]) -> None:
         """Queue calls that have not started again, or cancel them if the submitter has cancelled its queued calls."""
@@ -478,7 +489,7 @@ class CallableFramework(Framework):
 
     def _refuse_agent(self, call: Call, status: Status) -> None:
         """Stop using an agent whose Python cannot read our pickles. Other agents may still work."""
-        self.refused[status.agent_id] = status.data[1:].decode("utf-8", "replace")
+        self.waits.refusal = self.refused[status.agent_id] = status.data[1:].decode("utf-8", "replace")
         self._requeue(call)
         self.set_timer("refusal", REFUSAL_WAIT_S)
 

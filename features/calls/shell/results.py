@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import io
-import os
 import pickle
 import sys
 import traceback
@@ -16,6 +15,7 @@ from typing import Any, BinaryIO
 import cloudpickle
 import msgspec
 
+from .bootstrap import missing_module_hint
 from .wire import FAILURE, FILE, SCALARS, VALUE, Failure, FileNote, WorkerSettings
 
 MAX_TEXT_CHARS = 100_000
@@ -128,8 +128,7 @@ def _written(value: Any, dump: Callable[..., None], path: Path, settings: Worker
 def raised(error: BaseException, path: Path, settings: WorkerSettings) -> tuple[bytes, str]:
     """Return an encoded exception (see `ResultWriter.finish`) and its one-line summary."""
     if isinstance(error, ModuleNotFoundError):
-        place = f"{sys.executable} on {os.uname().nodename}"
-        error.add_note(f"{place} lacks this module; name its package in packages=[...], or choose another python=")
+        error.add_note(missing_module_hint())
     trace = error.__traceback__
     lines = traceback.format_exception(type(error), error, trace.tb_next if trace is not None else None)
     text = _encodable(traceback.format_exception_only(error)).strip()[:MAX_TEXT_CHARS]

@@ -104,8 +104,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     files: tuple[CarriedFile, ...] = ()
     """The contents of the relative `uris`, as read on the submitting host."""
     packages: tuple[str, ...] = ()
-    """Python requirements, such as `numpy==2.2.1`. The command runs in an environment with them, which its host builds
-    and caches."""
+    """Python requirements, such as `numpy==2.2.1`, or a requirements or lock file, which `uris` can bring. The command
+    runs in an environment with them, which its host builds and caches."""
     cwd: str = ""
     """The working directory: absolute on the task's host or in its image, or relative to the sandbox. By default the
     sandbox, or the image's working directory."""
@@ -283,6 +283,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 f"{where}: give exactly one of `command` (a list) and `shell` (a text), or a container's `image` that "
                 "says what to run"
             )
+        if "same" in self.packages:
+            raise InvalidInput(f"{where}.packages: only a Python program has 'same'; name a requirements or lock file")
         if self.packages and by_image:
             raise InvalidInput(f"{where}.packages: cannot be added to an image; install them in the image")
         if self.command and not self.command[0]:

@@ -44,7 +44,7 @@ class Cluster(ThreadedCluster):
     `lookup` and `stop`. Calls, and actors that are not detached, survive `failover_timeout_s` without contact with the
     cluster. With `show_output`, what its actors and their children print appears in this program.
     `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
-    ConfigError, SecurityError. `packages` and `python` choose the environment, as for `ClusterExecutor`.
+    ConfigError, SecurityError. `packages`, `python` and `image` choose the environment, as for `ClusterExecutor`.
     """
 
     def __init__(
@@ -57,6 +57,7 @@ class Cluster(ThreadedCluster):
         timeout_s: float = 30.0,
         packages: Packages = None,
         python: str | Path | None = None,
+        image: str = "",
         failover_timeout_s: float = FAILOVER_TIMEOUT_S,
         key_dir: str | Path | None = None,
         insecure: bool = False,
@@ -67,7 +68,7 @@ class Cluster(ThreadedCluster):
         if not 0 <= failover_timeout_s <= 10 * 365 * 86_400:
             raise InvalidInput(f"failover_timeout_s: {failover_timeout_s!r} is not a time from 0 to ten years")
         self._failover_timeout_s = failover_timeout_s
-        self._environment = describe_environment(packages, python)
+        self._environment = describe_environment(packages, python, image)
         super().__init__(timeout_s, log, role)
         self._masters, self._keys = credentials(masters, key_dir, insecure, self._log)
         named = ",".join(map(name_of, self._masters))

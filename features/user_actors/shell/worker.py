@@ -22,7 +22,7 @@ from ....protocol.ids import Address
 from ....runtime.session import run_executor
 from ....transport.lane import SharedLaneListener
 from ....transport.routes import Routes
-from ...calls.shell.bootstrap import problems
+from ...calls.shell.bootstrap import missing_module_hint, problems
 from ...calls.shell.code_cache import CodeCache
 from ...calls.shell.output import NO_CWD, OutputTail, print_by_line
 from ..api import Actor
@@ -95,6 +95,10 @@ class WorkerPlatform(ThreadPlatform):
             except OSError as error:
                 sys.stderr.write(f"{NO_CWD}, such as {self._executor.agent_host}: {error}\n")
         return load(code, self._sandbox)
+
+    def describe(self, error: BaseException) -> str:
+        hint = f"\n{missing_module_hint()}" if isinstance(error, ModuleNotFoundError) else ""
+        return super().describe(error) + hint
 
     def read_output(self) -> tuple[bytes, bytes]:
         return self._output.read()

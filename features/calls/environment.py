@@ -1,0 +1,36 @@
+"""The Python environment of workers, of calls and of actors alike, and the command that starts a worker in it."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ...protocol.environment import PYTHON
+from ...protocol.messages.values import Command, ContainerSpec, Uri
+
+BUILDING = b"%"
+"""First byte of the message that a worker repeats while it builds its environment; a text for the user follows."""
+BUILDING_TEXT = "building the Python environment"
+REQUIREMENTS_FILE = ".requirements.gz"
+
+
+class Environment(NamedTuple):
+    """By default the agent's own."""
+
+    description: str = ""
+    """The argument of `bootstrap.enter`, or with an image the interpreter in it."""
+    image: str = ""
+    requirements: bytes = b""
+    """Compressed with gzip. The description has their digest."""
+
+    def command(self, module: str) -> Command:
+        """Return the command that runs `module` here."""
+        if self.image:
+            return Command((self.description, "-m", module), container=ContainerSpec(self.image, entrypoint=()))
+        argv = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', "sh")
+        files = (Uri(REQUIREMENTS_FILE, data=self.requirements),) if self.requirements else ()
+        return Command((*argv, self.description) if self.description else argv, uris=files)
+
+
+def image_hint(image: str) -> str:
+    """Return what to append to the reason why a worker never started; nothing without an image."""
+    return image and f"; check that {image} has mesos-actor installed for its python3, or for python="

@@ -1,0 +1,213 @@
+"""Builds Python environments with uv, and bounds their cache. This runs as the task that needs one."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import gzip
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import threading
+from collections import deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from importlib.metadata import version
+from importlib.util import find_spec
+from pathlib import Path
+
+from ....actors.executor import Executor
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import TaskId
+from ....protocol.messages.values import Task
+from ....runtime.session import run_executor
+from ..environment import BUILDING, BUILDING_TEXT, REQUIREMENTS_FILE, Environment
+from .bootstrap import DESCRIPTION_FILE, PACKAGE, PYLOCK, VERSION, activate, directory_of, hold
+from .environments import describe_environment
+
+MAX_CACHED = 8
+"""A user's environments on one host. Beyond this, the least recently started ones are deleted unless in use."""
+REPORT_S, POLL_S = 5.0, 0.1
+NEEDED = {"pyzmq": "zmq", "msgspec": "msgspec", "msgpack": "msgpack", "cloudpickle": "cloudpickle", "google-re2": "re2"}
+"""The packages that workers and clients import, with their modules. Others would hide gaps in the user's list."""
+UV_DEFAULTS = {"UV_CONCURRENT_DOWNLOADS": "4", "UV_CONCURRENT_INSTALLS": "2", "UV_CONCURRENT_BUILDS": "1"}
+"""uv sizes itself by the host, and would exceed a small task's memory."""
+UV_DEFAULTS |= {"UV_SYSTEM_CERTS": "1", "UV_NATIVE_TLS": "1"}  # trust what the host trusts; the new and the old name
+
+
+class Builder(Executor):
+    """Stands in for a worker during a build, which may outlast the agent's registration timeout. It sends no update for
+    its tasks, so the agent delivers them again when the worker registers."""
+
+    def __init__(self, work: Callable[[Callable[[str], None]], None]) -> None:
+        self._work = work
+        self._steps = deque(["starting"], 1)
+        self.outcome: Future[None] = Future()
+        self.is_wanted = True
+
+    def on_start(self) -> None:
+        threading.Thread(target=self._build, daemon=True).start()  # only now are the keys gone from the variables
+        self.set_timer("poll", POLL_S)
+        self.set_timer("report", 1)
+
+    def _build(self) -> None:
+        try:
+            self._work(self._steps.append)
+        except Exception as error:  # noqa: BLE001 - the main thread raises it
+            self.outcome.set_exception(error)
+        else:
+            self.outcome.set_result(None)
+
+    def on_timer(self, name: str) -> None:
+        if name == "report":
+            self.message(BUILDING + _progress(self._steps[0]).encode())
+            self.set_timer(name, REPORT_S)
+        elif self.outcome.done():
+            self.stop()
+        else:
+            self.set_timer(name, POLL_S)
+
+    def on_launch(self, task: Task) -> None:
+        """Leave the task to the worker."""
+
+    def on_kill(self, task_id: TaskId, grace_s: float) -> None:
+        super().on_kill(task_id, grace_s)
+        if not self.tasks:
+            self.on_shutdown(grace_s)
+
+    def on_shutdown(self, grace_s: float) -> None:
+        self.is_wanted = False
+        super().on_shutdown(grace_s)
+
+
+def _progress(step: str) -> str:
+    return f"{BUILDING_TEXT} on {os.uname().nodename}: {step[:200]}"
+
+
+def build_as_executor(directory: Path, description: str) -> None:
+    """`build`, while registered with the agent. Exits if the worker is no longer wanted. Raises OSError."""
+    wanted = Environment(description, requirements=Path(REQUIREMENTS_FILE).read_bytes())
+    builder, variables = Builder(lambda tell: build(directory, wanted, tell)), dict(os.environ)
+    run_executor(builder)
+    if not builder.is_wanted:
+        sys.exit()
+    os.environ.update(variables)
+    builder.outcome.result()
+
+
+def run_command(packages: list[str], argv: list[str]) -> None:
+    """Replace this process by `argv`, with an environment of `packages` activated, or exit with a message."""
+    try:
+        wanted = describe_environment(packages)
+        directory = directory_of(wanted.description)
+        if not hold(directory):
+            build(directory, wanted, lambda step: sys.stderr.write(f"{_progress(step)}\n"))
+        activate(directory)
+        for number in (signal.SIGPIPE, signal.SIGXFSZ):  # Python ignores them, which the command would inherit
+            signal.signal(number, signal.SIG_DFL)
+        os.execvp(argv[0], argv)
+    except (OSError, InvalidInput) as error:
+        sys.exit(f"cannot run {argv[0]} with its packages on {os.uname().nodename}: {error}")
+
+
+def build(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
+    """Build the environment, or wait for whoever does, and `hold` it. `tell` gets each step. Raises OSError."""
+    _evict(directory)
+    with _locked(directory, 0):
+        if hold(directory):
+            return
+        if directory.exists():
+            shutil.rmtree(directory)
+        tell("starting")
+        _install(directory, wanted, tell)
+        (directory / REQUIREMENTS_FILE).write_bytes(wanted.requirements)
+        (directory / "new").write_text(wanted.description)
+        (directory / "new").rename(directory / DESCRIPTION_FILE)
+        hold(directory)
+
+
+@contextlib.contextmanager
+def _locked(directory: Path, flags: int) -> Iterator[None]:
+    """Exclude others from building or deleting an environment. There are 256 lock files, so none needs deleting."""
+    with directory.with_name(f".lock-{directory.name[:2]}").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX | flags)
+        yield
+
+
+def _evict(new: Path) -> None:
+    """Make room for the environment `new`, and delete what interrupted builds have left."""
+    used_s = {one: _last_use_s(one) for one in new.parent.iterdir() if one.is_dir() and one != new}
+    for rank, directory in enumerate(sorted(used_s, key=used_s.__getitem__, reverse=True), 1):
+        if rank >= MAX_CACHED or not used_s[directory]:
+            with contextlib.suppress(BlockingIOError, FileNotFoundError), _locked(directory, fcntl.LOCK_NB):
+                if (mark := directory / DESCRIPTION_FILE).exists():
+                    with mark.open("r+") as file:
+                        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                        mark.unlink()
+                shutil.rmtree(directory)
+
+
+def _last_use_s(directory: Path) -> float:
+    try:
+        return (directory / DESCRIPTION_FILE).stat().st_mtime
+    except FileNotFoundError:
+        return 0
+
+
+def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
+    python, text = json.loads(wanted.description)["python"], gzip.decompress(wanted.requirements).decode()
+    scratch, ours = directory / "scratch", directory / "worker-packages"
+    scratch.mkdir(parents=True)
+    ours.mkdir()
+    base = sys.executable if python == VERSION else python
+    _uv(scratch, tell, "venv", "--quiet", "--no-project", "--allow-existing", f"--python={base}", str(directory))
+
+    def install(name: str, content: str, *options: str) -> None:
+        (scratch / name).write_text(content)
+        _uv(scratch, tell, "pip", "install", f"--python={directory}", "-r", name, *options)
+
+    if text.startswith(PYLOCK):
+        install("pylock.toml", text)
+    elif "--hash" in text:
+        install("requirements.txt", text, "--require-hashes")
+    else:  # a package that depends on mesos-actor must not fetch it from an index either
+        (scratch / "overrides.txt").write_text("mesos-actor; sys_platform == 'never'")
+        install("requirements.txt", text, "--overrides=overrides.txt")
+    packages = next(directory.glob("lib/*/site-packages"))
+    if packages.parent.name == f"python{VERSION}":
+        for spec in filter(None, map(find_spec, NEEDED.values())):
+            (ours / spec.name).symlink_to(Path(str(spec.origin)).parent)
+    else:  # the agent's compiled modules do not fit
+        sources = re.findall(r"(?m)^-(?!-require-hashes).*", text)
+        install("ours.txt", "\n".join([*sources, *(f"{name}=={version(name)}" for name in NEEDED)]), f"--target={ours}")
+    (ours / PACKAGE.name).symlink_to(PACKAGE)
+    # Each interpreter locks its environment, since it may outlive the process that holds it for the task.
+    lock = f"import fcntl, os; fcntl.flock(os.open({str(directory / DESCRIPTION_FILE)!a}, os.O_RDONLY), fcntl.LOCK_SH)"
+    (packages / "mesos-actor.pth").write_text(f"{ours}\n{lock}\n")
+    shutil.rmtree(scratch)
+
+
+def _uv(scratch: Path, tell: Callable[[str], object], *arguments: str) -> None:
+    from uv import find_uv_bin
+
+    # Downloads go beside the environment, as /tmp may be small or count as memory.
+    command = [find_uv_bin(), f"--cache-dir={scratch}/cache", "--no-python-downloads", *arguments]
+    pythons = sorted(Path(os.environ.get("HOME", "/")).glob(".pyenv/versions/*/bin"))
+    env = {**UV_DEFAULTS, **os.environ, "PATH": ":".join([*os.get_exec_path(), *map(str, pythons)])}
+    said: deque[str] = deque(maxlen=30)
+    with subprocess.Popen(
+        command, cwd=scratch, env=env, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, errors="replace"
+    ) as process:
+        for line in map(str.strip, process.stderr or ()):
+            if line.startswith(("Resolved ", "Download", "Building ", "Built ", "Prepared ")):
+                tell(line)
+            elif not line.startswith(("Using ", "warning: ")):
+                said.append(line)
+    if process.returncode == -signal.SIGKILL:
+        raise OSError("uv was killed, perhaps because the task has too little memory")
+    if process.returncode:
+        raise OSError(f"uv ended with status {process.returncode}: {' '.join(said)[-1_500:]}")

@@ -1,0 +1,85 @@
+"""Calls, actors and commands get the packages that they ask for, on an agent that lacks them."""
+
+import fcntl
+import json
+import site
+import subprocess
+import sys
+import venv
+from pathlib import Path
+
+import pytest
+
+from mesos_actor.features.calls.shell.bootstrap import directory_of
+from tests.cluster.real_cluster import LIMIT_S, Cluster
+from tests.features.calls.shell.wheels import write_wheel
+
+CALL = """
+import json, sys, mesos_actor
+with mesos_actor.ClusterExecutor(cpus=0.1, **json.loads(sys.argv[1])) as pool:
+    print(pool.submit(lambda: __import__("solver").ANSWER).result(120))
+"""
+ACTORS = """
+import sys, mesos_actor
+class Node(mesos_actor.Actor):
+    def answer(self, module: str) -> int:
+        return __import__(module).ANSWER
+    async def ask_child(self) -> int:
+        return await (await self.spawn(Node)).ask("answer", "solver")
+with mesos_actor.Cluster(namespace="packages", packages=sys.argv[1:], show_output=False) as cluster:
+    node = cluster.spawn(Node, restart="temporary")
+    print(node.ask(Node.ask_child).result())
+    node.ask(Node.answer, "jinja2").result()
+"""
+
+
+@pytest.fixture
+def packages(tmp_path: Path) -> list[str]:
+    write_wheel(tmp_path)
+    return ["--no-index", f"--find-links {tmp_path}", "solver"]
+
+
+def ran(cluster: Cluster, cwd: Path, *argv: str | Path) -> subprocess.CompletedProcess[str]:
+    return subprocess.run(argv, cwd=cwd, env=cluster.environment(), capture_output=True, text=True, timeout=LIMIT_S)
+
+
+def test_calls_use_the_interpreter_of_the_program(shared: Cluster, tmp_path: Path) -> None:
+    venv.create(tmp_path, symlinks=True)
+    installed = next(tmp_path.glob("lib/*/site-packages"))
+    (installed / "ours.pth").write_text(f"import site; site.addsitedir({site.getsitepackages()[0]!r})")
+    (installed / "solver.py").write_text("ANSWER = 42")
+    done = ran(shared, tmp_path, tmp_path / "bin/python", "-c", CALL, "{}")
+    assert done.stdout == "42\n", done.stderr
+
+
+def test_a_worker_is_registered_and_reports_during_its_build(
+    shared: Cluster, tmp_path: Path, packages: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
+    cache = directory_of("").parent
+    for number in range(256):
+        (cache / f".lock-{number:02x}").symlink_to(tmp_path / "lock")
+    argv = [sys.executable, "-c", CALL, json.dumps({"packages": packages, "env": {"XDG_CACHE_HOME": str(tmp_path)}})]
+    with (tmp_path / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        program = subprocess.Popen(argv, env=shared.environment(), stdout=subprocess.PIPE, stderr=subprocess.PIPE)
+        assert any(b"building the Python environment on" in line for line in program.stderr or ())
+    assert program.communicate(timeout=LIMIT_S)[0] == b"42\n"
+
+
+def test_children_inherit_the_packages_and_the_agent_adds_none(
+    bare: Cluster, tmp_path: Path, packages: list[str]
+) -> None:
+    bare.start_master()
+    bare.start_agent(env={"HOME": str(tmp_path)})
+    done = ran(bare, tmp_path, sys.executable, "-c", ACTORS, *packages)
+    assert done.stdout == "42\n", done.stderr
+    assert "lacks this module; name its package in packages=" in done.stderr
+
+
+def test_a_command_gets_the_packages_of_a_file(shared: Cluster, tmp_path: Path, packages: list[str]) -> None:
+    (tmp_path / "needs.txt").write_text("\n".join(packages))
+    options = ("--package", "needs.txt", "--env", f"XDG_CACHE_HOME={tmp_path}")
+    command = ("python", "-c", "import solver; print(solver.ANSWER)")
+    done = ran(shared, tmp_path, sys.executable, "-m", "mesos_actor", "run", *options, "--", *command)
+    assert done.stdout == "42\n", done.stderr

@@ -77,7 +77,7 @@ from mesos_actor.protocol.messages.executors import (
 )
 from mesos_actor.protocol.messages.records import AgentIdentityRecord, Location, StreamRecord, TaskRecord
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, FromExecutor, Refused, ToExecutor, Update
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Status, Task
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, ExecutorInfo, FrameworkInfo, Status, Task
 from mesos_actor.protocol.resources.bundle import Resource, Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 
@@ -913,6 +913,16 @@ def test_an_executor_that_does_not_register_is_killed_and_its_tasks_failed(bench
     messages = bench.port(ContainerExited(container, None, 9, killed=True))
 
     assert updates(messages) == [("a", "FAILED", "EXECUTOR_REGISTRATION_TIMEOUT")]
+
+
+def test_the_time_to_register_begins_after_the_pull_of_an_image(bench: Bench) -> None:
+    info = replace(RUNNER, command=Command(("run",), container=ContainerSpec("large")))
+    container = only(LaunchContainer, bench.tell(M1, run(custom("a", executor=info)))).container_id
+    assert bench.timers[f"executor:{container}"] > bench.now_us + 600_000_000
+
+    bench.port(ContainerStarted(container, 7))
+
+    assert bench.timers[f"executor:{container}"] == bench.now_us + 60_000_000
 
 
 def test_an_executors_end_ends_its_tasks(bench: Bench) -> None:

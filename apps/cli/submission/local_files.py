@@ -38,6 +38,8 @@ def with_local_files(spec: Any, where: str = "") -> Any:
         done = with_configuration(dict(spec))
         items = [values_of(item, index) for index, item in enumerate(_texts(done, "each"))]
         done |= _absolute_outputs(done, items) | _carried(_texts(done, "uris"), items)
+        if packages := _texts(done, "packages"):
+            done |= _carried_packages(packages, done.get("files", []))
     except InvalidInput as error:
         raise InvalidInput(f"{where[1:]}{error}") from None
     for key in ("service", "task", "init", "sidecar"):
@@ -99,6 +101,21 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
         _check_names(uris)
         keys |= {"uris": [uri for uri in uris if uri not in local], "files": [_packed(path) for path in local]}
     return keys
+
+
+def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
+    """Return the keys that hold `packages` as one file, if they name local files."""
+    from ....features.calls.shell.bootstrap import PYLOCK
+    from ....features.calls.shell.environments import names_file, requirements_of
+
+    sent = [file.get("name") for file in files if isinstance(file, dict)]
+    if "same" in packages or not any(names_file(one) and _is_local(one) and one not in sent for one in packages):
+        return {}
+    text = requirements_of(packages)
+    digest = hashlib.sha256(text.encode()).hexdigest()
+    name = f"pylock.{digest[:8]}.toml" if text.startswith(PYLOCK) else f"requirements.{digest[:8]}.txt"
+    file = {"name": name, "data": base64.b64encode(text.encode()).decode(), "sha256": digest}
+    return {"packages": [name], "files": [*files, file]}
 
 
 def _check_names(uris: list[str]) -> None:

@@ -215,7 +215,7 @@ def one_command(
         str, typer.Option(metavar="NAME", help="The Unix user; by default your first in `access show`.")
     ] = "",
     package: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="A Python package to install for it, such as numpy==2.2.1.")
+        list[str] | None, typer.Option(metavar="NAME", help="A Python package for it, or a requirements or lock file.")
     ] = None,
     cwd: Annotated[
         str,

@@ -21,13 +21,14 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from ....actors.executor import Executor
+from ....protocol.environment import SANDBOX
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import TaskId
 from ....protocol.messages.values import Task
 from ....runtime.session import run_executor
 from ..environment import BUILDING, BUILDING_TEXT, REQUIREMENTS_FILE, Environment
 from .bootstrap import DESCRIPTION_FILE, PACKAGE, PYLOCK, VERSION, activate, directory_of, hold
-from .environments import describe_environment
+from .environments import describe_environment, names_file
 
 MAX_CACHED = 8
 """A user's environments on one host. Beyond this, the least recently started ones are deleted unless in use."""
@@ -101,8 +102,9 @@ def build_as_executor(directory: Path, description: str) -> None:
 
 def run_command(packages: list[str], argv: list[str]) -> None:
     """Replace this process by `argv`, with an environment of `packages` activated, or exit with a message."""
+    sandbox = Path(os.environ[SANDBOX])
     try:
-        wanted = describe_environment(packages)
+        wanted = describe_environment([str(sandbox / one) if names_file(one) else one for one in packages])
         directory = directory_of(wanted.description)
         if not hold(directory):
             build(directory, wanted, lambda step: sys.stderr.write(f"{_progress(step)}\n"))
@@ -205,7 +207,7 @@ def _uv(scratch: Path, tell: Callable[[str], object], *arguments: str) -> None:
         for line in map(str.strip, process.stderr or ()):
             if line.startswith(("Resolved ", "Download", "Building ", "Built ", "Prepared ")):
                 tell(line)
-            elif not line.startswith(("Using ", "warning: ")):
+            elif not line.startswith(("Using ", "warning: ", "sha256:")):
                 said.append(line)
     if process.returncode == -signal.SIGKILL:
         raise OSError("uv was killed, perhaps because the task has too little memory")

@@ -48,7 +48,7 @@ def describe_environment(packages: Packages, python: str | Path | None = None, i
     return Environment(json.dumps({"python": sys.executable, "files": files}))
 
 
-def _names_file(item: str) -> bool:
+def names_file(item: str) -> bool:
     """Whether an item of `packages` is a requirements or lock file. Some packages have names like `jaraco.lock`."""
     return bool(re.fullmatch(r"(?!-)(.*\.(txt|in)|(.*/)?(uv\.lock|pylock.*\.toml|pyproject\.toml))", item))
 
@@ -58,7 +58,7 @@ def requirements_of(packages: Sequence[str] | Path) -> str:
     if isinstance(packages, str | Path):
         items = ["same" if packages == "same" else f"-r {packages}"]
     else:
-        items = [f"-r {item}" if _names_file(str(item)) else item for item in packages]
+        items = [f"-r {item}" if names_file(str(item)) else item for item in packages]
     try:
         if len(items) == 1 and (lock := re.fullmatch(r"-r (.*\.(lock|toml))", items[0])):
             return PYLOCK + _pylock(Path(lock[1]).absolute())

@@ -104,8 +104,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     files: tuple[CarriedFile, ...] = ()
     """The contents of the relative `uris`, as read on the submitting host."""
     packages: tuple[str, ...] = ()
-    """Python requirements, such as `numpy==2.2.1`, or a requirements or lock file, which `uris` can bring. The command
-    runs in an environment with them, which its host builds and caches."""
+    """Python requirements, such as `numpy==2.2.1`, or a requirements or lock file. The command runs in an
+    environment with them, which its host builds and caches."""
     cwd: str = ""
     """The working directory: absolute on the task's host or in its image, or relative to the sandbox. By default the
     sandbox, or the image's working directory."""

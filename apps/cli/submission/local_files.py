@@ -105,7 +105,7 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
 
 def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
     """Return the keys that hold `packages` as one file, if they name local files."""
-    from ....features.calls.shell.bootstrap import PYLOCK
+    from ....features.calls.shell.caches import PYLOCK
     from ....features.calls.shell.environments import names_file, requirements_of
 
     sent = [file.get("name") for file in files if isinstance(file, dict)]

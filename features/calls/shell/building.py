@@ -27,7 +27,7 @@ from ....protocol.ids import TaskId
 from ....protocol.messages.values import Task
 from ....runtime.session import run_executor
 from ..environment import BUILDING, BUILDING_TEXT, REQUIREMENTS_FILE, Environment
-from .bootstrap import DESCRIPTION_FILE, PACKAGE, PYLOCK, VERSION, activate, directory_of, hold
+from .caches import DESCRIPTION_FILE, PACKAGE, PYLOCK, VERSION, activate, directory_of, hold
 from .environments import describe_environment, names_file
 
 MAX_CACHED = 8

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import BinaryIO
 
 from ..lane import digest_of
-from .bootstrap import cache_directory
+from .caches import cache_directory
 
 MAX_CACHED = 16
 """Beyond this number of files, the least recently used are deleted. Each has at most about 16 MiB."""

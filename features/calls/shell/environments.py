@@ -15,7 +15,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.messages.values import ContainerSpec
 from ....protocol.validation.container import container_error
 from ..environment import REQUIREMENTS_FILE, Environment
-from .bootstrap import DESCRIPTION_FILE, PYLOCK, VERSION, fingerprint
+from .caches import DESCRIPTION_FILE, PYLOCK, VERSION, fingerprint
 
 Packages = Sequence[str] | Path | None
 MAX_REQUIREMENTS_BYTES = 900_000

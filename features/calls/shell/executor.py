@@ -24,6 +24,7 @@ import msgspec
 
 from ....actors.constraints import Constraint, parse_constraint
 from ....actors.framework_parts.absence import leaving_text
+from ....protocol import environment
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import ExecutorId

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.features.calls.shell.bootstrap import directory_of
+from mesos_actor.features.calls.shell.caches import directory_of
 from tests.cluster.real_cluster import LIMIT_S, Cluster
 from tests.features.calls.shell.wheels import write_wheel
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.features.calls.shell import building
-from mesos_actor.features.calls.shell.bootstrap import DESCRIPTION_FILE, directory_of
+from mesos_actor.features.calls.shell.caches import DESCRIPTION_FILE, directory_of
 from mesos_actor.features.calls.shell.environments import Packages, describe_environment, requirements_of
 from mesos_actor.protocol.errors import InvalidInput
 from tests.features.calls.shell.wheels import write_wheel

@@ -468,7 +468,8 @@ class CallableFramework(Framework):
             call.evictions += evicted
             self._requeue(call)
         else:
-            image = call.worker.info.command.image if call.worker and call.starts >= MAX_STARTS else ""
+            never_ran = status.state is TaskState.FAILED and not (self.anything_ran or call.begun or status.data)
+            image = call.worker.info.command.image if call.worker and never_ran else ""
             self.settle(call.number, (), why_lost(status) + image_hint(image))
 
     def take_back(self, calls: list[Call]) -> None:

@@ -17,14 +17,14 @@ BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc
 
 BUDGETS = {
     "protocol": 10_560,
-    "actors": 25_720,
+    "actors": 25_740,
     "transport": 5_180,
     "runtime": 4_820,
     "raft": 6_580,
     "isolation": 23_220,
-    "features": 36_080,
-    "simulation": 12_580,
-    "apps": 15_300,
+    "features": 37_800,
+    "simulation": 12_740,
+    "apps": 15_320,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

@@ -165,6 +165,8 @@ def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]
     scratch, ours = directory / "scratch", directory / "worker-packages"
     scratch.mkdir(parents=True)
     ours.mkdir()
+    # This ends uv's search for settings, which would go on to directories that anybody can write, such as /var/tmp.
+    (scratch / "pyproject.toml").write_text("[tool.uv.workspace]\n")
     base = sys.executable if python == VERSION else python
     _uv(scratch, tell, "venv", "--quiet", "--no-project", "--allow-existing", f"--python={base}", str(directory))
 

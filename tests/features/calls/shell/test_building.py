@@ -75,6 +75,14 @@ def test_a_uv_lock_is_installed(tmp_path: Path) -> None:
     assert list(built("uv.lock").rglob("solver.py"))
 
 
+@pytest.mark.parametrize(("name", "head"), [("uv.toml", ""), ("pyproject.toml", "[tool.uv.workspace]\n[tool.uv]\n")])
+def test_settings_above_the_cache_are_not_read(tmp_path: Path, name: str, head: str) -> None:
+    write_wheel(tmp_path)
+    Path(name).write_text(f"{head}find-links = ['{tmp_path}']")
+    with pytest.raises(OSError, match="solver"):
+        built(["--no-index", "solver"])
+
+
 def test_lists_are_made_self_contained() -> None:
     Path("a.txt").write_text("-r b.txt\none  # why")
     Path("b.txt").write_text("two")

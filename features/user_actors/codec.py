@@ -142,7 +142,7 @@ class Codec:
         return [decoders[at] for at in range(count)], [decoders[key] for key in keywords]
 
     def _new_decoder(self, kind: Any) -> Decoder[Any]:
-        return Decoder(kind, ext_hook=self._extension, dec_hook=_unchanged)
+        return Decoder(kind, ext_hook=self._extension, dec_hook=_as_annotated)
 
     def _extension(self, code: int, data: memoryview) -> Any:
         if code == _ARRAY:
@@ -168,6 +168,11 @@ def _without_arguments(self: Actor) -> None:
 _without_arguments.__qualname__ = "__init__"
 
 
-def _unchanged(_kind: type, value: Any) -> Any:
-    """msgspec then checks that the value is of the annotated class."""
+def _as_annotated(kind: type, value: Any) -> Any:
+    """Restore a NumPy scalar, which travels as a plain number. msgspec then checks the value's class."""
+    if kind.__module__ == "numpy" and kind.__name__.lstrip("u").rstrip("_0123456789") == type(value).__name__:
+        try:
+            return kind(value)
+        except OverflowError as error:
+            raise ValueError(error) from None
     return value

@@ -104,6 +104,9 @@ class _Platform(SimLane):
         if not self.executor._over:
             self.executor.post(event)
 
+    def flush_files(self) -> None:
+        """Leave the files alone: this process is the user's program."""
+
     def read_output(self) -> tuple[bytes, bytes]:
         return b"", b""  # the output is the program's own
 

@@ -128,6 +128,8 @@ class ClusterExecutor(Executor):
         others: dict[str, Any] = dict(resources or {})
         if others.keys() & {"cpus", "mem", "gpus", "role"}:
             raise InvalidInput("resources: give cpus=, mem_mb=, gpus= and role= as arguments of their own")
+        if not all(isinstance(text, str) for pair in (env or {}).items() for text in pair):
+            raise InvalidInput("env: names and values must be strings; convert them with str()")
         conditions, first_call = _parsed_constraints(constraints), pickled_initializer(initializer, initargs)
         if problem := secrets_error(secrets):
             raise InvalidInput(f"secrets: {problem}")

@@ -87,7 +87,7 @@ class CallWaits:
         if not result.rows:
             self._report("there is no host; add one with: mesos-actor start --masters HOST:PORT --as agent")
         elif not result.next and (error := size_error("a call with its worker", self._wanted, host_sizes(result))):
-            self._report(f"{error}; give the executor smaller `cpus` or `mem_mb`")
+            self._report(f"{error}; give the executor a smaller share of that")
         elif self.refusal:
             self._report(self.refusal)
         elif self.constraints:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import os
 import re
 import sys
 from pathlib import Path
@@ -62,5 +63,6 @@ class ActorOutput:
 
 def print_by_line() -> None:
     """Flush stdout after each line, as on a terminal, so that a line can be read while the work goes on."""
+    os.environ.setdefault("PYTHONUNBUFFERED", "1")  # for children: a `multiprocessing.Pool` ends its own by a signal
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)

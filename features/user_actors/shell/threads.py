@@ -52,6 +52,9 @@ class ThreadPlatform:
     def is_own_thread(self) -> bool:
         return threading.get_ident() == self._thread
 
+    def flush_files(self) -> None:
+        """Leave the files alone: this process is the user's program."""
+
     def read_output(self) -> tuple[bytes, bytes]:
         return b"", b""  # the output is the program's own
 

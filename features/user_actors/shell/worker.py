@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
+import gc
 import hashlib
 import io
 import os
 import pickle
+import stat
 import sys
 import zipfile
 from collections.abc import Callable
@@ -100,6 +103,19 @@ class WorkerPlatform(ThreadPlatform):
         hint = f"\n{missing_module_hint()}" if isinstance(error, ModuleNotFoundError) else ""
         return super().describe(error) + hint
 
+    def flush_files(self) -> None:
+        """Flush all files of this process. The collector of cycles may close a file before its buffer is written."""
+        written = set(filter(_is_written_file, map(int, os.listdir("/dev/fd"))))  # noqa: PTH208
+        # The search takes milliseconds, and a shared worker may end thousands of actors.
+        for one in gc.get_objects() if written - {1, 2} else (sys.stdout, sys.stderr):
+            if type(one) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
+                try:
+                    with contextlib.suppress(ValueError, AttributeError):  # closed, or without a descriptor
+                        if one.fileno() in written:
+                            one.flush()
+                except OSError as error:
+                    self.log(f"cannot flush {one!r}: {error}")
+
     def read_output(self) -> tuple[bytes, bytes]:
         return self._output.read()
 
@@ -112,6 +128,15 @@ class WorkerPlatform(ThreadPlatform):
         super().close()
         self._links.close()
         self._listener.close()
+
+
+def _is_written_file(descriptor: int) -> bool:
+    """Pipes and sockets do not count, since flushing them can block."""
+    try:
+        is_writable = fcntl.fcntl(descriptor, fcntl.F_GETFL) & os.O_ACCMODE != os.O_RDONLY
+        return is_writable and stat.S_ISREG(os.fstat(descriptor).st_mode)
+    except OSError:  # closed meanwhile
+        return False
 
 
 def main() -> None:

@@ -68,7 +68,8 @@ from mesos_actor import Actor, Cluster, ClusterExecutor, Ref
 
 class Diary(Actor):
     def on_start(self):
-        self.file, self.lines, self.cycle = open(os.environ["DIARY"], "a"), 0, self
+        self.file, self.lines, self.cycle = open(os.environ["DIARY"], "a"), 0, [self]
+        self.cycle += [self.cycle, self.file]
     async def write(self, line: str):
         await self.sleep(0.2)
         self.file.write(line + " ")

@@ -249,6 +249,23 @@ class Doubler(Actor):
         return array, array.sum()
 
 
+@pytest.mark.parametrize("name", ["float32", "float64", "uint8", "int64", "bool_"])
+def test_a_numpy_scalar_arrives_as_annotated(name: str) -> None:
+    kind = getattr(pytest.importorskip("numpy"), name)
+
+    class Echo(Actor):
+        def echo(self, value: Any) -> Any:
+            return value
+
+        echo.__annotations__ = {"value": kind, "return": kind}
+
+    with InProcessCluster() as actors:
+        echo = actors.spawn(Echo)
+        assert type(echo.ask(Echo.echo, kind(1)).result()) is kind
+        with pytest.raises(Rejected):
+            echo.ask(Echo.echo, 2**63).result()
+
+
 def test_numpy_arrays_travel_without_pickle(actors: BaseCluster) -> None:
     numpy = pytest.importorskip("numpy")
     doubler = actors.spawn(Doubler)

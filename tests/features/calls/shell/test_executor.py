@@ -194,6 +194,7 @@ def test_wrong_options_are_named() -> None:
     wrong: list[dict[str, Any]] = [{"slots": 0}, {"retries": -1}, {"max_pending": 0}, {"max_workers": 0}]
     wrong += [{"lane_ports": range(0)}, {"lane_ports": range(1, 70_000)}, {"lane_ports": range(1, 2), "lane": False}]
     wrong += [{"max_tasks_per_child": 0}, {"constraints": "a==b"}, {"resources": {"gpus": 1}}, {"slots": 2, "gpus": 1}]
+    wrong += [{"env": {"THREADS": 1}}]
     for options in wrong:
         with pytest.raises(InvalidInput, match=next(iter(options))):
             ClusterExecutor(insecure=True, **options)

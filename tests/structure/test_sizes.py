@@ -22,7 +22,7 @@ BUDGETS = {
     "runtime": 4_820,
     "raft": 6_580,
     "isolation": 23_220,
-    "features": 37_800,
+    "features": 37_840,
     "simulation": 12_740,
     "apps": 15_320,
 }

@@ -360,7 +360,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             check_text(value, f"{where}.env.{name}")
             if not name or "=" in name:
                 raise InvalidInput(f"{where}.env: {name!r} cannot be the name of a variable")
-        for field in ("command", "constraints", "secrets", "group_volumes"):
+        for field in ("command", "constraints", "secrets", "group_volumes", "packages"):
             for text in getattr(self, field):
                 check_text(text, f"{where}.{field}")
         for field in ("shell", "user", "cwd"):

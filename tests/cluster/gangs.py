@@ -20,7 +20,7 @@ from tests.cluster.separate_hosts import MESOS_ACTOR, Host, Network, wait_until
 RANK = """
 import os, select, signal, socket, sys, time
 env, address = os.environ, (os.environ["MASTER_ADDR"], int(os.environ["MASTER_PORT"]))
-count = int(env.get("MESOS_ACTOR_RESTART_COUNT", 0))
+count = sum(name.split(".")[1] == env["RANK"] for name in os.listdir(sys.argv[1]))
 assert env["GLOO_SOCKET_IFNAME"] == "eth0"
 if env["RANK"] == "0":
     link, _ = socket.create_server(address).accept()

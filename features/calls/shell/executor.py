@@ -64,17 +64,23 @@ _Pickle = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
 class ClusterExecutor(Executor):
     """Runs calls on the cluster's agents, each on `cpus` and `mem_mb`, at most `max_workers` at the same time.
 
-    Each call runs in its own process, which later calls reuse. The processes use an environment with `packages`
-    (a list, a requirements or lock file, or "same"), or `python`, which may be in an `image` that has mesos-actor.
-    By default they use our interpreter if it is there, or else the agent's. It must
-    have the same minor version as ours; `slots` of them share a worker, which saves memory. `retries`: how often a call
-    is retried if its process is lost; by default never, because the call may have had side effects. `max_pending` is
-    the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to the workers, which listen
-    on one of `lane_ports` (default: any free port); without it every call is a task. `secrets` names secrets of
-    the role, which calls find as files in MESOS_ACTOR_SECRETS. Calls survive `failover_timeout_s` without contact with
-    the cluster; after that those that may have started are lost, and the executor goes on with the others.
-    With `show_output`, what calls print appears in this program. `masters`, `key_dir`, `insecure`,
-    `log` are the same as for `run`. Raises InvalidInput, ConfigError, SecurityError.
+    Each call runs in its own process, which later calls reuse; `slots` of them share a worker, which saves memory.
+    `initializer`, `initargs` and `max_tasks_per_child` are as for ProcessPoolExecutor. A worker holds `gpus`, and runs
+    with the variables `env` on a host that meets the `constraints`. `resources` are further amounts for each call.
+    `secrets` names secrets of the role, which calls find as files in MESOS_ACTOR_SECRETS. With `credential`, calls may
+    use the cluster with your rights. With `show_output`, what they print appears in this program.
+
+    Workers use our interpreter if their host has it, or else the agent's. `packages` (a list, a requirements or lock
+    file, or "same") builds an environment instead; `python` and `image` choose one that has mesos-actor. Its Python
+    must have the same minor version as ours.
+
+    `retries`: how often a call is retried if its process is lost; by default never, because the call may have had side
+    effects. `max_pending` is the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to
+    the workers, which listen on one of `lane_ports` (default: any free port); without it every call is a task. Calls
+    survive `failover_timeout_s` without contact with the cluster; after that those that may have started are lost, and
+    the executor goes on with the others. `masters`, `key_dir`, `insecure` and `log` are the same as for `run`.
+
+    Raises InvalidInput, ConfigError, SecurityError; and ValueError or TypeError where ProcessPoolExecutor does.
     """
 
     def __init__(

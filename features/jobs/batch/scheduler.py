@@ -105,6 +105,7 @@ class Batch(Framework):
         self.spec = _changed(self.spec, self.kept)
         self.state, self.priority = BatchState(self.spec, self.kept), self.spec.priority
         self._outdated = list(self.state.running) if CHANGES in self.kept else []
+        self._update_pause()
         if OUTCOME in self.kept:
             self.state.outcome = self.kept[OUTCOME].decode()
         for name, group in self.state.groups.items():
@@ -124,7 +125,6 @@ class Batch(Framework):
         if launched:
             self.reconcile(launched)
         self.declared, self.suppressed = ((), 0), False
-        self._update_pause()
         self._send_limits()
         self._proceed()
         self._ask_about_others()

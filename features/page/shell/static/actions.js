@@ -52,7 +52,7 @@ function ofTask({ task_id: task, framework_id: id, framework, kind }) {
   const next = { service: "starts a new copy", batch: "runs it again" }[kind] ?? "is told, and may start another";
   return [
     one("kill", "Kill", `The task gets TERM, and KILL after its grace period. Then ${framework} ${next}.`),
-    kind === "batch" && one("cancel", "Kill for good", `The task is killed, and ${framework} counts it as done without running it again.`, "--for-good"),
+    kind === "batch" && one("cancel", "Kill for good", `The task is killed, and ${framework} does not run it again. What needs its success is cancelled too.`, "--for-good"),
   ];
 }
 

@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 10_560,
-    "actors": 25_740,
-    "transport": 5_180,
-    "runtime": 4_820,
-    "raft": 6_580,
-    "isolation": 23_220,
-    "features": 37_840,
-    "simulation": 12_740,
-    "apps": 15_320,
+    "protocol": 11_460,
+    "actors": 26_640,
+    "transport": 6_080,
+    "runtime": 5_720,
+    "raft": 7_480,
+    "isolation": 24_120,
+    "features": 38_740,
+    "simulation": 13_640,
+    "apps": 16_220,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

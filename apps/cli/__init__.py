@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import gc
-import os
 import sys
 
 from ...runtime.standard_streams import OutputLost, prepare
@@ -41,14 +40,6 @@ def _run(arguments: list[str]) -> None:
     from ...runtime import progress
 
     progress.enable()
-    if arguments[:1] == ["status"]:
-        from .exit_status import exit_on_error
-        from .views.status_view import print_status, quick_options
-
-        if cluster := quick_options(arguments[1:], os.environ):
-            with exit_on_error():
-                print_status(cluster, as_json=False)
-            return
     from .app import run
 
     run(arguments)

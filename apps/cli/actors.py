@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from typing import Annotated
 
-import typer
-
 from ...protocol.errors import InvalidInput, NotFound
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
+from ..terminal.parameters import Argument, Option
 from .options import CLUSTER, AsJson, Group
 from .output import Column, Row, note, print_rows
 from .submission import jobs
 
-Namespace = Annotated[str, typer.Option(help="Only this namespace: its name, or the id of its framework.")]
+Namespace = Annotated[str, Option(help="Only this namespace: its name, or the id of its framework.")]
 ACTORS = (
     Column("ACTOR", "name"),
     Column("NAMESPACE", "namespace", optional=2),
@@ -35,9 +34,9 @@ def list_actors(namespace: Namespace = "", cluster: Connection = CLUSTER, as_jso
 
 
 def stop(
-    name: Annotated[str, typer.Argument(help="The actor's name.")],
+    name: Annotated[str, Argument(help="The actor's name.")],
     namespace: Namespace = "",
-    keep_state: Annotated[bool, typer.Option("--keep-state", help="Keep its state for the next such actor.")] = False,
+    keep_state: Annotated[bool, Option("--keep-state", help="Keep its state for the next such actor.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """End an actor for good, and delete its persisted state. To restart it instead, `kill` its task."""

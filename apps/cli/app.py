@@ -1,69 +1,19 @@
-"""The Typer application with all commands. Errors are converted here to a one-line message and an exit status."""
+"""The table of all commands, and running one. Errors are converted here to a one-line message and an exit status."""
 
 from __future__ import annotations
 
 import importlib
-import inspect
 import os
-import re
 import sys
-from collections.abc import Collection, Sequence
-from typing import Any, NamedTuple, TypeVar
-
-import typer
-from typer.completion import completion_init  # type: ignore[attr-defined]
-from typer.core import TyperGroup
-from typer.exceptions import Abort, TyperException
+from collections.abc import Sequence
+from functools import partial
+from typing import NamedTuple
 
 from ...protocol.errors import ConfigError
+from ..terminal.parameters import BadParameter, Command, parameters_of, read_words
 from .exit_status import Exit, exit_on_error
-from .options import COMPLETE_VARIABLE, Command, DashAwareCommand, Group, with_connection_options
+from .options import COMPLETE_VARIABLE, Group, with_connection_options
 from .output import fail
-
-
-def summary(command: Any) -> str:
-    """Return the first sentence of a command's help."""
-    paragraph = " ".join(inspect.cleandoc(command.short_help or command.help or "").split("\n\n")[0].split())
-    return re.split(r"(?<=\.) ", paragraph)[0]
-
-
-class Commands(TyperGroup):
-    """A group that lists its commands without cutting their summaries. The top group lists them in sections."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        # Typer reports a missing subcommand as an error whose text is the help, and errors are printed on one line.
-        if not args and self.no_args_is_help and not ctx.resilient_parsing:
-            print(ctx.get_help(), file=sys.stderr)
-            ctx.exit(2)
-        return super().parse_args(ctx, args)
-
-    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
-        if args[0] not in self.commands and not ctx.resilient_parsing:
-            if ctx.parent is not None:
-                ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
-            if args[0] in ELSEWHERE:
-                ctx.fail(f"No such command {args[0]!r}. Did you mean {ELSEWHERE[args[0]]!r}?")
-        return super().resolve_command(ctx, args)
-
-    def format_options(self, ctx: Any, formatter: Any) -> None:
-        if ctx.parent is None:  # its two options are named in its text, to save lines
-            self.format_commands(ctx, formatter)
-        else:
-            super().format_options(ctx, formatter)
-
-    def format_commands(self, ctx: Any, formatter: Any) -> None:
-        sections = SECTIONS if ctx.parent is None else {"Commands": " ".join(self.commands)}
-        width = max(len(name) for names in sections.values() for name in names.split())
-        for title, names in sections.items():
-            with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in names.split()])
-
-    def _summary(self, ctx: Any, name: str) -> str:
-        is_entry = ctx.parent is None or self.name in GROUPS
-        return COMMANDS["tasks" if name == "list" else name].summary if is_entry else summary(self.commands[name])
-
-
-T = TypeVar("T")
 
 CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"}
 """The variables that options.py reads."""
@@ -174,74 +124,33 @@ ELSEWHERE = dict.fromkeys(("ps", "ls", "list", "queue"), "jobs") | dict.fromkeys
 """Other programs' words for our commands."""
 
 
-def application(*words: str) -> typer.Typer:
-    """Build the Typer application for a command line; without words, the whole. Only a command that the words name is
-    imported. If they do not begin with one, the others are there as names, for suggestions and completion."""
-    app = typer.Typer(
-        name="mesos-actor",
-        help="Many machines as one computer. See also: COMMAND --help, and --version.",
-        cls=Commands,
-        no_args_is_help=True,
-        add_completion=False,
-        rich_markup_mode=None,
-        pretty_exceptions_enable=False,
-        context_settings={"help_option_names": ["-h", "--help"], "max_content_width": sys.maxsize},
-    )
-    app.callback(invoke_without_command=True)(_root)
-    _add_entries(app, COMMANDS, words, " ".join(SECTIONS.values()).split())
-    return app
+def command_of(entry: Entry) -> Command | Group:
+    """Import and return what an entry names."""
+    module, _, attribute = f"{__package__}.{entry.target}".rpartition(".")
+    command: Command | Group = getattr(importlib.import_module(module), attribute)
+    return command
 
 
-def _add_entries(app: typer.Typer, entries: dict[str, Entry], words: Sequence[str], listed: Collection[str]) -> None:
-    for name, entry in _called(entries, words).items():
-        if words and name not in words:
-            app.command(name, help=entry.summary)(lambda: None)
-        elif name in GROUPS:
-            members = {"list" if one == "tasks" else one: COMMANDS[one] for one in GROUPS[name].split()}
-            group = typer.Typer(cls=Commands, help=entry.summary, no_args_is_help=True)
-            _add_entries(group, members, words and (words[1:] or ["--help"]), members)
-            app.add_typer(group, name=name)
-        else:
-            module, _, attribute = f"{__package__}.{entry.target}".rpartition(".")
-            command = getattr(importlib.import_module(module), attribute)
-            _add(app, name, command, words[1:], entry.options_first, is_hidden=name not in listed)
+def members_of(group: str) -> dict[str, Entry]:
+    """Return the entries of one of `GROUPS`, by their names there."""
+    return {"list" if one == "tasks" else one: COMMANDS[one] for one in GROUPS[group].split()}
 
 
-def _called(commands: dict[str, T], words: Sequence[str]) -> dict[str, T]:
-    """Return the command that the first word names, or else all. Each takes 2 ms to build, even if it is not called."""
-    return {words[0]: commands[words[0]]} if words and words[0] in commands else commands
-
-
-def _add(
-    app: typer.Typer,
-    name: str,
-    command: Command | Group,
-    words: Sequence[str],
-    options_first: bool = False,
-    is_hidden: bool = False,
-) -> None:
-    if not isinstance(command, Group):
-        settings = {"allow_interspersed_args": not options_first}
-        app.command(name, cls=DashAwareCommand, context_settings=settings, hidden=is_hidden)(
-            with_connection_options(command)
-        )
-        return
-    group = typer.Typer(cls=Commands)
-    if callable(command.alone):
-        group.callback(invoke_without_command=True)(with_connection_options(command.alone))
-    else:
-        group.info.help, group.info.no_args_is_help = command.alone, True
-    for inner, function in _called(command.commands, words).items():
-        _add(group, inner, function, ())
-    app.add_typer(group, name=name, hidden=is_hidden)
-
-
-def _root(version: bool = typer.Option(False, "--version", "-V", help="Print the version and exit.")) -> None:
-    if version:
-        from mesos_actor._version import __version__
-
-        print(f"mesos-actor {__version__}")
-        raise typer.Exit
+def well_formed(words: Sequence[str]) -> partial[None] | None:
+    """Return the call that a command line stands for; None if it needs Typer (see `read_words`)."""
+    entries = COMMANDS
+    if words and words[0] in GROUPS:
+        entries, words = members_of(words[0]), words[1:]
+    if not words or not (entry := entries.get(words[0])):
+        return None
+    command, words = command_of(entry), words[1:]
+    if isinstance(command, Group):
+        if callable(command.alone) or not words or words[0] not in command.commands:
+            return None
+        command, words = command.commands[words[0]], words[1:]
+    command = with_connection_options(command)
+    values = read_words(parameters_of(command), words, entry.options_first)
+    return None if values is None else partial(command, **values)
 
 
 def _check_environment() -> None:
@@ -262,23 +171,16 @@ def run(arguments: list[str]) -> None:
             _check_environment()
         except ConfigError as error:
             fail(str(error), Exit.WRONG_USE)
-    words = arguments or ["--help"]
-    if completing:
-        from .completion import add_completion, typed_command
-
-        command = typer.main.get_command(application(typed_command()))
-        completion_init()
-        add_completion(command, GROUPS)
-    else:
-        command = typer.main.get_command(application(*words))
     try:
         with exit_on_error():
-            status = command.main(words, prog_name="mesos-actor", standalone_mode=False, complete_var=COMPLETE_VARIABLE)
-    except TyperException as error:
-        # The message names the option; the usual usage block would distract from it.
-        fail(error.format_message(), error.exit_code)
-    except Abort:
-        raise SystemExit(Exit.INTERRUPTED) from None
+            if not completing and (call := well_formed(arguments)):
+                call()
+            else:
+                from .typer_app import run_with_typer
+
+                run_with_typer(arguments or ["--help"])
+    except BadParameter as error:
+        fail(f"Invalid value{error.param_hint and f' for {error.param_hint}'}: {error}", Exit.WRONG_USE)
     # Flush before choosing the status: a command that only prints fails if its output is lost (OutputLost).
     sys.stdout.flush()
-    sys.exit(status if isinstance(status, int) else 0)
+    sys.exit(Exit.DONE)

@@ -6,7 +6,6 @@ import json
 from pathlib import Path
 from typing import Annotated, Literal
 
-import typer
 from msgspec import to_builtins
 
 from ...protocol.durations import duration_ms
@@ -15,6 +14,7 @@ from ..chaos.hosts import enter
 from ..chaos.report import lines
 from ..chaos.run import Options
 from ..chaos.run import chaos as run
+from ..terminal.parameters import BadParameter, Option
 from .options import AsJson, number_option
 from .output import note
 
@@ -27,52 +27,50 @@ def _kinds(text: str) -> frozenset[Kind]:
     words = [word.strip() for word in text.split(",") if word.strip()]
     for word in words:
         if word not in KINDS:
-            raise typer.BadParameter(f"--kill: {word!r} is not one of {', '.join(KINDS)}; write some, commas between")
+            raise BadParameter(f"--kill: {word!r} is not one of {', '.join(KINDS)}; write some, commas between")
     if not words:
-        raise typer.BadParameter(f"--kill: nothing is named; write some of {', '.join(KINDS)}, commas between")
+        raise BadParameter(f"--kill: nothing is named; write some of {', '.join(KINDS)}, commas between")
     return frozenset(KINDS[word] for word in words)
 
 
 def _duration_s(text: str) -> float:
     seconds = duration_ms(text, "--duration") / 1_000
     if not 1 <= seconds <= MAX_DURATION_S:
-        raise typer.BadParameter(f"--duration: {text!r} is not from 1s to 7d")
+        raise BadParameter(f"--duration: {text!r} is not from 1s to 7d")
     return seconds
 
 
 def chaos(
-    duration: Annotated[str, typer.Option(metavar="TIME", help="How long to do harm: 60s, 10m.")] = "60s",
+    duration: Annotated[str, Option(metavar="TIME", help="How long to do harm: 60s, 10m.")] = "60s",
     kill: Annotated[
         str | None,
-        typer.Option(
-            metavar="KIND[,…]", help="Kill these with kill -9 and start them again: masters, agents, frameworks."
-        ),
+        Option(metavar="KIND[,…]", help="Kill these with kill -9 and start them again: masters, agents, frameworks."),
     ] = None,
     kills: Annotated[int | None, number_option("Do harm until so many were killed, instead of for a time.", 1)] = None,
-    pause: Annotated[bool, typer.Option("--pause", help="Stop processes for 0.5 to 4 s (SIGSTOP).")] = False,
+    pause: Annotated[bool, Option("--pause", help="Stop processes for 0.5 to 4 s (SIGSTOP).")] = False,
     cut: Annotated[
-        bool, typer.Option("--cut", help="Cut hosts off, each in a network namespace of its own. Needs root.")
+        bool, Option("--cut", help="Cut hosts off, each in a network namespace of its own. Needs root.")
     ] = False,
     disk_full: Annotated[
-        bool, typer.Option("--disk-full", help="Fill the disks of masters and agents, small ones. Needs root.")
+        bool, Option("--disk-full", help="Fill the disks of masters and agents, small ones. Needs root.")
     ] = False,
     bit_rot: Annotated[
         bool,
-        typer.Option("--bit-rot", help="Kill masters and agents, and flip a bit of their files before they start."),
+        Option("--bit-rot", help="Kill masters and agents, and flip a bit of their files before they start."),
     ] = False,
     flood: Annotated[
-        bool, typer.Option("--flood", help="Have a client flood the masters with messages, all the time.")
+        bool, Option("--flood", help="Have a client flood the masters with messages, all the time.")
     ] = False,
     clone: Annotated[
-        bool, typer.Option("--clone", help="Have copies of agents' work directories begin beside them.")
+        bool, Option("--clone", help="Have copies of agents' work directories begin beside them.")
     ] = False,
-    drain: Annotated[bool, typer.Option("--drain", help="Cordon and drain hosts, and plan maintenance.")] = False,
+    drain: Annotated[bool, Option("--drain", help="Cordon and drain hosts, and plan maintenance.")] = False,
     masters: Annotated[int, number_option("How many masters, an odd number.", 1)] = 3,
     agents: Annotated[int, number_option("How many agents.", 1)] = 3,
     seed: Annotated[int | None, number_option("Of what is done when; without it another each time.", 0)] = None,
     keep: Annotated[
         Path | None,
-        typer.Option(metavar="DIR", help="Leave logs, state and report.json in this empty or new directory."),
+        Option(metavar="DIR", help="Leave logs, state and report.json in this empty or new directory."),
     ] = None,
     as_json: AsJson = False,
 ) -> None:

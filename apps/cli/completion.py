@@ -11,12 +11,12 @@ import re
 from collections.abc import Callable, Collection, Iterable
 from typing import Annotated, Any, NamedTuple
 
-import typer
 from typer._click.shell_completion import CompletionItem
 from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
 
 from ...protocol.errors import MesosActorError
 from ...runtime.connection import Connection
+from ..terminal.parameters import Argument, BadParameter
 from .options import COMPLETE_VARIABLE
 from .output import Row
 
@@ -122,7 +122,7 @@ def _complete(sources: tuple[Source, ...], given: dict[str, Any], begun: str) ->
     return [CompletionItem(name) for name in sorted(names)[:MAX_NAMES]]
 
 
-def completion(shell: Annotated[str, typer.Argument(help="bash, zsh or fish.")] = "bash") -> None:
+def completion(shell: Annotated[str, Argument(help="bash, zsh or fish.")] = "bash") -> None:
     """Print the script for completion in your shell. It completes commands, options, and the names of tasks, hosts,
     services and frameworks.
 
@@ -130,6 +130,6 @@ def completion(shell: Annotated[str, typer.Argument(help="bash, zsh or fish.")] 
     Example: mesos-actor completion bash > ~/.local/share/bash-completion/completions/mesos-actor
     """
     if shell not in ("bash", "zsh", "fish"):
-        raise typer.BadParameter(f"{shell} is not one of bash, zsh, fish")
+        raise BadParameter(f"{shell} is not one of bash, zsh, fish")
     completion_init()
     print(get_completion_script(prog_name="mesos-actor", complete_var=COMPLETE_VARIABLE, shell=shell))

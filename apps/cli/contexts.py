@@ -6,15 +6,14 @@ import os
 import shutil
 from typing import Annotated
 
-import typer
-
 from ...runtime import credentials
 from ...runtime.config_values import name_of
 from ...runtime.credentials import CONTEXT_VARIABLE, DEFAULT_MASTERS, LOCAL_CONTEXT
+from ..terminal.parameters import Argument
 from .options import AsJson, Group
 from .output import Column, fail, print_rows
 
-Name = Annotated[str, typer.Argument(metavar="NAME", help="A name from `context list`.")]
+Name = Annotated[str, Argument(metavar="NAME", help="A name from `context list`.")]
 CONTEXTS = (
     Column("NAME", "name"),
     Column("CURRENT", lambda row: "yes" if row["current"] else ""),

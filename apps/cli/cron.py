@@ -5,18 +5,17 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
 from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
+from ..terminal.parameters import Argument
 from .names import find_live_job
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group
 from .output import Column, Row, fail, note, print_rows
 from .submission import jobs
 
-Name = Annotated[str, typer.Argument(help="The cron job's name.")]
+Name = Annotated[str, Argument(help="The cron job's name.")]
 CRON_JOBS = (
     Column("CRON JOB", "name"),
     Column("STATE", "state"),
@@ -39,7 +38,7 @@ RUNS = (
 
 
 def apply(
-    file: Annotated[Path, typer.Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
+    file: Annotated[Path, Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Create a cron job, or change the future runs of the one with this name; prints its id.

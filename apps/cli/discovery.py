@@ -9,12 +9,12 @@ from functools import partial
 from typing import Annotated
 
 import msgspec
-import typer
 
 from ...actors.endpoint_list import Endpoint
 from ...features.dns.shell.endpoints import read_endpoints, refreshed, watch_endpoints
 from ...runtime.client import Client
 from ...runtime.connection import Connection
+from ..terminal.parameters import Argument, Option
 from .options import CLUSTER, AsJson, number_option, seconds, whole
 from .output import Column, Row, note, print_rows
 
@@ -27,11 +27,11 @@ COLUMNS = (
 
 
 def endpoints(
-    service: Annotated[str, typer.Argument(help="A service's name, TASK.FRAMEWORK, or a framework id.")],
+    service: Annotated[str, Argument(help="A service's name, TASK.FRAMEWORK, or a framework id.")],
     watch: Annotated[
-        bool, typer.Option("--watch", "-w", help="Print all addresses on one line, and again after each change.")
+        bool, Option("--watch", "-w", help="Print all addresses on one line, and again after each change.")
     ] = False,
-    port: Annotated[str, typer.Option(metavar="NAME", help="Use this port, such as http, not the first.")] = "",
+    port: Annotated[str, Option(metavar="NAME", help="Use this port, such as http, not the first.")] = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
@@ -61,13 +61,11 @@ def _ttl_s(text: str) -> int:
 
 def dns(
     bind: Annotated[
-        str, typer.Option(metavar="HOST", help="The address to listen on. DNS clients are not authenticated.")
+        str, Option(metavar="HOST", help="The address to listen on. DNS clients are not authenticated.")
     ] = "127.0.0.1",
     port: Annotated[int, number_option("The UDP and TCP port; 0: any free one.", 0, 65_535)] = 8053,
-    domain: Annotated[str, typer.Option(metavar="NAME", help="The zone to serve.")] = "mesos",
-    ttl: Annotated[
-        int, typer.Option(metavar="DURATION", parser=_ttl_s, help="How long clients may cache an answer.")
-    ] = 1,
+    domain: Annotated[str, Option(metavar="NAME", help="The zone to serve.")] = "mesos",
+    ttl: Annotated[int, Option(metavar="DURATION", parser=_ttl_s, help="How long clients may cache an answer.")] = 1,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Serve the endpoints of all services by DNS, in the foreground.

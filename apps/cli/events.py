@@ -13,12 +13,11 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Annotated
 
-import typer
-
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
 from ...runtime.client import Client
 from ...runtime.connection import Connection
+from ..terminal.parameters import BadParameter, Option
 from ..terminal.style import PLAIN, Style, colour_of
 from ..terminal.table import INDENT
 from .names import job_id
@@ -27,22 +26,20 @@ from .output import Row, note, printable
 
 POLL_S = 0.3
 MAX_IN_A_ROW = 5
-Since = Annotated[
-    str, typer.Option(metavar="TIME", help="Only from this time on: 10m (ago), 03:05, or 2026-12-24T03:05.")
-]
-Until = Annotated[str, typer.Option(metavar="TIME", help="Only up to this time.")]
+Since = Annotated[str, Option(metavar="TIME", help="Only from this time on: 10m (ago), 03:05, or 2026-12-24T03:05.")]
+Until = Annotated[str, Option(metavar="TIME", help="Only up to this time.")]
 
 
 def events(
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Keep printing new events.")] = False,
-    kind: Annotated[str, typer.Option(help="Only this kind, such as task-failed, or all kinds of task, agent, …")] = "",
-    host: Annotated[str, typer.Option(help="Only events of this host name.")] = "",
-    agent: Annotated[str, typer.Option(help="Only events of this agent's id.")] = "",
+    follow: Annotated[bool, Option("--follow", "-f", help="Keep printing new events.")] = False,
+    kind: Annotated[str, Option(help="Only this kind, such as task-failed, or all kinds of task, agent, …")] = "",
+    host: Annotated[str, Option(help="Only events of this host name.")] = "",
+    agent: Annotated[str, Option(help="Only events of this agent's id.")] = "",
     framework: OnlyJob = "",
-    task: Annotated[str, typer.Option(help="Only events of this task's id.")] = "",
+    task: Annotated[str, Option(help="Only events of this task's id.")] = "",
     since: Since = "",
     until: Until = "",
-    as_json: Annotated[bool, typer.Option("--json", help="Print one JSON object per line.")] = False,
+    as_json: Annotated[bool, Option("--json", help="Print one JSON object per line.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """The event journal: changes of masters, hosts and frameworks, and tasks that did not finish, with their causes."""
@@ -50,7 +47,7 @@ def events(
 
     prefix = choice(*sorted({*TOPIC_OF, *(one.partition("-")[0] for one in TOPIC_OF)}))(kind)
     if until and follow:
-        raise typer.BadParameter("--follow prints future events; leave --until out")
+        raise BadParameter("--follow prints future events; leave --until out")
     since_us, until_us = period_us(since, until, datetime.now())
     framework = job_id(cluster, framework)
     fields = {"hostname": host, "agent_id": agent, "framework_id": framework, "task_id": task}

@@ -19,7 +19,6 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from concurrent.futures import Future
 from typing import Annotated, Any, TypeVar
 
-import typer
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput, MesosActorError, Unavailable
@@ -39,6 +38,7 @@ from ...runtime.agent_client import agent_of, result_of, send_signal
 from ...runtime.client import Client, Row, new_id
 from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
+from ..terminal.parameters import Argument, Option
 from .exit_status import Exit
 from .file_transfer import Filter, output_filter
 from .names import chosen_tasks, find_task, resolve
@@ -57,33 +57,33 @@ SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.
 
 def exec_command(
     task: TaskName,
-    command: Annotated[list[str], typer.Argument(help="The program and its arguments, after --.")],
-    interactive: Annotated[bool, typer.Option("--interactive", "-i", help="Pass standard input on.")] = False,
-    tty: Annotated[bool, typer.Option("--tty", "-t", help="Give the command a terminal.")] = False,
+    command: Annotated[list[str], Argument(help="The program and its arguments, after --.")],
+    interactive: Annotated[bool, Option("--interactive", "-i", help="Pass standard input on.")] = False,
+    tty: Annotated[bool, Option("--tty", "-t", help="Give the command a terminal.")] = False,
     raw: Raw = False,
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Run a command in a running task's container, as the task's user, and exit with the command's status."""
-    raise typer.Exit(cluster.call(lambda client: run_session(client, task, job, command, interactive, tty, raw)))
+    raise SystemExit(cluster.call(lambda client: run_session(client, task, job, command, interactive, tty, raw)))
 
 
 def attach_command(
     task: TaskName,
     interactive: Annotated[
-        bool, typer.Option("--interactive", "-i", help="Type into the task's terminal. Ctrl-P Ctrl-Q detaches.")
+        bool, Option("--interactive", "-i", help="Type into the task's terminal. Ctrl-P Ctrl-Q detaches.")
     ] = False,
     raw: Raw = False,
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Show a running task's output from now on, and exit with the task's status. Detaching leaves the task running."""
-    raise typer.Exit(cluster.call(lambda client: attach(client, task, job, interactive, raw)))
+    raise SystemExit(cluster.call(lambda client: attach(client, task, job, interactive, raw)))
 
 
 def signal_command(
     name: JobOrTask,
-    signal: Annotated[str, typer.Argument(help="A name or a number: HUP, SIGUSR1, 15.")],
+    signal: Annotated[str, Argument(help="A name or a number: HUP, SIGUSR1, 15.")],
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:

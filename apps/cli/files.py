@@ -6,7 +6,6 @@ import stat
 from pathlib import Path
 from typing import Annotated
 
-import typer
 from msgspec.structs import asdict
 
 from ...features.jobs.summary import instance_of
@@ -16,6 +15,7 @@ from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import listing
+from ..terminal.parameters import Argument, Option
 from .file_transfer import copy_out, in_sandbox, print_file
 from .names import chosen_tasks, resolve
 from .options import CLUSTER, AsJson, Group, JobOrTask, OfJob, Raw, TaskName, whole
@@ -35,7 +35,7 @@ def _checked(path: str) -> str:
     return path
 
 
-InSandbox = Annotated[str, typer.Argument(help="A path relative to the sandbox.", callback=_checked)]
+InSandbox = Annotated[str, Argument(help="A path relative to the sandbox.", callback=_checked)]
 
 
 @listing
@@ -65,8 +65,8 @@ def cat(
 def tail(
     task: TaskName,
     path: InSandbox = "stdout",
-    lines: Annotated[int, typer.Option("--lines", "-n", metavar="N", parser=whole(0), help="How many lines.")] = 10,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Continue until the task has ended.")] = False,
+    lines: Annotated[int, Option("--lines", "-n", metavar="N", parser=whole(0), help="How many lines.")] = 10,
+    follow: Annotated[bool, Option("--follow", "-f", help="Continue until the task has ended.")] = False,
     raw: Raw = False,
     job: OfJob = "",
     cluster: Connection = CLUSTER,
@@ -82,7 +82,7 @@ def tail(
 def cp(
     name: JobOrTask,
     path: InSandbox,
-    target: Annotated[str, typer.Argument(help="A file or directory of this host.")],
+    target: Annotated[str, Argument(help="A file or directory of this host.")],
     job: OfJob = "",
     cluster: Connection = CLUSTER,
 ) -> None:

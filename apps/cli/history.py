@@ -9,7 +9,6 @@ from datetime import UTC, datetime
 from typing import Annotated
 
 import msgspec
-import typer
 from msgspec.structs import replace
 
 from ...features.history.shell.spans import STEPS, spans, trace_id
@@ -22,6 +21,7 @@ from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity, duration, number, printable, size
 from ..terminal.listing import listing
+from ..terminal.parameters import Argument, Option
 from ..terminal.table import WIDE, Column, Row
 from .events import Since, Until, period_us
 from .names import find_task
@@ -156,14 +156,13 @@ STATES = (
 )
 
 
-def _filter(text: str) -> typer.models.OptionInfo:
-    option: typer.models.OptionInfo = typer.Option(metavar="A[,B…]", help=text)
-    return option
+def _filter(text: str) -> Option:
+    return Option(metavar="A[,B…]", help=text)
 
 
 @listing
 def history(
-    what: Annotated[str, typer.Argument(metavar="[tasks|jobs|batches|usage]", show_default=False)] = "tasks",
+    what: Annotated[str, Argument(metavar="[tasks|jobs|batches|usage]", show_default=False)] = "tasks",
     since: Since = "",
     until: Until = "",
     principal: Annotated[str, _filter("Only these principals.")] = "",
@@ -179,7 +178,7 @@ def history(
     limit: Annotated[
         int | None, number_option("The newest N rows; 0: all. Default: 50 in a list, else all.", 0)
     ] = None,
-    export: Annotated[str, typer.Option(metavar="FILE", help="Write a .csv or .parquet file; -: CSV to stdout.")] = "",
+    export: Annotated[str, Option(metavar="FILE", help="Write a .csv or .parquet file; -: CSV to stdout.")] = "",
     as_json: AsJson = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:

@@ -7,8 +7,6 @@ import sys
 from collections.abc import Mapping, Sequence
 from typing import Annotated
 
-import typer
-
 from ...features.jobs.summary import has_ended, instance_of, kind_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
@@ -16,6 +14,7 @@ from ...protocol.task_state import TERMINAL
 from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.client import Client, Row
 from ...runtime.connection import Connection
+from ..terminal.parameters import BadParameter, Option
 from .file_transfer import Filter, output_filter, read_pieces
 from .names import Target, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
 from .options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole
@@ -31,15 +30,15 @@ FAILURES = ("FAILED", "ERROR")
 
 def logs(
     name: JobOrTask,
-    follow: Annotated[bool, typer.Option("--follow", "-f", help="Go on until the job or task has ended.")] = False,
-    failed: Annotated[bool, typer.Option("--failed", help="Only attempts that failed, also retried ones.")] = False,
+    follow: Annotated[bool, Option("--follow", "-f", help="Go on until the job or task has ended.")] = False,
+    failed: Annotated[bool, Option("--failed", help="Only attempts that failed, also retried ones.")] = False,
     tail: Annotated[
         int | None,
-        typer.Option("--tail", "-n", metavar="LINES", help="Only each stream's last lines.", parser=whole(0)),
+        Option("--tail", "-n", metavar="LINES", help="Only each stream's last lines.", parser=whole(0)),
     ] = None,
-    stdout: Annotated[bool, typer.Option("--stdout", help="Only standard output.")] = False,
-    stderr: Annotated[bool, typer.Option("--stderr", help="Only standard error, printed on standard output.")] = False,
-    file: Annotated[str, typer.Option(help="Another file in the sandbox instead, as a relative path.")] = "",
+    stdout: Annotated[bool, Option("--stdout", help="Only standard output.")] = False,
+    stderr: Annotated[bool, Option("--stderr", help="Only standard error, printed on standard output.")] = False,
+    file: Annotated[str, Option(help="Another file in the sandbox instead, as a relative path.")] = "",
     raw: Raw = False,
     job: OfJob = "",
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
@@ -56,7 +55,7 @@ def logs(
     """
     check_path(file, "--file")
     if failover_timeout_s != FAILOVER_TIMEOUT_S and not follow:
-        raise typer.BadParameter("--failover-timeout is for --follow; without that, use --timeout")
+        raise BadParameter("--failover-timeout is for --follow; without that, use --timeout")
     chosen = [path for path, is_given in (("stdout", stdout), ("stderr", stderr), (file, bool(file))) if is_given]
     descriptors = dict.fromkeys(chosen, 1) or {"stdout": 1, "stderr": 2}
 

@@ -10,15 +10,12 @@ import os
 from collections.abc import Callable
 from datetime import datetime, timedelta
 from functools import wraps
-from inspect import Parameter, Signature, signature
 from typing import Annotated, Any
 
-import typer
-from typer.core import TyperCommand
-
-from ...protocol.durations import duration_ms
+from ...protocol.durations import duration_ms, exact_ms
 from ...protocol.errors import InvalidInput
 from ...runtime.connection import Connection
+from ..terminal.parameters import Argument, BadParameter, Command, Option, Parameter, declare, parameters_of
 
 COMPLETE_VARIABLE = "_MESOS_ACTOR_COMPLETE"
 """Set by the script that `mesos-actor completion` prints, when the shell requests completions."""
@@ -29,14 +26,12 @@ def seconds(least: float) -> Callable[[str], float]:
     """Return a parser for a duration, which returns seconds. Its errors quote the input."""
 
     def read(text: str) -> float:
-        from ...protocol.durations import exact_ms
-
         try:
             value = float(exact_ms(text, "") / 1_000)
         except InvalidInput as error:
-            raise typer.BadParameter(str(error).removeprefix(": ")) from None
+            raise BadParameter(str(error).removeprefix(": ")) from None
         if value < least:
-            raise typer.BadParameter(f"{text!r} is too short; write at least {least:g}s")
+            raise BadParameter(f"{text!r} is too short; write at least {least:g}s")
         return value
 
     return read
@@ -51,7 +46,7 @@ def whole(least: int, most: int = MAX_NUMBER) -> Callable[[str], int]:
         except ValueError:
             value = least - 1
         if not least <= value <= most:
-            raise typer.BadParameter(f"{text!r} is not a whole number from {least} to {most}")
+            raise BadParameter(f"{text!r} is not a whole number from {least} to {most}")
         return value
 
     return read
@@ -66,24 +61,24 @@ def choice(*words: str) -> Callable[[str], str]:
         for word in words:
             if word.lower() == text.strip().lower():
                 return word
-        raise typer.BadParameter(f"{text!r} is not one of {', '.join(words)}")
+        raise BadParameter(f"{text!r} is not one of {', '.join(words)}")
 
     return read
 
 
 def number_option(text: str, least: int, most: int = MAX_NUMBER) -> Any:
     """Return an option with this help that takes an integer."""
-    return typer.Option(metavar="N", help=text, parser=whole(least, most))
+    return Option(metavar="N", help=text, parser=whole(least, most))
 
 
 def seconds_option(text: str, least: float) -> Any:
     """Return an option with this help that takes a duration, and gives seconds."""
-    return typer.Option(metavar="DURATION", help=text, parser=seconds(least))
+    return Option(metavar="DURATION", help=text, parser=seconds(least))
 
 
 Masters = Annotated[
     str,
-    typer.Option(
+    Option(
         "--masters",
         metavar="HOST:PORT[,…]",
         envvar="MESOS_ACTOR_MASTERS",
@@ -92,7 +87,7 @@ Masters = Annotated[
 ]
 KeyDir = Annotated[
     str,
-    typer.Option(
+    Option(
         "--key-dir",
         metavar="DIR",
         envvar="MESOS_ACTOR_KEY_DIR",
@@ -100,21 +95,19 @@ KeyDir = Annotated[
     ),
 ]
 ContextName = Annotated[
-    str, typer.Option("--context", metavar="NAME", help="One of the clusters that you have joined; see `context list`.")
+    str, Option("--context", metavar="NAME", help="One of the clusters that you have joined; see `context list`.")
 ]
 Insecure = Annotated[
     bool,
-    typer.Option("--insecure", envvar="MESOS_ACTOR_INSECURE", help="Talk without encryption to a cluster started so."),
+    Option("--insecure", envvar="MESOS_ACTOR_INSECURE", help="Talk without encryption to a cluster started so."),
 ]
 Timeout = Annotated[
     float,
-    typer.Option(
-        "--timeout", metavar="DURATION", help="Give up when no master answers for so long.", parser=seconds(0.1)
-    ),
+    Option("--timeout", metavar="DURATION", help="Give up when no master answers for so long.", parser=seconds(0.1)),
 ]
 FailoverTimeout = Annotated[
     float,
-    typer.Option(
+    Option(
         "--failover-timeout",
         metavar="DURATION",
         help="Once begun, go on through so long without contact with the cluster; by default 11m.",
@@ -131,12 +124,11 @@ SLOWEST_CLUSTER = Connection(timeout_s=30.0)
 """Defaults for the parameter `cluster`; they differ in the default of --timeout."""
 
 
-def with_connection_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Return `command` as Typer needs it: with the five options in place of its parameter `cluster`, if it has one, and
-    with evaluated annotations, which Typer would evaluate several times."""
+def with_connection_options(command: Command) -> Command:
+    """Return `command` with the five options in place of its parameter `cluster`, if it has one."""
     parameters: list[Parameter] = []
     fields: dict[str, tuple[object, object]] = {}
-    for parameter in signature(command, eval_str=True).parameters.values():
+    for parameter in parameters_of(command):
         if parameter.name != "cluster":
             parameters.append(parameter)
             continue
@@ -144,9 +136,7 @@ def with_connection_options(command: Callable[..., None]) -> Callable[..., None]
         fields |= {"insecure": (Insecure, False), "timeout_s": (Timeout, parameter.default.timeout_s)}
         if parameter.annotation == SecureConnection:
             del fields["insecure"]
-        parameters += (
-            parameter.replace(name=name, annotation=kind, default=one) for name, (kind, one) in fields.items()
-        )
+        parameters += (Parameter(name, *how) for name, how in fields.items())
 
     @wraps(command)
     def call(**given: Any) -> None:
@@ -154,9 +144,7 @@ def with_connection_options(command: Callable[..., None]) -> Callable[..., None]
             given["cluster"] = _connection(**{name: given.pop(name) for name in fields})
         command(**given)
 
-    vars(call)["__signature__"] = Signature(parameters)
-    call.__annotations__ = {one.name: one.annotation for one in parameters}
-    return call
+    return declare(call, parameters)
 
 
 def _connection(context_name: str, **fields: Any) -> Connection:
@@ -167,32 +155,19 @@ def _connection(context_name: str, **fields: Any) -> Connection:
     from ...runtime.credentials import DEFAULT_MASTERS, existing_context, stored_masters
 
     if cluster.key_dir not in ("", os.environ.get("MESOS_ACTOR_KEY_DIR")):
-        raise typer.BadParameter("--context and --key-dir both name the keys; give one of them")
+        raise BadParameter("--context and --key-dir both name the keys; give one of them")
     cluster = cluster._replace(key_dir=(directory := existing_context(context_name)))
     if cluster.masters == os.environ.get("MESOS_ACTOR_MASTERS"):
         return cluster._replace(masters=stored_masters(directory) or DEFAULT_MASTERS)
     return cluster
 
 
-AsJson = Annotated[bool, typer.Option("--json", help="Print JSON for programs instead of a table.")]
-TaskName = Annotated[str, typer.Argument(metavar="TASK", help="A task's id, a copy (web.0), or a job with one task.")]
-JobOrTask = Annotated[str, typer.Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
-OfJob = Annotated[str, typer.Option("--job", "--framework", metavar="JOB", help="The task's job, if that is unclear.")]
-OnlyJob = Annotated[str, typer.Option("--job", "--framework", metavar="JOB", help="Only those of this job.")]
-Raw = Annotated[
-    bool, typer.Option("--raw", help="Pass the control characters of another principal's task to the terminal.")
-]
-
-Command = Callable[..., None]
-AFTER_DASHES = "mesos-actor.after-dashes"
-
-
-class DashAwareCommand(TyperCommand):
-    """A command that records whether its arguments followed `--`, to distinguish a program from a file name."""
-
-    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        ctx.meta[AFTER_DASHES] = "--" in args
-        return super().parse_args(ctx, args)
+AsJson = Annotated[bool, Option("--json", help="Print JSON for programs instead of a table.")]
+TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, a copy (web.0), or a job with one task.")]
+JobOrTask = Annotated[str, Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]
+OfJob = Annotated[str, Option("--job", "--framework", metavar="JOB", help="The task's job, if that is unclear.")]
+OnlyJob = Annotated[str, Option("--job", "--framework", metavar="JOB", help="Only those of this job.")]
+Raw = Annotated[bool, Option("--raw", help="Pass the control characters of another principal's task to the terminal.")]
 
 
 class Group:

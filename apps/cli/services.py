@@ -7,8 +7,6 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any
 
-import typer
-
 from ...actors.problems.problem import counted, named
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
@@ -17,6 +15,7 @@ from ...runtime.connection import Connection
 from ...runtime.progress import activity
 from ..terminal.cells import Quantity
 from ..terminal.listing import listing
+from ..terminal.parameters import Argument, Option
 from .names import find_live_job, the_only
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group, whole
 from .output import Column, Row, fail, note, print_rows, printable
@@ -47,17 +46,15 @@ LOOK_AGAIN_S = 0.5
 """Polling interval while waiting for an update."""
 PATIENCE_S = 3.0
 """Shorter delays of an update are not reported, because every copy has to wait for an offer."""
-Name = Annotated[str, typer.Argument(help="The service's name.")]
-Wait = Annotated[
-    bool, typer.Option("--wait", help="Return when every copy runs it; with status 1 when it does not come up.")
-]
+Name = Annotated[str, Argument(help="The service's name.")]
+Wait = Annotated[bool, Option("--wait", help="Return when every copy runs it; with status 1 when it does not come up.")]
 
 
 def apply(
-    file: Annotated[Path, typer.Argument(help="The service, as TOML or JSON; - reads standard input.")],
+    file: Annotated[Path, Argument(help="The service, as TOML or JSON; - reads standard input.")],
     wait: Wait = False,
     dry_run: Annotated[
-        bool, typer.Option("--dry-run", help="Only show what would change, and which copies would be replaced.")
+        bool, Option("--dry-run", help="Only show what would change, and which copies would be replaced.")
     ] = False,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
@@ -262,7 +259,7 @@ def _failing(row: Row, copy: Row) -> str:
 
 def scale(
     name: Name,
-    instances: Annotated[int, typer.Argument(help="How many copies.", parser=whole(0))],
+    instances: Annotated[int, Argument(help="How many copies.", parser=whole(0))],
     cluster: Connection = CLUSTER,
 ) -> None:
     """Have another number of copies; those that run are not replaced."""
@@ -306,7 +303,7 @@ def history(name: Name, cluster: Connection = CLUSTER, as_json: AsJson = False) 
 def rollback(
     name: Name,
     to: Annotated[
-        int | None, typer.Option(metavar="VERSION", help="A version from `service history`.", parser=whole(0))
+        int | None, Option(metavar="VERSION", help="A version from `service history`.", parser=whole(0))
     ] = None,
     wait: Wait = False,
     cluster: Connection = CLUSTER,
@@ -365,7 +362,7 @@ def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
 
 
 def remove(
-    names: Annotated[list[str], typer.Argument(metavar="NAME...", help="The services' names.")],
+    names: Annotated[list[str], Argument(metavar="NAME...", help="The services' names.")],
     cluster: Connection = CLUSTER,
 ) -> None:
     """End services and all their copies. Their volumes stay until `volume destroy`."""
@@ -395,7 +392,7 @@ def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> di
 
 
 def import_file(
-    file: Annotated[Path, typer.Argument(help="A Marathon app, pod or group, as JSON; - reads standard input.")],
+    file: Annotated[Path, Argument(help="A Marathon app, pod or group, as JSON; - reads standard input.")],
 ) -> None:
     """Print the service file for a definition of Marathon. Standard error lists what could not be carried over.
 

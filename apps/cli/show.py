@@ -7,14 +7,13 @@ from collections.abc import Sequence
 from itertools import filterfalse
 from typing import Annotated
 
-import typer
-
 from ...features.jobs.summary import JOB_STATES, has_ended, state_of
 from ...protocol.errors import NotFound
 from ...protocol.task_state import TaskState, is_terminal
 from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.listing import Sort, listing, watchable
+from ..terminal.parameters import Argument, BadParameter, Option
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
 from .events import agents_named
@@ -33,7 +32,7 @@ TASK_STATES = tuple(state.value for state in TaskState if state is not TaskState
 
 
 def _state_option(states: Sequence[str]) -> object:
-    return typer.Option(metavar="STATE", help=f"Only in this state: {', '.join(states)}.", parser=choice(*states))
+    return Option(metavar="STATE", help=f"Only in this state: {', '.join(states)}.", parser=choice(*states))
 
 
 def _match(**fields: str) -> dict[str, str]:
@@ -70,9 +69,7 @@ def agents(
 @listing
 def jobs(
     state: Annotated[str, _state_option(JOB_STATES)] = "",
-    in_full: Annotated[
-        bool, typer.Option("--all", "-a", help=f"All that have ended, not the last {MAX_ENDED}.")
-    ] = False,
+    in_full: Annotated[bool, Option("--all", "-a", help=f"All that have ended, not the last {MAX_ENDED}.")] = False,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
@@ -127,22 +124,20 @@ def frameworks(
 
 @listing
 def tasks(
-    job: Annotated[str, typer.Argument(metavar="[JOB]", help="Only its tasks, also those of long ago.")] = "",
+    job: Annotated[str, Argument(metavar="[JOB]", help="Only its tasks, also those of long ago.")] = "",
     framework: OnlyJob = "",
-    agent: Annotated[str, typer.Option(help="Only tasks on this agent's id.")] = "",
-    host: Annotated[str, typer.Option(help="Only tasks on this host name.")] = "",
+    agent: Annotated[str, Option(help="Only tasks on this agent's id.")] = "",
+    host: Annotated[str, Option(help="Only tasks on this host name.")] = "",
     state: Annotated[
         str,
-        typer.Option(
-            metavar="STATE", help="Only tasks in this state, for example RUNNING.", parser=choice(*TASK_STATES)
-        ),
+        Option(metavar="STATE", help="Only tasks in this state, for example RUNNING.", parser=choice(*TASK_STATES)),
     ] = "",
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
     """The tasks: live ones, and the last that ended."""
     if job and framework:
-        raise typer.BadParameter("give the job once, as JOB or with --job")
+        raise BadParameter("give the job once, as JOB or with --job")
     match = _match(agent_id=agent, hostname=host, state=state)
 
     async def of_job(client: Client) -> list[Row]:
@@ -188,9 +183,9 @@ def roles(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 @watchable
 def why(
-    subject: Annotated[str, typer.Argument(metavar="JOB|TASK|HOST", help="A name, a job's number, or an id.")],
+    subject: Annotated[str, Argument(metavar="JOB|TASK|HOST", help="A name, a job's number, or an id.")],
     job: OfJob = "",
-    in_full: Annotated[bool, typer.Option("--all", help="List every host and event, not examples.")] = False,
+    in_full: Annotated[bool, Option("--all", help="List every host and event, not examples.")] = False,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
@@ -237,10 +232,10 @@ async def _explain(client: Client, subject: str, job: str) -> Sequence[Row]:
 
 def top(
     interval: Annotated[float, seconds_option("How often to look again.", 0.2)] = 2.0,
-    once: Annotated[bool, typer.Option("--once", help="Print one picture and end; the default in a pipe.")] = False,
+    once: Annotated[bool, Option("--once", help="Print one picture and end; the default in a pipe.")] = False,
     sort: Sort = "",
     output: Annotated[
-        str, typer.Option("--output", "-o", metavar="wide", help="wide: all columns.", parser=choice("wide"))
+        str, Option("--output", "-o", metavar="wide", help="wide: all columns.", parser=choice("wide"))
     ] = "",
     cluster: Connection = CLUSTER,
 ) -> None:

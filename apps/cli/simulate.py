@@ -8,7 +8,6 @@ import time
 from pathlib import Path
 from typing import Annotated
 
-import typer
 from msgspec.structs import replace
 
 from ...protocol.errors import ConfigError
@@ -19,6 +18,7 @@ from ...simulation.runs.failure_report import concerning, first_difference, tell
 from ...simulation.runs.fuzzer import Seen
 from ...simulation.runs.replay import DIRECTORY, read_replay
 from ...simulation.runs.trial import Trial, TrialRun
+from ..terminal.parameters import Argument, BadParameter, Option
 from .options import number_option, seconds_option
 from .output import fail, note
 
@@ -32,12 +32,12 @@ def sim(
     seed: Annotated[int, number_option("The first seed.", 0)] = 0,
     check: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--check", help="Instead: play each seed under four values of PYTHONHASHSEED, and compare what happened."
         ),
     ] = False,
     output: Annotated[
-        Path, typer.Option("--output", metavar="DIR", help="Where a failing run is written.", file_okay=False)
+        Path, Option("--output", metavar="DIR", help="Where a failing run is written.", file_okay=False)
     ] = Path(".sim-failures"),
 ) -> None:
     """Play simulated clusters in which much goes wrong, each decided by its seed, until one breaks what must hold.
@@ -53,7 +53,7 @@ def sim(
             difference = fuzzer.check(seeds)
         if difference:
             print(difference)
-            raise typer.Exit(1)
+            raise SystemExit(1)
         print(f"{runs} seeds: each is the same run under four values of PYTHONHASHSEED")
         return
     began_s = time.perf_counter()
@@ -82,7 +82,7 @@ def sim(
     if found.file != drawn.file:
         Path(drawn.file).unlink()
     print(f"\n{found.story}")
-    raise typer.Exit(1)
+    raise SystemExit(1)
 
 
 def _print_coverage(seen: Seen) -> None:
@@ -92,16 +92,16 @@ def _print_coverage(seen: Seen) -> None:
 
 
 def replay(
-    file: Annotated[Path, typer.Argument(help="A replay file.")],
+    file: Annotated[Path, Argument(help="A replay file.")],
     until: Annotated[float | None, seconds_option("Stop before what happens then.", 0)] = None,
-    pdb: Annotated[bool, typer.Option("--pdb", help="With --until: open Python's debugger there.")] = False,
+    pdb: Annotated[bool, Option("--pdb", help="With --until: open Python's debugger there.")] = False,
     diff: Annotated[
-        str, typer.Option("--diff", metavar="calm", help="Show where it parts from the run without faults.")
+        str, Option("--diff", metavar="calm", help="Show where it parts from the run without faults.")
     ] = "",
-    trace: Annotated[bool, typer.Option("--trace", help="Print every event.")] = False,
-    mermaid: Annotated[bool, typer.Option("--mermaid", help="Print a sequence diagram of the story.")] = False,
+    trace: Annotated[bool, Option("--trace", help="Print every event.")] = False,
+    mermaid: Annotated[bool, Option("--mermaid", help="Print a sequence diagram of the story.")] = False,
     svg: Annotated[
-        Path | None, typer.Option("--svg", metavar="FILE", help="Draw the sequence diagram.", dir_okay=False)
+        Path | None, Option("--svg", metavar="FILE", help="Draw the sequence diagram.", dir_okay=False)
     ] = None,
 ) -> None:
     """Play a failing run again, and show it: as a story, or as the options say. Exit status 1 when it breaks the same
@@ -112,16 +112,16 @@ def replay(
     Example: mesos-actor replay .sim-failures/3f2a9c01.json --svg failure.svg
     """
     if diff not in ("", "calm"):
-        raise typer.BadParameter(f"{diff!r} is not 'calm', the run without faults", param_hint="--diff")
+        raise BadParameter(f"{diff!r} is not 'calm', the run without faults", param_hint="--diff")
     if pdb and until is None:
-        raise typer.BadParameter("says where to stop by --until SECONDS", param_hint="--pdb")
+        raise BadParameter("says where to stop by --until SECONDS", param_hint="--pdb")
     found = read_replay(file)
     if found.trial is None:
         if diff or until is not None:
             raise ConfigError(
                 f"{file}: is of the test {found.test}, which pytest plays: --diff, --until and --pdb are not for it"
             )
-        raise typer.Exit(_replay_test(found.test, file.absolute(), trace, mermaid, svg))
+        raise SystemExit(_replay_test(found.test, file.absolute(), trace, mermaid, svg))
     run = _play(found.trial, until, pdb)
     lines = run.sim.world.trace() if run.sim is not None else []
     if trace:
@@ -132,7 +132,7 @@ def replay(
         print(difference or "it is the same run as without faults")
     _show(run, found.trial, file, mermaid, svg, quiet=trace or bool(diff))
     if run.broken is not None:
-        raise typer.Exit(1 if run.broken.what == found.broken.what else 3)
+        raise SystemExit(1 if run.broken.what == found.broken.what else 3)
     if until is None:
         planted = f", with the planted bug {found.bug}" if found.bug else ""
         note(f"it ends well; {found.broken.what} was broken when it was written{planted}")

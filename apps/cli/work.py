@@ -9,8 +9,6 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-import typer
-
 from ...features.jobs.summary import CANCELLED, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, Unavailable
@@ -21,6 +19,7 @@ from ...runtime.client import Client, Row
 from ...runtime.connection import Connection, new_id
 from ...runtime.progress import activity
 from ...runtime.standard_streams import say
+from ..terminal.parameters import Argument, BadParameter, Option
 from .exit_status import Exit
 from .names import Target, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option, unix_time_s
@@ -37,15 +36,13 @@ REPORT_S = 10.0
 
 
 def wait(
-    ids: Annotated[
-        list[str], typer.Argument(metavar="JOB…", help="Names, numbers or ids; of a cron job, its latest run.")
-    ],
+    ids: Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids; of a cron job, its latest run.")],
     for_s: Annotated[
-        float, typer.Option("--for", metavar="DURATION", help="At most so long; 0: for ever.", parser=seconds(0))
+        float, Option("--for", metavar="DURATION", help="At most so long; 0: for ever.", parser=seconds(0))
     ] = 0.0,
     output_dir: Annotated[
         Path | None,
-        typer.Option(metavar="DIR", help="Fetch output files into this directory, as on a host that did not submit."),
+        Option(metavar="DIR", help="Fetch output files into this directory, as on a host that did not submit."),
     ] = None,
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = CLUSTER,
@@ -108,7 +105,7 @@ def wait(
 
 
 def cancel(
-    names: Annotated[list[str], typer.Argument(metavar="JOB…", help="Names, numbers or ids; or instances: render.7.")],
+    names: Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids; or instances: render.7.")],
     cluster: Connection = CLUSTER,
 ) -> None:
     """End jobs for good, with their tasks; a cron job, with its runs. Their output stays for `logs`.
@@ -165,7 +162,7 @@ def _cancel_instance(cluster: Connection, target: Target) -> None:
     print(printable(f"{label(job)}: {shown['instance']} {told.get(shown['state'], 'has ended already')}"))
 
 
-Batches = Annotated[list[str], typer.Argument(metavar="JOB…", help="Names, numbers or ids of submitted batches.")]
+Batches = Annotated[list[str], Argument(metavar="JOB…", help="Names, numbers or ids of submitted batches.")]
 
 
 def hold(names: Batches, cluster: Connection = CLUSTER) -> None:
@@ -180,22 +177,22 @@ def release(names: Batches, cluster: Connection = CLUSTER) -> None:
 
 def update(
     names: Batches,
-    time_limit: Annotated[str | None, typer.Option(metavar="TIME", help="Also for running tasks; 0: none.")] = None,
-    priority: Annotated[int | None, typer.Option(metavar="N", help="From -1000 to 1000.")] = None,
+    time_limit: Annotated[str | None, Option(metavar="TIME", help="Also for running tasks; 0: none.")] = None,
+    priority: Annotated[int | None, Option(metavar="N", help="From -1000 to 1000.")] = None,
     max_running: Annotated[int | None, number_option("Instances of each group at once; 0: as many as fit.", 0)] = None,
-    start_at: Annotated[str | None, typer.Option(metavar="TIME", help="22:00, 2030-01-31T22:00, 2h; 0: now.")] = None,
+    start_at: Annotated[str | None, Option(metavar="TIME", help="22:00, 2030-01-31T22:00, 2h; 0: now.")] = None,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Change submitted batches, with all their groups."""
     start_s = None if start_at is None else unix_time_s(start_at, "--start-at")
     changes = {"time_limit": time_limit, "priority": priority, "max_running": max_running, "start_at": start_s}
     if all(value is None for value in changes.values()):
-        raise typer.BadParameter("say what to change: --time-limit, --priority, --max-running or --start-at")
+        raise BadParameter("say what to change: --time-limit, --priority, --max-running or --start-at")
     _update(cluster, names, changes, "updated")
 
 
 def requeue(
-    names: Annotated[list[str], typer.Argument(metavar="JOB…", help="Submitted batches, or instances: render.7.")],
+    names: Annotated[list[str], Argument(metavar="JOB…", help="Submitted batches, or instances: render.7.")],
     cluster: Connection = CLUSTER,
 ) -> None:
     """Stop the running tasks of batches, and run them again. That uses no retry, whatever they exit with."""
@@ -226,11 +223,11 @@ def _batches(cluster: Connection, names: list[str]) -> list[Target]:
 
 
 def kill(
-    task: Annotated[str, typer.Argument(metavar="TASK", help="A task's id, or an instance or a copy: web.0.")],
+    task: Annotated[str, Argument(metavar="TASK", help="A task's id, or an instance or a copy: web.0.")],
     job: OfJob = "",
     for_good: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--for-good",
             help="Cancel its instance, so that it does not run again. Of one that waits: give its --job.",
         ),
@@ -243,7 +240,7 @@ def kill(
     A batch runs it again. A gang runs again as a whole.
     """
     if for_good and grace is not None:
-        raise typer.BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
+        raise BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
     target = cluster.call(lambda client: resolve(client, task, job, exact=True))
     if not target.part:
         fail(
@@ -262,7 +259,7 @@ def kill(
 
 
 def teardown(
-    framework: Annotated[str, typer.Argument(help="The framework's id, number or name.")],
+    framework: Annotated[str, Argument(help="The framework's id, number or name.")],
     cluster: Connection = CLUSTER,
 ) -> None:
     """End a framework at once: its tasks are killed and it may not come back."""

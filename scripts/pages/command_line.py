@@ -10,8 +10,8 @@ from typing import Any
 
 import typer
 
-from mesos_actor.apps.cli.app import application
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit
+from mesos_actor.apps.cli.typer_app import application
 
 from .source import NOTE
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 
 import pytest
-import typer
 
 from mesos_actor.apps.cli.options import seconds
+from mesos_actor.apps.terminal.parameters import BadParameter
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.durations import duration_ms
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
@@ -44,7 +44,7 @@ def test_what_could_mean_something_else_is_no_duration(reader: str) -> None:
     refused |= {"1:30": "'1:30' is ambiguous; write 1h30m or 1m30s", "36501d": "is longer than"}
 
     for text, words in refused.items():
-        with pytest.raises((InvalidInput, ConfigError, typer.BadParameter), match=words):
+        with pytest.raises((InvalidInput, ConfigError, BadParameter), match=words):
             MILLISECONDS[reader](text)
 
 

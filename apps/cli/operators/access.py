@@ -9,7 +9,6 @@ from datetime import datetime
 from typing import Annotated
 
 import msgspec
-import typer
 
 from ....protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
 from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
@@ -17,12 +16,13 @@ from ....protocol.messages.values import FrameworkInfo
 from ....protocol.validation.access import changed_table
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
+from ...terminal.parameters import Argument, BadParameter, Option
 from ..events import Since, Until, local_time, period_us
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, fail, note, print_rows, printable
 
-Name = Annotated[str, typer.Argument(metavar="NAME", help="A principal, or @GROUP.")]
-DryRun = Annotated[bool, typer.Option("--dry-run", help="Show the resulting table and change nothing.")]
+Name = Annotated[str, Argument(metavar="NAME", help="A principal, or @GROUP.")]
+DryRun = Annotated[bool, Option("--dry-run", help="Show the resulting table and change nothing.")]
 
 RULES = tuple(Column(field.upper(), field) for field in AccessRule.__struct_fields__)
 LINES = (
@@ -132,23 +132,23 @@ def _change(cluster: Connection, before: AccessTable, change: ChangeAccess, dry_
 
 def set_rule(
     name: Name,
-    members: Annotated[str | None, typer.Option(metavar="PRINCIPAL,…", help="The members of a group.")] = None,
+    members: Annotated[str | None, Option(metavar="PRINCIPAL,…", help="The members of a group.")] = None,
     users: Annotated[
         str | None,
-        typer.Option(metavar="USER,…", help=f"Unix users for tasks, the default first. {AGENT_USER}: the agent's own."),
+        Option(metavar="USER,…", help=f"Unix users for tasks, the default first. {AGENT_USER}: the agent's own."),
     ] = None,
-    roles: Annotated[str | None, typer.Option(metavar="ROLE,…", help="Roles, each with those below it.")] = None,
+    roles: Annotated[str | None, Option(metavar="ROLE,…", help="Roles, each with those below it.")] = None,
     rights: Annotated[
         str | None,
-        typer.Option(metavar="RIGHT,…", help=" ".join(f"{right}: {text}." for right, text in RIGHTS.items())),
+        Option(metavar="RIGHT,…", help=" ".join(f"{right}: {text}." for right, text in RIGHTS.items())),
     ] = None,
     network: Annotated[
         str | None,
-        typer.Option(metavar="host|bridge", help="bridge: tasks get their team's network in place of the host's."),
+        Option(metavar="host|bridge", help="bridge: tasks get their team's network in place of the host's."),
     ] = None,
     segment: Annotated[
         str | None,
-        typer.Option(metavar="1-15|open", help="Close the tasks' published ports to containers of other segments."),
+        Option(metavar="1-15|open", help="Close the tasks' published ports to containers of other segments."),
     ] = None,
     dry_run: DryRun = False,
     cluster: Connection = CLUSTER,
@@ -189,22 +189,22 @@ def show(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
 
 
 def check(
-    principal: Annotated[str, typer.Argument(metavar="PRINCIPAL")],
-    action: Annotated[str, typer.Argument(metavar="ACTION", help=f"One of {', '.join(ACTIONS)}.")],
+    principal: Annotated[str, Argument(metavar="PRINCIPAL")],
+    action: Annotated[str, Argument(metavar="ACTION", help=f"One of {', '.join(ACTIONS)}.")],
     subject: Annotated[
-        str, typer.Argument(metavar="[SUBJECT]", help="The role, the Unix user, or the id of a task or framework.")
+        str, Argument(metavar="[SUBJECT]", help="The role, the Unix user, or the id of a task or framework.")
     ] = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Say whether a principal may do something, without doing it. Exits with 1 if it may not."""
     if action not in ACTIONS:
-        raise typer.BadParameter(f"{action!r} is not one of {', '.join(ACTIONS)}")
+        raise BadParameter(f"{action!r} is not one of {', '.join(ACTIONS)}")
     if bool(subject) != (action in ("role", "user", *OF_FRAMEWORK)):
-        raise typer.BadParameter(f"{action} takes {'no' if subject else 'a'} SUBJECT")
+        raise BadParameter(f"{action} takes {'no' if subject else 'a'} SUBJECT")
     problem = _denial(cluster, Access(_table(cluster, principal)), principal, action, subject)
     print(printable(f"no: {problem}") if problem else "yes")
     if problem:
-        raise typer.Exit(1)
+        raise SystemExit(1)
 
 
 def _denial(cluster: Connection, access: Access, principal: str, action: str, subject: str) -> str | None:
@@ -241,7 +241,7 @@ def _framework(cluster: Connection, subject: str) -> FrameworkInfo:
 
 @listing
 def audit(
-    principal: Annotated[str, typer.Option(help="Only the orders of this principal.")] = "",
+    principal: Annotated[str, Option(help="Only the orders of this principal.")] = "",
     since: Since = "",
     until: Until = "",
     as_json: AsJson = False,

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated
 
-import typer
-
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
@@ -24,13 +22,14 @@ from ....protocol.messages.values import Unavailability
 from ....protocol.validation.hosts import check_maintenance, is_ip
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
+from ...terminal.parameters import Argument, Option
 from ..events import agents_named, holder_text, local_time, poll
 from ..options import CLUSTER, AsJson, Group, unix_time_s
 from ..output import Column, Row, fail, note, print_rows, printable
 
-Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
-Machines = Annotated[list[str], typer.Argument(metavar="HOST...", help="Host names or IP addresses.")]
-Reason = Annotated[str, typer.Option(metavar="TEXT", help="Shown by why and events.")]
+Host = Annotated[str, Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
+Machines = Annotated[list[str], Argument(metavar="HOST...", help="Host names or IP addresses.")]
+Reason = Annotated[str, Option(metavar="TEXT", help="Shown by why and events.")]
 
 MACHINES = (
     Column("HOST", "hostname"),
@@ -73,13 +72,13 @@ def cordon(host: Host, reason: Reason = "", cluster: Connection = CLUSTER) -> No
 
 def drain(
     host: Host,
-    deadline: Annotated[str, typer.Option(metavar="DURATION", help="Let tasks run this long, such as 10m.")] = "0s",
+    deadline: Annotated[str, Option(metavar="DURATION", help="Let tasks run this long, such as 10m.")] = "0s",
     force: Annotated[
-        bool, typer.Option("--force", help="At the deadline, kill all tasks, even below a service's minimum.")
+        bool, Option("--force", help="At the deadline, kill all tasks, even below a service's minimum.")
     ] = False,
-    max_grace: Annotated[str, typer.Option(metavar="DURATION", help="Limit the time from TERM to KILL.")] = "",
-    mark_gone: Annotated[bool, typer.Option("--mark-gone", help="Remove the agent for good once it is empty.")] = False,
-    watch: Annotated[bool, typer.Option("--watch", help="Show the progress until the host is empty.")] = False,
+    max_grace: Annotated[str, Option(metavar="DURATION", help="Limit the time from TERM to KILL.")] = "",
+    mark_gone: Annotated[bool, Option("--mark-gone", help="Remove the agent for good once it is empty.")] = False,
+    watch: Annotated[bool, Option("--watch", help="Show the progress until the host is empty.")] = False,
     reason: Reason = "",
     cluster: Connection = CLUSTER,
 ) -> None:
@@ -125,7 +124,7 @@ def uncordon(host: Host, cluster: Connection = CLUSTER) -> None:
         print(f"{_name(agent)}: {'uncordoned' if agent.get('cordon') else otherwise}")
 
 
-def gone(agent: Annotated[str, typer.Argument(help="The agent's id.")], cluster: Connection = CLUSTER) -> None:
+def gone(agent: Annotated[str, Argument(help="The agent's id.")], cluster: Connection = CLUSTER) -> None:
     """Declare that an agent never comes back: its tasks are gone and its id is banned."""
     cluster.order(MarkAgentGone(operation_id=new_id(), agent_id=AgentId(agent)))
     print(f"{agent} is gone")
@@ -133,8 +132,8 @@ def gone(agent: Annotated[str, typer.Argument(help="The agent's id.")], cluster:
 
 def schedule(
     hosts: Machines,
-    start: Annotated[str, typer.Option(metavar="TIME", help="2030-01-31T22:00, or a delay such as 2h.")] = "0s",
-    duration: Annotated[str, typer.Option(metavar="DURATION", help="Such as 30m. Without it: indefinite.")] = "",
+    start: Annotated[str, Option(metavar="TIME", help="2030-01-31T22:00, or a delay such as 2h.")] = "0s",
+    duration: Annotated[str, Option(metavar="DURATION", help="Such as 30m. Without it: indefinite.")] = "",
     cluster: Connection = CLUSTER,
 ) -> None:
     """Announce maintenance to the frameworks that use these hosts. No task is stopped: use drain for that."""

@@ -9,12 +9,10 @@ import subprocess
 import sys
 import tomllib
 from collections.abc import Mapping
-from inspect import Parameter, Signature
 from pathlib import Path
 from typing import Annotated, Any
 
 import msgspec
-import typer
 
 from ....protocol.errors import InvalidInput, Unanswered
 from ....protocol.keys import MAX_USES, UNKNOWN_INVITATION
@@ -26,6 +24,7 @@ from ....runtime.config_values import host_and_port, master_addresses, name_of
 from ....runtime.work_directory import check_use
 from ....transport.invitations import Joining, Token
 from ...daemon.config import AGENT_KEYS, load_config
+from ...terminal.parameters import Argument, Option, Parameter, declare
 from .. import contexts
 from ..options import CLUSTER, Group, SecureConnection, Timeout, number_option, seconds_option
 from ..output import fail
@@ -48,7 +47,7 @@ def agent(uses: Uses = 1, expires: Expires = "1h", cluster: SecureConnection = C
 
 
 def user(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="The user's principal.")],
+    name: Annotated[str, Argument(metavar="NAME", help="The user's principal.")],
     uses: Uses = 1,
     expires: Expires = "1d",  # type: ignore[assignment]
     cluster: SecureConnection = CLUSTER,
@@ -106,20 +105,17 @@ def join(token: str, context: str, no_start: bool, timeout_s: float, **options: 
         _join_as_user(parsed, masters, given.get("key_dir"), context, timeout_s)
 
 
-def _keyword(name: str, annotation: object, default: object) -> Parameter:
-    return Parameter(name, Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
-
-
-vars(join)["__signature__"] = Signature(
+declare(
+    join,
     [
-        _keyword("token", Annotated[str, typer.Argument(metavar="TOKEN")], Parameter.empty),
-        _keyword("context", Annotated[str, typer.Option(metavar="NAME", help="Without it: USER@MASTER.")], ""),
-        _keyword("no_start", Annotated[bool, typer.Option("--no-start", help="Leave the agent to `start`.")], False),
+        Parameter("token", Annotated[str, Argument(metavar="TOKEN")]),
+        Parameter("context", Annotated[str, Option(metavar="NAME", help="Without it: USER@MASTER.")], ""),
+        Parameter("no_start", Annotated[bool, Option("--no-start", help="Leave the agent to `start`.")], False),
         serve.parameter("masters", "HOST:PORT[,…]", "Where this host reaches the masters, if not as in the token."),
         serve.parameter("key-dir", "DIR", "Keep the key here, not in a context or in the agent's work directory."),
-        _keyword("timeout_s", Timeout, 10.0),
+        Parameter("timeout_s", Timeout, 10.0),
         *(serve.parameter(option, *serve.START_OPTIONS[option]) for option in AGENT_OPTIONS.split()),
-    ]
+    ],
 )
 
 

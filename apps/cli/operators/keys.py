@@ -8,7 +8,6 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
 import zmq
 from msgspec.structs import replace
 
@@ -23,6 +22,7 @@ from ....transport.security import AGENT_SUFFIX, Keys, user_key_dir
 from ....transport.settings import TransportSettings
 from ....transport.zmq_sockets import Dialled
 from ...terminal.listing import listing
+from ...terminal.parameters import Argument, Option
 from ..events import local_time
 from ..options import CLUSTER, AsJson, Group, KeyDir, SecureConnection
 from ..output import Column, fail, print_rows
@@ -71,7 +71,7 @@ def rotate(key_dir: KeyDir = "") -> None:
 
 
 def retire(
-    force: Annotated[bool, typer.Option("--force", help="Do not ask the cluster what still needs that key.")] = False,
+    force: Annotated[bool, Option("--force", help="Do not ask the cluster what still needs that key.")] = False,
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """End a rotation: make the previous cluster key invalid, unless a process or a secret still needs it."""
@@ -147,8 +147,8 @@ async def _without_new_key(
 
 
 def agent(
-    host: Annotated[str, typer.Argument(metavar="HOST", help="The IP address or name that the agent advertises.")],
-    directory: Annotated[Path, typer.Argument(metavar="DIRECTORY", help="The agent's new key directory.")],
+    host: Annotated[str, Argument(metavar="HOST", help="The IP address or name that the agent advertises.")],
+    directory: Annotated[Path, Argument(metavar="DIRECTORY", help="The agent's new key directory.")],
     key_dir: KeyDir = "",
 ) -> None:
     """Make a key directory for one host's agent, which then needs no cluster.key."""
@@ -160,8 +160,8 @@ def agent(
 
 
 def master(
-    host: Annotated[str, typer.Argument(metavar="HOST", help="The IP address or name in the list of masters.")],
-    directory: Annotated[Path, typer.Argument(metavar="DIRECTORY", help="The master's new key directory.")],
+    host: Annotated[str, Argument(metavar="HOST", help="The IP address or name in the list of masters.")],
+    directory: Annotated[Path, Argument(metavar="DIRECTORY", help="The master's new key directory.")],
     key_dir: KeyDir = "",
 ) -> None:
     """Make a key directory for one master, which then needs no cluster.key."""
@@ -173,7 +173,7 @@ def master(
 
 
 def revoke(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="A user, a host, or an ID from `keys list`.")],
+    name: Annotated[str, Argument(metavar="NAME", help="A user, a host, or an ID from `keys list`.")],
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """Withdraw a user's keys and invitations, a host's keys, or one key or invitation. Open connections end."""

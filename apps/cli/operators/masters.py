@@ -14,6 +14,7 @@ from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ....runtime.registry_client import MasterStatus, describe, leader_of
 from ...terminal.listing import listing
+from ...terminal.parameters import Argument, BadParameter
 from ..exit_status import Exit
 from ..options import CLUSTER, SLOW_CLUSTER, SLOWEST_CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, size
@@ -74,7 +75,7 @@ def _refuse_options_before(context: typer.Context) -> None:
         source = context.get_parameter_source(parameter.name or "")
         if source is not None and source.name == "COMMANDLINE":
             word = context.invoked_subcommand
-            raise typer.BadParameter(f"write {parameter.opts[0]} after {word}, not before it")
+            raise BadParameter(f"write {parameter.opts[0]} after {word}, not before it")
 
 
 def master_rows(standings: list[MasterStatus]) -> list[dict[str, Any]]:
@@ -159,7 +160,7 @@ def _advice(row: Row) -> str:
 
 
 def transfer(
-    to: Annotated[str, typer.Argument(metavar="[HOST:PORT]", help="Who is to lead. Without it: who has most.")] = "",
+    to: Annotated[str, Argument(metavar="[HOST:PORT]", help="Who is to lead. Without it: who has most.")] = "",
     cluster: Connection = SLOW_CLUSTER,
 ) -> None:
     """Have another master lead, without a gap that anybody notices; prints who leads then.
@@ -176,7 +177,7 @@ def transfer(
 
 
 def add(
-    master: Annotated[str, typer.Argument(metavar="HOST:PORT", help="The new master, as `masters` shows it.")],
+    master: Annotated[str, Argument(metavar="HOST:PORT", help="The new master, as `masters` shows it.")],
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Add a master that was started with --join. It gets a copy of the registry, and then a vote.
@@ -190,7 +191,7 @@ def add(
 
 
 def remove(
-    master: Annotated[str, typer.Argument(metavar="HOST:PORT", help="The master, as `masters` shows it.")],
+    master: Annotated[str, Argument(metavar="HOST:PORT", help="The master, as `masters` shows it.")],
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Remove a master for good, whether it leads, follows or is dead. Its process exits.

@@ -5,8 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Annotated
 
-import typer
-
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, role_error
 from ....protocol.messages.clients import SetRoleWeight
@@ -17,11 +15,12 @@ from ....protocol.validation.quotas import amounts_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import MEBIBYTE_RESOURCES
 from ...terminal.listing import listing
+from ...terminal.parameters import Argument, BadParameter, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, print_rows
 from ..views.tables import resource_columns
 
-RoleName = Annotated[str, typer.Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
+RoleName = Annotated[str, Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
 
 
 def _amounts(field: str) -> Callable[[Row], str]:
@@ -52,13 +51,13 @@ def list_quotas(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 def set_quota(
     role: RoleName,
     guarantee: Annotated[
-        str | None, typer.Option(metavar="AMOUNTS", help="What is kept free for the role: cpus:8,mem:16GiB, or none.")
+        str | None, Option(metavar="AMOUNTS", help="What is kept free for the role: cpus:8,mem:16GiB, or none.")
     ] = None,
     limit: Annotated[
-        str | None, typer.Option(metavar="AMOUNTS", help="The most that it may consume: cpus:32,gpus:0, or none.")
+        str | None, Option(metavar="AMOUNTS", help="The most that it may consume: cpus:32,gpus:0, or none.")
     ] = None,
     force: Annotated[
-        bool, typer.Option("--force", help="Accept guarantees above the capacity, and limits below the consumption.")
+        bool, Option("--force", help="Accept guarantees above the capacity, and limits below the consumption.")
     ] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
@@ -67,7 +66,7 @@ def set_quota(
     Example: mesos-actor quota set eng --guarantee cpus:8,mem:16GiB --limit cpus:32
     """
     if guarantee is None and limit is None:
-        raise typer.BadParameter("give --guarantee, --limit or both")
+        raise BadParameter("give --guarantee, --limit or both")
     guarantees, limits = _parse("--guarantee", guarantee or "none"), _parse("--limit", limit or "none")
     if guarantee is None or limit is None:
         for row in cluster.query("quotas", {"role": role}):
@@ -97,30 +96,28 @@ def _parse(option: str, text: str) -> dict[str, int]:
     for part in () if text == "none" else text.replace(",", ";").split(";"):
         name, colon, value = map(str.strip, part.partition(":"))
         if not colon or name in amounts:
-            raise typer.BadParameter(
-                f"{option}: {part!r}: write NAME:AMOUNT once for each resource, as in cpus:8,mem:1GiB"
-            )
+            raise BadParameter(f"{option}: {part!r}: write NAME:AMOUNT once for each resource, as in cpus:8,mem:1GiB")
         try:
             amounts[name] = milli_of(f"{option}: {name}", value, sized=name in SIZED_NAMES)
         except InvalidInput as error:
-            raise typer.BadParameter(str(error)) from None
+            raise BadParameter(str(error)) from None
     return amounts
 
 
 def weight(
-    role: Annotated[str, typer.Argument(help="The role.")],
-    value: Annotated[str, typer.Argument(help="Its weight; 1 is the default, 2 gets twice as much.")],
+    role: Annotated[str, Argument(help="The role.")],
+    value: Annotated[str, Argument(help="Its weight; 1 is the default, 2 gets twice as much.")],
     cluster: Connection = CLUSTER,
 ) -> None:
     """Set how much a role counts when roles compete."""
     if problem := role_error(role):
-        raise typer.BadParameter(problem)
+        raise BadParameter(problem)
     try:
         weight_milli = Resources.parse(f"weight:{value}").scalar("weight")
     except InvalidInput:
         weight_milli = 0
     if weight_milli <= 0:
-        raise typer.BadParameter(f"{value} is no weight; give a number above 0 with at most three decimals")
+        raise BadParameter(f"{value} is no weight; give a number above 0 with at most three decimals")
     cluster.order(SetRoleWeight(new_id(), Role(role), weight_milli))
     print(f"{role}: weight {value}")
 

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Annotated
 
 import msgspec
-import typer
 
 from ....protocol.messages.raft import MAX_BACKUP_BYTES
 from ....protocol.messages.registry import RECORD_KINDS, FrameworkRecord
@@ -22,6 +21,7 @@ from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ....runtime.registry_client import RegistryText, read_registry
 from ....runtime.work_directory import REGISTRY_DIRECTORY, STORE_FILE
+from ...terminal.parameters import Argument, BadParameter, Option
 from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
 from ..output import Column, Row, age, fail, note, print_object, print_rows
 
@@ -29,9 +29,7 @@ WORK_DIR_MODE = 0o711
 BACKUP_MODE = 0o600
 """A backup is private because it contains framework labels."""
 
-Stale = Annotated[
-    bool, typer.Option("--stale", help="Take what any one master has, even if none leads; it may be behind.")
-]
+Stale = Annotated[bool, Option("--stale", help="Take what any one master has, even if none leads; it may be behind.")]
 MEMBERS = (
     Column("MASTER", lambda row: "(this host alone)" if row["name"] == "single" else row["name"]),
     Column("DISK", lambda row: row["storage_id"][:8]),
@@ -175,12 +173,10 @@ def _freshness(text: RegistryText) -> str:
 
 
 def export(
-    file: Annotated[
-        str, typer.Argument(metavar="[FILE|-]", help="Where to write; - or nothing: standard output.")
-    ] = "-",
+    file: Annotated[str, Argument(metavar="[FILE|-]", help="Where to write; - or nothing: standard output.")] = "-",
     stale: Stale = False,
     work_dir: Annotated[
-        str, typer.Option(metavar="DIR", help="Read the work directory of a stopped master instead of a cluster.")
+        str, Option(metavar="DIR", help="Read the work directory of a stopped master instead of a cluster.")
     ] = "",
     cluster: Connection = SLOW_CLUSTER,
 ) -> None:
@@ -196,7 +192,7 @@ def export(
       mesos-actor registry export saved.json --work-dir /var/lib/mesos-actor
     """
     if work_dir and stale:
-        raise typer.BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
+        raise BadParameter("--stale asks a running master, --work-dir reads a stopped one; give one of them")
     if work_dir:
         backup = _from_directory(Path(work_dir).expanduser().absolute())
         data = encode_backup(backup.records, backup.index, backup.term, backup.exported_us)
@@ -216,7 +212,7 @@ def _from_directory(work_dir: Path) -> Backup:
     there = [place for place in places if place.is_dir()]
     if len(there) != 1:
         number = "no" if not there else "more than one"
-        raise typer.BadParameter(
+        raise BadParameter(
             f"--work-dir: {work_dir} holds {number} registry ({places[0]} or {places[1]}); name the --work-dir that "
             "the master was started with"
         )
@@ -268,16 +264,16 @@ def _write(file: str, data: bytes) -> None:
 
 
 def import_(
-    file: Annotated[Path, typer.Argument(help="What `registry export` wrote; - reads standard input.")],
-    work_dir: Annotated[str, typer.Option(metavar="DIR", help="The new, empty work directory of a stopped master.")],
+    file: Annotated[Path, Argument(help="What `registry export` wrote; - reads standard input.")],
+    work_dir: Annotated[str, Option(metavar="DIR", help="The new, empty work directory of a stopped master.")],
     masters: Annotated[
         str | None,
-        typer.Option(metavar="HOST:PORT[,…]", help="All masters, as in start. Without it: a cluster of this host."),
+        Option(metavar="HOST:PORT[,…]", help="All masters, as in start. Without it: a cluster of this host."),
     ] = None,
-    role_as: Annotated[str | None, typer.Option("--as", metavar="master|both", help="As in start.")] = None,
-    port: Annotated[int | None, typer.Option(help="As in start: says which of the masters this is.")] = None,
-    advertise: Annotated[str | None, typer.Option(metavar="HOST", help="As in start.")] = None,
-    config: Annotated[str | None, typer.Option(metavar="FILE.toml", help="As in start.")] = None,
+    role_as: Annotated[str | None, Option("--as", metavar="master|both", help="As in start.")] = None,
+    port: Annotated[int | None, Option(help="As in start: says which of the masters this is.")] = None,
+    advertise: Annotated[str | None, Option(metavar="HOST", help="As in start.")] = None,
+    config: Annotated[str | None, Option(metavar="FILE.toml", help="As in start.")] = None,
 ) -> None:
     """Prepare the work directory of a master that begins with an exported registry.
 

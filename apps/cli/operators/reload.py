@@ -6,8 +6,6 @@ import asyncio
 import json
 from typing import Annotated
 
-import typer
-
 from ....actors.problems.problem import named
 from ....protocol.errors import NotFound
 from ....protocol.ids import Node, address, node_of
@@ -17,6 +15,7 @@ from ....runtime.client import Client
 from ....runtime.connection import Connection, new_id
 from ....runtime.progress import activity
 from ....runtime.registry_client import describe
+from ...terminal.parameters import Argument
 from ..events import agents_named
 from ..options import CLUSTER, AsJson
 from ..output import Column, Row, fail, note, print_rows
@@ -34,7 +33,7 @@ COLUMNS = (
 def reload(
     hosts: Annotated[
         list[str] | None,
-        typer.Argument(metavar="[HOST]...", help="Agents' host names or ids, or masters' HOST:PORT. Without it: all."),
+        Argument(metavar="[HOST]...", help="Agents' host names or ids, or masters' HOST:PORT. Without it: all."),
     ] = None,
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,

@@ -6,19 +6,18 @@ import getpass
 import sys
 from typing import Annotated
 
-import typer
-
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role
 from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
+from ...terminal.parameters import Argument, Option
 from ..events import local_time
 from ..options import CLUSTER, AsJson, Group, SecureConnection
 from ..output import Column, fail, print_rows
 
-Name = Annotated[str, typer.Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
-OfRole = Annotated[str, typer.Option("--role", help="The role whose tasks may use it, with the roles below.")]
+Name = Annotated[str, Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
+OfRole = Annotated[str, Option("--role", help="The role whose tasks may use it, with the roles below.")]
 
 SECRETS = (
     Column("ROLE", "role"),
@@ -41,7 +40,7 @@ def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUST
 def remove(
     name: Name,
     role: OfRole = "*",
-    force: Annotated[bool, typer.Option("--force", help="Also if a job names it.")] = False,
+    force: Annotated[bool, Option("--force", help="Also if a job names it.")] = False,
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """Delete a secret, unless a job names it. Running tasks keep their copies."""

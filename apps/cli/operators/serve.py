@@ -5,16 +5,14 @@ from __future__ import annotations
 import json
 import os
 import sys
-from inspect import Parameter, Signature
 from pathlib import Path
 from typing import Annotated, Any
-
-import typer
 
 from ....runtime.progress import activity
 from ....runtime.work_directory import STORE_FILE, check_owner, daemon_in
 from ...daemon.config import load_config
 from ...daemon.start_config import KINDS, own_hosts, own_master, role_of
+from ...terminal.parameters import BadParameter, Option, Parameter, declare
 from ..output import fail
 
 SWITCH, NUMBER = "switch", "number"
@@ -96,13 +94,11 @@ START_OPTIONS = {
 
 
 def parameter(option: str, value: str, text: str) -> Parameter:
-    """Return an entry of START_OPTIONS as a parameter for Typer."""
+    """Return an entry of START_OPTIONS as a parameter."""
     kind = {SWITCH: bool, NUMBER: int | None}.get(value, str | None)
-    how = typer.Option(f"--{option}", metavar=None if value in (SWITCH, NUMBER, "") else value, help=text)
+    how = Option(f"--{option}", metavar=None if value in (SWITCH, NUMBER, "") else value, help=text)
     name = "role_as" if option == "as" else option.replace("-", "_")
-    return Parameter(
-        name, Parameter.KEYWORD_ONLY, default=False if kind is bool else None, annotation=Annotated[kind, how]
-    )
+    return Parameter(name, Annotated[kind, how], False if kind is bool else None)
 
 
 def start(**options: Any) -> None:
@@ -143,14 +139,12 @@ def start(**options: Any) -> None:
     os.execv(sys.executable, [sys.executable, "-m", "mesos_actor.apps.daemon", json.dumps(given)])
 
 
-vars(start)["__signature__"] = Signature([parameter(option, *how) for option, how in START_OPTIONS.items()])
+declare(start, [parameter(option, *how) for option, how in START_OPTIONS.items()])
 
 
 def stop(
-    work_dir: Annotated[
-        str | None, typer.Option(metavar="DIR", help="The work directory that start was given.")
-    ] = None,
-    config: Annotated[str | None, typer.Option(metavar="FILE.toml", help="The file that start was given.")] = None,
+    work_dir: Annotated[str | None, Option(metavar="DIR", help="The work directory that start was given.")] = None,
+    config: Annotated[str | None, Option(metavar="FILE.toml", help="The file that start was given.")] = None,
 ) -> None:
     """End this host's cluster, master or agent with all its tasks, also those that an ended `start` has left.
 
@@ -192,16 +186,16 @@ AFTER_STOP = {
 def init(
     key_dir: Annotated[
         str | None,
-        typer.Option(metavar="DIR", envvar="MESOS_ACTOR_KEY_DIR", help="Where to put the key."),
+        Option(metavar="DIR", envvar="MESOS_ACTOR_KEY_DIR", help="Where to put the key."),
     ] = None,
     client: Annotated[
-        bool, typer.Option("--client", help="Make a key for a user who must not hold the cluster's own.")
+        bool, Option("--client", help="Make a key for a user who must not hold the cluster's own.")
     ] = False,
     http: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Make and print the HTTP secret of principal NAME.")
+        str | None, Option(metavar="NAME", help="Make and print the HTTP secret of principal NAME.")
     ] = None,
     sasl: Annotated[
-        str | None, typer.Option(metavar="NAME", help="Make and print NAME's secret for Mesos' native driver.")
+        str | None, Option(metavar="NAME", help="Make and print NAME's secret for Mesos' native driver.")
     ] = None,
 ) -> None:
     """Make the key of a new cluster; copy the directory to every master. To use a cluster that exists, see `join`.
@@ -219,13 +213,13 @@ def init(
     directory = Path(key_dir).expanduser() if key_dir else user_key_dir()
     if (principal := sasl if http is None else http) is not None:
         if client or None not in (http, sasl):
-            raise typer.BadParameter("give either --http or --client or --sasl")
+            raise BadParameter("give either --http or --client or --sasl")
         from ....features.gateway.shell.credentials import SASL_SUFFIX, SUFFIX, create_secret
 
         keys = load_keys(directory)
         authorized = keys.is_master and keys.authorized
         if not authorized:
-            raise typer.BadParameter(f"{directory} holds a client's key; run this with the --key-dir of a master")
+            raise BadParameter(f"{directory} holds a client's key; run this with the --key-dir of a master")
         print(create_secret(authorized, principal, SASL_SUFFIX if http is None else SUFFIX))
         return
     if client:

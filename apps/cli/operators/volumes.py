@@ -18,17 +18,18 @@ from ....protocol.resources.text import milli_of, scalar_text
 from ....runtime.connection import Connection, new_id
 from ...terminal.cells import amount
 from ...terminal.listing import listing
+from ...terminal.parameters import Argument, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, printable
 from .hosts import agents_of
 
-Host = Annotated[str, typer.Argument(metavar="HOST", help="A host name, or an agent's id.")]
-ForRole = Annotated[str, typer.Option("--role", metavar="ROLE", help="The role that it is reserved for.")]
-OfRole = Annotated[str, typer.Option("--role", metavar="ROLE", help="Only this role's.")]
-OnHost = Annotated[str, typer.Option("--host", metavar="HOST", help="Only on this host or agent.")]
-Name = Annotated[str, typer.Argument(metavar="VOLUME", help="The volume's id, unique for its role on its agent.")]
-Size = Annotated[str, typer.Option("--size", metavar="SIZE", help="MB, or with a unit: 10GiB.")]
-Labels = Annotated[list[str] | None, typer.Option("--label", metavar="KEY=VALUE", help="A label of the reservation.")]
+Host = Annotated[str, Argument(metavar="HOST", help="A host name, or an agent's id.")]
+ForRole = Annotated[str, Option("--role", metavar="ROLE", help="The role that it is reserved for.")]
+OfRole = Annotated[str, Option("--role", metavar="ROLE", help="Only this role's.")]
+OnHost = Annotated[str, Option("--host", metavar="HOST", help="Only on this host or agent.")]
+Name = Annotated[str, Argument(metavar="VOLUME", help="The volume's id, unique for its role on its agent.")]
+Size = Annotated[str, Option("--size", metavar="SIZE", help="MB, or with a unit: 10GiB.")]
+Labels = Annotated[list[str] | None, Option("--label", metavar="KEY=VALUE", help="A label of the reservation.")]
 
 
 def _amount(field: str) -> Callable[[Row], str]:
@@ -93,7 +94,7 @@ def _labels(texts: list[str] | None) -> dict[str, str]:
 
 def reserve(
     host: Host,
-    resources: Annotated[str, typer.Argument(metavar="RESOURCES", help="Such as 'cpus:2;mem:4GiB'.")],
+    resources: Annotated[str, Argument(metavar="RESOURCES", help="Such as 'cpus:2;mem:4GiB'.")],
     role: ForRole,
     label: Labels = None,
     cluster: Connection = CLUSTER,
@@ -111,7 +112,7 @@ def reserve(
 def unreserve(
     host: Host,
     role: ForRole,
-    resources: Annotated[str, typer.Argument(metavar="[RESOURCES]", help="Default: all that is unused.")] = "",
+    resources: Annotated[str, Argument(metavar="[RESOURCES]", help="Default: all that is unused.")] = "",
     label: Labels = None,
     cluster: Connection = CLUSTER,
 ) -> None:
@@ -160,12 +161,12 @@ def list_volumes(role: OfRole = "", host: OnHost = "", cluster: Connection = CLU
 
 def create(
     name: Name,
-    host: Annotated[str, typer.Option("--host", metavar="HOST", help="A host name, or an agent's id.")],
+    host: Annotated[str, Option("--host", metavar="HOST", help="A host name, or an agent's id.")],
     role: ForRole,
     size: Size,
-    path: Annotated[str, typer.Option(metavar="NAME", help="Its name in a sandbox. Default: its id.")] = "",
-    disk: Annotated[str, typer.Option(metavar="DIR", help="An additional disk, as the agent declares it.")] = "",
-    shared: Annotated[bool, typer.Option("--shared", help="Let several tasks use it at once.")] = False,
+    path: Annotated[str, Option(metavar="NAME", help="Its name in a sandbox. Default: its id.")] = "",
+    disk: Annotated[str, Option(metavar="DIR", help="An additional disk, as the agent declares it.")] = "",
+    shared: Annotated[bool, Option("--shared", help="Let several tasks use it at once.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Create a volume on the role's reserved disk, or reserve the disk for it."""
@@ -185,11 +186,18 @@ def resize(name: Name, size: Size, role: OfRole = "", host: OnHost = "", cluster
     _change(cluster, agent, plan, f"{name} has {scalar_text(size_milli)} MB")
 
 
+def _confirm(question: str) -> None:
+    try:
+        typer.confirm(printable(question), abort=True)
+    except typer.Abort:
+        raise KeyboardInterrupt from None
+
+
 def destroy(
     name: Name,
     role: OfRole = "",
     host: OnHost = "",
-    yes: Annotated[bool, typer.Option("--yes", "-y", help="Do not ask.")] = False,
+    yes: Annotated[bool, Option("--yes", "-y", help="Do not ask.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
     """Delete a volume that no task uses, with its data. Disk that was reserved for it is unreserved."""
@@ -197,7 +205,7 @@ def destroy(
     if not yes and not sys.stdin.isatty():
         fail(f"this deletes the data of {name!r} for good; add --yes")
     if not yes:
-        typer.confirm(printable(f"Delete {name} of role {row['role']} on {row['hostname']} with its data?"), abort=True)
+        _confirm(f"Delete {name} of role {row['role']} on {row['hostname']} with its data?")
     _change(cluster, row, plans.destruction(volume), f"destroyed {name}")
 
 

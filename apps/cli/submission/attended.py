@@ -11,7 +11,6 @@ from pathlib import Path
 from types import FrameType
 from typing import Annotated
 
-import typer
 from msgspec.structs import asdict, replace
 
 from ....actors.framework_parts.absence import expiry_text, leaving_text
@@ -33,6 +32,7 @@ from ....runtime.logs import Log
 from ....runtime.progress import Activity, activity
 from ....runtime.session import run
 from ...terminal.cells import duration
+from ...terminal.parameters import Argument, Option
 from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import dropped_text, note, truncated_text
@@ -348,7 +348,7 @@ def run_attended(
 def run_command(
     command: Annotated[
         list[str] | None,
-        typer.Argument(
+        Argument(
             metavar="CMD…",
             help="What to run, after --, with its arguments. An --image may know it itself. In place of it - reads "
             "commands from standard input, one a line.",
@@ -357,7 +357,7 @@ def run_command(
     *,
     given: Given,
     interactive: Annotated[
-        bool, typer.Option("--interactive", "-i", help="With -t: type into its terminal. Other input is always passed.")
+        bool, Option("--interactive", "-i", help="With -t: type into its terminal. Other input is always passed.")
     ] = False,
     failover_timeout_s: FailoverTimeout = FAILOVER_TIMEOUT_S,
     cluster: Connection = SLOWEST_CLUSTER,

@@ -1,8 +1,6 @@
 """The task options and items of `run` and `submit`, which describe a batch on the command line instead of in a file."""
 
-from __future__ import annotations
-
-import inspect
+# Annotations are not postponed here: evaluating those of sixty options from their text would delay each command.
 import os
 import re
 from collections.abc import Callable, Sequence
@@ -10,10 +8,9 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import plain_name
+from ...terminal.parameters import BadParameter, Option, Parameter, Typed, declare, parameters_of
 from ..options import choice, number_option
 
 ITEMS = ":::"
@@ -112,9 +109,9 @@ Given = partial[dict[str, Any]]
 
 def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
     """Add the options of `one_command` to `command`, which receives them in its parameter `given`."""
-    shared = list(inspect.signature(one_command, eval_str=True).parameters.values())[1:]
-    parameters: list[inspect.Parameter] = []
-    for parameter in inspect.signature(command, eval_str=True).parameters.values():
+    shared = parameters_of(one_command)[1:]
+    parameters: list[Parameter] = []
+    for parameter in parameters_of(command):
         parameters += shared if parameter.name == "given" else [parameter]
 
     def call(**typed: Any) -> None:
@@ -122,37 +119,33 @@ def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
         command(given=partial(one_command, **options), **typed)
 
     call.__name__, call.__doc__ = command.__name__, command.__doc__
-    call.__signature__ = inspect.Signature([parameter.replace(kind=parameter.KEYWORD_ONLY) for parameter in parameters])  # type: ignore[attr-defined]
-    return call
+    return declare(call, parameters)
 
 
-def refuse_task_options(ctx: typer.Context, given: Given) -> None:
+def refuse_task_options(line: Typed, given: Given) -> None:
     """Raise BadParameter if any option of `one_command` was given. Used where none applies."""
-    for name in _typed(ctx, given):
-        raise typer.BadParameter(f"{_option(name)} is for a command after --; a file says it for each of its tasks")
+    for name in _typed(line, given):
+        raise BadParameter(f"{_option(name)} is for a command after --; a file says it for each of its tasks")
 
 
-def changed_fields(ctx: typer.Context, given: Given) -> dict[str, Any]:
+def changed_fields(line: Typed, given: Given) -> dict[str, Any]:
     """Return the task fields that the given options change in a resubmitted batch. Raises BadParameter for an option
     that would change the work itself."""
-    typed = _typed(ctx, given)
+    typed = _typed(line, given)
     for name in typed:
         if name not in CHANGEABLE:
             may = ", ".join(map(_option, CHANGEABLE))
-            raise typer.BadParameter(
-                f"{_option(name)} cannot be changed in a batch that is run again; these can: {may}"
-            )
+            raise BadParameter(f"{_option(name)} cannot be changed in a batch that is run again; these can: {may}")
     (group,) = given(["true"])["task"] if typed else ({},)
     return {CHANGEABLE[name]: group[CHANGEABLE[name]] for name in typed}
 
 
-def _typed(ctx: typer.Context, given: Given) -> list[str]:
+def _typed(line: Typed, given: Given) -> list[str]:
     """The options that were given, except those that pass on variables: they suit any batch."""
     passing = (
         ("env_all",) if any("=" in text or not text for text in given.keywords["env"] or ()) else ("env_all", "env")
     )
-    sources = {name: ctx.get_parameter_source(name) for name in given.keywords if name not in passing}
-    return [name for name, source in sources.items() if source is not None and source.name == "COMMANDLINE"]
+    return [name for name in given.keywords if name in line.names and name not in passing]
 
 
 def _option(name: str) -> str:
@@ -161,18 +154,16 @@ def _option(name: str) -> str:
 
 def one_command(
     command: Sequence[str],
-    cpus: Annotated[str, typer.Option(metavar="NUMBER", help="Cores for each task.")] = "1",
-    mem: Annotated[
-        str, typer.Option(metavar="AMOUNT", help="Memory for each task, in MB or with a unit: 512MiB.")
-    ] = "128",
-    disk: Annotated[str, typer.Option(metavar="AMOUNT", help="Disk for each task, in MB or with a unit.")] = "0",
-    gpus: Annotated[int, typer.Option(metavar="NUMBER", help="GPUs for each task.")] = 0,
+    cpus: Annotated[str, Option(metavar="NUMBER", help="Cores for each task.")] = "1",
+    mem: Annotated[str, Option(metavar="AMOUNT", help="Memory for each task, in MB or with a unit: 512MiB.")] = "128",
+    disk: Annotated[str, Option(metavar="AMOUNT", help="Disk for each task, in MB or with a unit.")] = "0",
+    gpus: Annotated[int, Option(metavar="NUMBER", help="GPUs for each task.")] = 0,
     resource: Annotated[
-        str, typer.Option(metavar="AMOUNTS", help="Custom resources for each task: 'licenses:1;network_bandwidth:100'.")
+        str, Option(metavar="AMOUNTS", help="Custom resources for each task: 'licenses:1;network_bandwidth:100'.")
     ] = "",
     limit: Annotated[
         str,
-        typer.Option(
+        Option(
             metavar="LIMITS",
             help="What a task may never get past, apart from its request: 'cpus:2;mem:1GiB;pids:100;io_read:10MiB'; "
             "none: no limit.",
@@ -180,56 +171,48 @@ def one_command(
     ] = "",
     rlimit: Annotated[
         str,
-        typer.Option(metavar="LIMITS", help="Of each of its processes, soft and hard: 'nofile:1024:4096;core:0'."),
+        Option(metavar="LIMITS", help="Of each of its processes, soft and hard: 'nofile:1024:4096;core:0'."),
     ] = "",
     output_limit: Annotated[
         str,
-        typer.Option(
+        Option(
             metavar="SIZE[:FILES]",
             help="Kept of its stdout and of its stderr: 100MiB:3; without it, as the agent does.",
         ),
     ] = "",
     ports: Annotated[int, number_option("Ports for each task; their numbers are in PORT0, PORT1, …", 0, 20)] = 0,
-    name: Annotated[
-        str, typer.Option(help="Of the job, and the start of its tasks' ids; by default the program's.")
-    ] = "",
+    name: Annotated[str, Option(help="Of the job, and the start of its tasks' ids; by default the program's.")] = "",
     env: Annotated[
         list[str] | None,
-        typer.Option(
-            metavar="NAME[=VALUE]", help="A variable; may be repeated. NAME alone passes yours on, as a secret."
-        ),
+        Option(metavar="NAME[=VALUE]", help="A variable; may be repeated. NAME alone passes yours on, as a secret."),
     ] = None,
     env_all: Annotated[
-        bool, typer.Option("--env-all", help="Pass on all your variables, except those that describe the task.")
+        bool, Option("--env-all", help="Pass on all your variables, except those that describe the task.")
     ] = False,
     credential: Annotated[
-        bool, typer.Option("--credential", help="Let it submit and follow work in your name, until the job ends.")
+        bool, Option("--credential", help="Let it submit and follow work in your name, until the job ends.")
     ] = False,
     secret: Annotated[
         list[str] | None,
-        typer.Option(
-            metavar="NAME", help="A secret of the role, as the file $MESOS_ACTOR_SECRETS/NAME; may be repeated."
-        ),
+        Option(metavar="NAME", help="A secret of the role, as the file $MESOS_ACTOR_SECRETS/NAME; may be repeated."),
     ] = None,
-    user: Annotated[
-        str, typer.Option(metavar="NAME", help="The Unix user; by default your first in `access show`.")
-    ] = "",
+    user: Annotated[str, Option(metavar="NAME", help="The Unix user; by default your first in `access show`.")] = "",
     package: Annotated[
-        list[str] | None, typer.Option(metavar="NAME", help="A Python package for it, or a requirements or lock file.")
+        list[str] | None, Option(metavar="NAME", help="A Python package for it, or a requirements or lock file.")
     ] = None,
     cwd: Annotated[
         str,
-        typer.Option(
+        Option(
             metavar="DIR",
             help="Its working directory: absolute on the agent or in its image, relative in the sandbox.",
         ),
     ] = "",
     terminal: Annotated[
-        bool, typer.Option("--terminal", "-t", help="Run it on a terminal, for `run -i` or `attach -i` to type into.")
+        bool, Option("--terminal", "-t", help="Run it on a terminal, for `run -i` or `attach -i` to type into.")
     ] = False,
     uri: Annotated[
         list[str] | None,
-        typer.Option(
+        Option(
             metavar="PATH",
             help="Put into its sandbox: a file or directory of this host by a relative path, a file of the agent by an "
             "absolute one, or an http(s) URL with options such as #sha256=HEX&extract; may be repeated.",
@@ -237,42 +220,42 @@ def one_command(
     ] = None,
     stdout: Annotated[
         str,
-        typer.Option(metavar="FILE", help="Save its stdout in: out/%a.txt, %a its index; see docs/work/commands.md."),
+        Option(metavar="FILE", help="Save its stdout in: out/%a.txt, %a its index; see docs/work/commands.md."),
     ] = "",
     stderr: Annotated[
-        str, typer.Option(metavar="FILE", help="Save its standard error, likewise; the same FILE gives one log.")
+        str, Option(metavar="FILE", help="Save its standard error, likewise; the same FILE gives one log.")
     ] = "",
     output_file: Annotated[
         list[str] | None,
-        typer.Option(
+        Option(
             metavar="PATH[=TARGET]",
             help="Fetch from its sandbox when it has finished: model.pt=out/%a.pt; may be repeated.",
         ),
     ] = None,
     array: Annotated[
-        str | None, typer.Option(metavar="RANGES", help="One instance for each of these indexes: 1-10, 0-100:5, 3,7.")
+        str | None, Option(metavar="RANGES", help="One instance for each of these indexes: 1-10, 0-100:5, 3,7.")
     ] = None,
     instances: Annotated[int, number_option("How many copies, told apart by MESOS_ACTOR_INDEX.", 1)] = 1,
     max_running: Annotated[int, number_option("At most so many instances at once; 0: as many as fit.", 0)] = 0,
     max_failures: Annotated[int, number_option("Go on past so many failed instances; one more ends the run.", 0)] = 0,
     retries: Annotated[int, number_option("Run an instance that fails again, so many times.", 0, 1_000)] = 0,
-    role: Annotated[str, typer.Option(help="The role to take offers in.")] = "*",
+    role: Annotated[str, Option(help="The role to take offers in.")] = "*",
     priority: Annotated[
-        int, typer.Option(metavar="N", help="From -1000 to 1000; it preempts your role's tasks of lower priority.")
+        int, Option(metavar="N", help="From -1000 to 1000; it preempts your role's tasks of lower priority.")
     ] = 0,
-    gang: Annotated[bool, typer.Option("--gang", help="Start all instances together, or none.")] = False,
+    gang: Annotated[bool, Option("--gang", help="Start all instances together, or none.")] = False,
     revocable: Annotated[
-        bool, typer.Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
+        bool, Option("--revocable", help="Run on what other tasks hold but do not use, until they need it.")
     ] = False,
     revocable_cpus: Annotated[
-        bool, typer.Option("--revocable-cpus", help="Like --revocable, but with regular memory.")
+        bool, Option("--revocable-cpus", help="Like --revocable, but with regular memory.")
     ] = False,
     constraint: Annotated[
-        list[str] | None, typer.Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
+        list[str] | None, Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
     ] = None,
     placement: Annotated[
         str,
-        typer.Option(
+        Option(
             metavar="spread|pack",
             help="Several copies on as many agents as can have one, or on as few as hold them.",
             parser=choice("spread", "pack"),
@@ -280,7 +263,7 @@ def one_command(
     ] = "spread",
     each: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--each",
             help="Run CMD once for each line of standard input, or for each word after :::. That stands in place of {} "
             "in CMD, or comes last, and is MESOS_ACTOR_ITEM. {.} {/} {//} {/.} {#} work as in GNU parallel. "
@@ -289,31 +272,31 @@ def one_command(
     ] = False,
     indexes: Annotated[
         str,
-        typer.Option(metavar="LIST", help="Of the instances run only these, as after some have failed: 3,17,20-29."),
+        Option(metavar="LIST", help="Of the instances run only these, as after some have failed: 3,17,20-29."),
     ] = "",
-    shell: Annotated[bool, typer.Option("--shell", help="CMD is one line for /bin/sh.")] = False,
-    time_limit: Annotated[str, typer.Option(metavar="TIME", help="End a task after so long: 30s, 10m.")] = "0",
-    warn_before: Annotated[str, typer.Option(metavar="TIME", help="Signal it so long before its time limit.")] = "0",
-    warn_signal: Annotated[str, typer.Option(metavar="SIGNAL", help="The signal of --warn-before.")] = "USR1",
+    shell: Annotated[bool, Option("--shell", help="CMD is one line for /bin/sh.")] = False,
+    time_limit: Annotated[str, Option(metavar="TIME", help="End a task after so long: 30s, 10m.")] = "0",
+    warn_before: Annotated[str, Option(metavar="TIME", help="Signal it so long before its time limit.")] = "0",
+    warn_signal: Annotated[str, Option(metavar="SIGNAL", help="The signal of --warn-before.")] = "USR1",
     requeues: Annotated[int, number_option("Run it again so often after its time limit, or exit status 75.", 0)] = 0,
-    exclusive: Annotated[bool, typer.Option("--exclusive", help="Give each task a whole host.")] = False,
-    kill_grace: Annotated[str, typer.Option(metavar="TIME", help="From SIGTERM to SIGKILL when it is killed.")] = "3s",
+    exclusive: Annotated[bool, Option("--exclusive", help="Give each task a whole host.")] = False,
+    kill_grace: Annotated[str, Option(metavar="TIME", help="From SIGTERM to SIGKILL when it is killed.")] = "3s",
     health_cmd: Annotated[
-        str, typer.Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
+        str, Option(metavar="LINE", help="Health check for /bin/sh, every 2 s; 3 failures in a row kill a task.")
     ] = "",
     image: Annotated[
-        str, typer.Option(help="Its root file system: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.")
+        str, Option(help="Its root file system: python:3.12, or oci:/DIR, docker-archive:/FILE.tar on the agent.")
     ] = "",
     volume: Annotated[
         list[str] | None,
-        typer.Option(metavar="HOST:CONTAINER[:ro]", help="A path of the agent's host to see inside; may be repeated."),
+        Option(metavar="HOST:CONTAINER[:ro]", help="A path of the agent's host to see inside; may be repeated."),
     ] = None,
     network: Annotated[
-        str | None, typer.Option(metavar="host|bridge|own|none", help="Its network; without it the host's.")
+        str | None, Option(metavar="host|bridge|own|none", help="Its network; without it the host's.")
     ] = None,
     publish: Annotated[
         list[str] | None,
-        typer.Option(
+        Option(
             metavar="HOST:CONTAINER[/udp]",
             help="A port of the host, or PORT0, PORT1, … of --ports, that leads into its network bridge; may be "
             "repeated.",
@@ -321,22 +304,22 @@ def one_command(
     ] = None,
     container_type: Annotated[
         str | None,
-        typer.Option(metavar="linux|docker", help="Who makes its container; without it, as the agent likes."),
+        Option(metavar="linux|docker", help="Who makes its container; without it, as the agent likes."),
     ] = None,
     pull: Annotated[
         str | None,
-        typer.Option(
+        Option(
             metavar="missing|always|never",
             help="When a registry is asked for the image; without it, when it is missing.",
         ),
     ] = None,
     pull_secret: Annotated[
-        str, typer.Option(metavar="NAME", help="The secret with the login for the image's registry.")
+        str, Option(metavar="NAME", help="The secret with the login for the image's registry.")
     ] = "",
-    read_only: Annotated[bool, typer.Option("--read-only", help="Its root file system cannot be written to.")] = False,
+    read_only: Annotated[bool, Option("--read-only", help="Its root file system cannot be written to.")] = False,
     entrypoint: Annotated[
         str | None,
-        typer.Option(metavar="PROGRAM", help="Gets CMD in place of the image's own entrypoint; '': CMD runs itself."),
+        Option(metavar="PROGRAM", help="Gets CMD in place of the image's own entrypoint; '': CMD runs itself."),
     ] = None,
 ) -> dict[str, Any]:
     """Build a batch with one group, in the format of a spec file."""
@@ -360,9 +343,9 @@ def one_command(
         command, items = _items([] if list(command) == [FROM_INPUT] else command)
         shell, command = (shell, command) if command else (True, [RUN_ITEM])
     if not command and not image:
-        raise typer.BadParameter("give what to run after --, or an --image that says so itself")
+        raise BadParameter("give what to run after --, or an --image that says so itself")
     if revocable and revocable_cpus:
-        raise typer.BadParameter("--revocable borrows memory, and --revocable-cpus does not; give only one of them")
+        raise BadParameter("--revocable borrows memory, and --revocable-cpus does not; give only one of them")
     _check_words(command, shell)
     program = _of_image(image) if not command else "run" if command == [RUN_ITEM] else _program(command[0])
     group: dict[str, Any] = {
@@ -414,9 +397,9 @@ def one_command(
 
 def _check_words(command: Sequence[str], shell: bool) -> None:
     if shell and len(command) != 1:
-        raise typer.BadParameter("with --shell, give the whole line as one word, in quotes")
+        raise BadParameter("with --shell, give the whole line as one word, in quotes")
     if command and not shell and re.search(r"\s", command[0]) and "/" not in command[0]:
-        raise typer.BadParameter(
+        raise BadParameter(
             f"{command[0]!r} is one word, and no program's name; leave out the quotes, or give --shell for one line, "
             f"--each {ITEMS} for a list"
         )
@@ -448,7 +431,7 @@ def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str)
 
 def _ranges(text: str) -> str:
     if not text:
-        raise typer.BadParameter("--array is empty; write a range such as 1-10")
+        raise BadParameter("--array is empty; write a range such as 1-10")
     return text
 
 
@@ -466,5 +449,5 @@ def _of_image(image: str) -> str:
 def _variable(text: str) -> tuple[str, str]:
     name, _, value = text.partition("=")
     if not name:
-        raise typer.BadParameter(f"--env {text}: write NAME=VALUE, or NAME")
+        raise BadParameter(f"--env {text}: write NAME=VALUE, or NAME")
     return name, value

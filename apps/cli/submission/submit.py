@@ -7,8 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
-import typer
-
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
@@ -20,9 +18,10 @@ from ....protocol.ids import FrameworkId, id_error, id_number
 from ....protocol.ownership import may_act_for
 from ....runtime.client import Row
 from ....runtime.connection import Connection
+from ...terminal.parameters import Argument, BadParameter, Option, Typed
 from ..exit_status import Exit
 from ..names import job_id
-from ..options import AFTER_DASHES, SLOWEST_CLUSTER, unix_time_s
+from ..options import SLOWEST_CLUSTER, unix_time_s
 from ..output import note
 from . import advice, jobs, own_variables
 from . import local_files as spec_files
@@ -144,10 +143,10 @@ def _with_id(cluster: Connection, after: str) -> str:
 
 @with_task_options
 def submit(
-    ctx: typer.Context,
+    line: Typed,
     words: Annotated[
         list[str] | None,
-        typer.Argument(
+        Argument(
             metavar="FILE | -- CMD…",
             help="The batch, as TOML or JSON; - reads that from standard input, or commands, one a line. Or a command "
             "after --, as for run.",
@@ -156,14 +155,14 @@ def submit(
     *,
     after: Annotated[
         list[str] | None,
-        typer.Option(
+        Option(
             metavar="JOB[:failed|:ended]",
             help="Begin when this other batch has finished, has failed, or has ended in any way; may be repeated.",
         ),
     ] = None,
     again: Annotated[
         str,
-        typer.Option(
+        Option(
             metavar="JOB",
             help="Submit a batch anew that has ended, and run only what has not finished. With --mem 4GiB it has more "
             "memory, with --uri part.sh a mended file.",
@@ -171,12 +170,12 @@ def submit(
     ] = "",
     dry_run: Annotated[
         bool,
-        typer.Option(
+        Option(
             "--dry-run", help="Submit nothing: check it, show its commands, and exit with 1 if no host could run one."
         ),
     ] = False,
-    hold: Annotated[bool, typer.Option("--hold", help="Start nothing until `mesos-actor release`.")] = False,
-    start_at: Annotated[str, typer.Option(metavar="TIME", help="Not before: 22:00, 2030-01-31T22:00, or in 2h.")] = "",
+    hold: Annotated[bool, Option("--hold", help="Start nothing until `mesos-actor release`.")] = False,
+    start_at: Annotated[str, Option(metavar="TIME", help="Not before: 22:00, 2030-01-31T22:00, or in 2h.")] = "",
     given: Given,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
@@ -203,9 +202,9 @@ def submit(
         command = ["python3", "reduce.py"]
         after = ["map"]
     """
-    by_options = ctx.meta[AFTER_DASHES] or given.keywords["each"] or bool(given.keywords["image"])
+    by_options = line.has_dashes or given.keywords["each"] or bool(given.keywords["image"])
     if bool(again) + (by_options or len(words or []) == 1) != 1:
-        raise typer.BadParameter("give one FILE, or a command after --, or --again JOB")
+        raise BadParameter("give one FILE, or a command after --, or --again JOB")
     raw = b""
     if words == [FROM_INPUT] and not by_options:
         raw = spec_files.read_file(Path(FROM_INPUT))
@@ -213,14 +212,14 @@ def submit(
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
     predecessor, passed = "", own_variables.names_given(given)
     if again:
-        changes = with_local_files(changed_fields(ctx, given))
+        changes = with_local_files(changed_fields(line, given))
         data, predecessor = rest_of(cluster, job_id(cluster, again, exact=True), changes)
         own_variables.check_repeated(cluster, predecessor, passed)
         data = own_variables.with_secret(data)
     elif by_options:
         data = with_local_files(given(words or []))
     else:
-        refuse_task_options(ctx, given)
+        refuse_task_options(line, given)
         data = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
     if after := [_with_id(cluster, text) for text in after or ()]:
         data = {**data, "after": after if again else [*data.get("after", []), *after]}

@@ -1,12 +1,9 @@
-"""The command `status` without its options: problems, the leader, counts, and a bar for each resource.
-
-People and monitors run this command most often, so this module does not import Typer (see `quick_options`).
-"""
+"""The command `status` without its options: problems, the leader, counts, and a bar for each resource."""
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 
 from ....runtime.connection import Connection
 from ...terminal.cells import age, printable, usage
@@ -40,20 +37,6 @@ def lines_of_problem(problem: Row, style: Style) -> Iterator[str]:
 BAR_LENGTH = 20
 MAX_MISSING = 5
 """Maximum disconnected schedulers that `status` lists."""
-
-
-def quick_options(words: Sequence[str], environ: Mapping[str, str]) -> Connection | None:
-    """Return the connection if the words after `status` and the environment set only --masters and --key-dir. Such a
-    command needs no parser, whose import takes a fifth of its time."""
-    options = dict(zip(words[::2], words[1::2], strict=False))
-    variables = {name for name in environ if "MESOS_ACTOR_" in name} - {
-        "MESOS_ACTOR_MASTERS",
-        "MESOS_ACTOR_KEY_DIR",
-        "MESOS_ACTOR_CONTEXT",
-    }
-    if len(words) % 2 or variables or set(words[::2]) - {"--masters", "--key-dir"}:
-        return None
-    return Connection(options.get("--masters", ""), options.get("--key-dir", ""))
 
 
 def print_status(cluster: Connection, as_json: bool) -> None:

@@ -11,8 +11,9 @@ from typing import Any
 import pytest
 import typer
 
-from mesos_actor.apps.cli.app import GROUPS, application, run
+from mesos_actor.apps.cli.app import GROUPS, run
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit, exit_of_error, exit_of_task
+from mesos_actor.apps.cli.typer_app import application
 from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, Unavailable
 from mesos_actor.transport.invitations import Token
 from mesos_actor.transport.security import stand_in_keys

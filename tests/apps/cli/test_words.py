@@ -15,10 +15,7 @@ import pytest
 import mesos_actor
 from mesos_actor._version import __version__
 from mesos_actor.apps.cli import app
-from mesos_actor.apps.cli.options import COMPLETE_VARIABLE
-from mesos_actor.apps.cli.views.status_view import quick_options
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
-from mesos_actor.runtime.connection import Connection
 
 COMMANDS = (
     *("start", "init", "run", "submit", "wait", "kill", "teardown", "logs", "status", "agents", "frameworks"),
@@ -371,21 +368,6 @@ def test_what_is_piped_into_head_is_no_failure() -> None:
     done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, check=True)
 
     assert (done.stdout, done.stderr) == ("0\n", "")
-
-
-@pytest.mark.parametrize(
-    ("words", "variable", "options"),
-    [
-        ("", "MESOS_ACTOR_MASTERS", ("", "")),
-        ("--key-dir k --masters a --masters b", "HOME", ("b", "k")),
-        *((words, "HOME", None) for words in ("--json", "--masters", "--timeout 1", "--masters a -h")),
-        *(("", name, None) for name in ("MESOS_ACTOR_INSECURE", "MESOS_ACTOR_MASTRES", COMPLETE_VARIABLE)),
-    ],
-)
-def test_status_skips_the_parser_only_where_that_changes_nothing(
-    words: str, variable: str, options: tuple[str, str] | None
-) -> None:
-    assert quick_options(words.split(), {variable: "1"}) == (options and Connection(*options))
 
 
 def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]

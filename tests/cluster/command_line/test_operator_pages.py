@@ -12,7 +12,7 @@ from urllib.request import urlopen
 import pytest
 import typer
 
-from mesos_actor.apps.cli import app
+from mesos_actor.apps.cli import app, typer_app
 from tests.cluster.real_cluster import until
 from tests.cluster.real_masters import Masters
 
@@ -62,7 +62,7 @@ def commands_of(page: Path) -> list[str]:
 
 
 def test_the_commands_of_the_other_guides_have_the_options_that_they_are_given() -> None:
-    top = typer.main.get_command(app.application())
+    top = typer.main.get_command(typer_app.application())
     pages = sorted({DOCS.parent / "README.md", DOCS.parent / "benchmarks/README.md", *DOCS.rglob("*.md")} - {*PAGES})
     commands = [command for page in pages for command in commands_of(page)]
     assert len(commands) > 150

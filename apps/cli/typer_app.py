@@ -1,0 +1,208 @@
+"""The commands as a Typer application, which gives help, completes, and says what is wrong with a command line."""
+
+from __future__ import annotations
+
+import inspect
+import os
+import re
+import sys
+from collections.abc import Callable, Collection, Sequence
+from typing import Annotated, Any, TypeVar
+
+import typer
+from typer.completion import completion_init  # type: ignore[attr-defined]
+from typer.core import TyperCommand, TyperGroup
+from typer.exceptions import Abort, TyperException
+
+from ..terminal.parameters import REQUIRED, BadParameter, Command, Option, Typed, parameters_of
+from .app import COMMANDS, ELSEWHERE, GROUPS, SECTIONS, Entry, command_of, members_of
+from .exit_status import Exit
+from .options import COMPLETE_VARIABLE, Group, with_connection_options
+from .output import fail
+
+T = TypeVar("T")
+AFTER_DASHES = "mesos-actor.after-dashes"
+
+
+def summary(command: Any) -> str:
+    """Return the first sentence of a command's help."""
+    paragraph = " ".join(inspect.cleandoc(command.short_help or command.help or "").split("\n\n")[0].split())
+    return re.split(r"(?<=\.) ", paragraph)[0]
+
+
+class Commands(TyperGroup):
+    """A group that lists its commands without cutting their summaries. The top group lists them in sections."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        # Typer reports a missing subcommand as an error whose text is the help, and errors are printed on one line.
+        if not args and self.no_args_is_help and not ctx.resilient_parsing:
+            print(ctx.get_help(), file=sys.stderr)
+            ctx.exit(2)
+        return super().parse_args(ctx, args)
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        if args[0] not in self.commands and not ctx.resilient_parsing:
+            if ctx.parent is not None:
+                ctx.fail(f"No such command {args[0]!r}; choose from {', '.join(self.commands)}")
+            if args[0] in ELSEWHERE:
+                ctx.fail(f"No such command {args[0]!r}. Did you mean {ELSEWHERE[args[0]]!r}?")
+        return super().resolve_command(ctx, args)
+
+    def format_options(self, ctx: Any, formatter: Any) -> None:
+        if ctx.parent is None:  # its two options are named in its text, to save lines
+            self.format_commands(ctx, formatter)
+        else:
+            super().format_options(ctx, formatter)
+
+    def format_commands(self, ctx: Any, formatter: Any) -> None:
+        sections = SECTIONS if ctx.parent is None else {"Commands": " ".join(self.commands)}
+        width = max(len(name) for names in sections.values() for name in names.split())
+        for title, names in sections.items():
+            with formatter.section(title):
+                formatter.write_dl([(name.ljust(width), self._summary(ctx, name)) for name in names.split()])
+
+    def _summary(self, ctx: Any, name: str) -> str:
+        is_entry = ctx.parent is None or self.name in GROUPS
+        return COMMANDS["tasks" if name == "list" else name].summary if is_entry else summary(self.commands[name])
+
+
+class DashAwareCommand(TyperCommand):
+    """A command that records whether its arguments followed `--`, to distinguish a program from a file name."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        ctx.meta[AFTER_DASHES] = "--" in args
+        return super().parse_args(ctx, args)
+
+
+def _for_typer(command: Command) -> Command:
+    """Return `command` with the signature from which Typer reads its parameters."""
+    command = with_connection_options(command)
+    parameters = parameters_of(command)
+
+    def call(**values: Any) -> None:
+        for name in (one.name for one in parameters if one.annotation is Typed):
+            source_of = values[name].get_parameter_source
+            names = (one for one in values if (source := source_of(one)) and source.name == "COMMANDLINE")
+            values[name] = Typed(frozenset(names), values[name].meta[AFTER_DASHES])
+        command(**values)
+
+    call.__doc__ = command.__doc__
+    call.__annotations__ = {one.name: _annotation(one.annotation) for one in parameters}
+    vars(call)["__signature__"] = inspect.Signature(
+        [
+            inspect.Parameter(
+                name,
+                inspect.Parameter.KEYWORD_ONLY,
+                annotation=call.__annotations__[name],
+                default=inspect.Parameter.empty if default is REQUIRED else default,
+            )
+            for name, _, default in parameters
+        ]
+    )
+    return call
+
+
+def _annotation(ours: Any) -> Any:
+    if ours in (Typed, typer.Context):
+        return typer.Context
+    how = ours.__metadata__[-1]
+    settings = how.settings | ({"parser": _parser(how.settings["parser"])} if "parser" in how.settings else {})
+    declared = typer.Option(*how.names, **settings) if isinstance(how, Option) else typer.Argument(**settings)
+    return Annotated[ours.__origin__, declared]
+
+
+def _parser(ours: Callable[[str], T]) -> Callable[[str], T]:
+    def read(text: str) -> T:
+        try:
+            return ours(text)
+        except BadParameter as error:
+            raise typer.BadParameter(str(error)) from None
+
+    return read
+
+
+def application(*words: str) -> typer.Typer:
+    """Build the Typer application for a command line; without words, the whole. Only a command that the words name is
+    imported. If they do not begin with one, the others are there as names, for suggestions and completion."""
+    app = typer.Typer(
+        name="mesos-actor",
+        help="Many machines as one computer. See also: COMMAND --help, and --version.",
+        cls=Commands,
+        no_args_is_help=True,
+        add_completion=False,
+        rich_markup_mode=None,
+        pretty_exceptions_enable=False,
+        context_settings={"help_option_names": ["-h", "--help"], "max_content_width": sys.maxsize},
+    )
+    app.callback(invoke_without_command=True)(_root)
+    _add_entries(app, COMMANDS, words, " ".join(SECTIONS.values()).split())
+    return app
+
+
+def _add_entries(app: typer.Typer, entries: dict[str, Entry], words: Sequence[str], listed: Collection[str]) -> None:
+    for name, entry in _called(entries, words).items():
+        if words and name not in words:
+            app.command(name, help=entry.summary)(lambda: None)
+        elif name in GROUPS:
+            members = members_of(name)
+            group = typer.Typer(cls=Commands, help=entry.summary, no_args_is_help=True)
+            _add_entries(group, members, words and (words[1:] or ["--help"]), members)
+            app.add_typer(group, name=name)
+        else:
+            _add(app, name, command_of(entry), words[1:], entry.options_first, is_hidden=name not in listed)
+
+
+def _called(commands: dict[str, T], words: Sequence[str]) -> dict[str, T]:
+    """Return the command that the first word names, or else all. Each takes 2 ms to build, even if it is not called."""
+    return {words[0]: commands[words[0]]} if words and words[0] in commands else commands
+
+
+def _add(
+    app: typer.Typer,
+    name: str,
+    command: Command | Group,
+    words: Sequence[str],
+    options_first: bool = False,
+    is_hidden: bool = False,
+) -> None:
+    if not isinstance(command, Group):
+        settings = {"allow_interspersed_args": not options_first}
+        app.command(name, cls=DashAwareCommand, context_settings=settings, hidden=is_hidden)(_for_typer(command))
+        return
+    group = typer.Typer(cls=Commands)
+    if callable(command.alone):
+        group.callback(invoke_without_command=True)(_for_typer(command.alone))
+    else:
+        group.info.help, group.info.no_args_is_help = command.alone, True
+    for inner, function in _called(command.commands, words).items():
+        _add(group, inner, function, ())
+    app.add_typer(group, name=name, hidden=is_hidden)
+
+
+def _root(version: bool = typer.Option(False, "--version", "-V", help="Print the version and exit.")) -> None:
+    if version:
+        from mesos_actor._version import __version__
+
+        print(f"mesos-actor {__version__}")
+        raise typer.Exit
+
+
+def run_with_typer(words: list[str]) -> None:
+    """Run or complete a command line. Raises SystemExit unless it succeeds, and what the command raises."""
+    if COMPLETE_VARIABLE in os.environ:
+        from .completion import add_completion, typed_command
+
+        command = typer.main.get_command(application(typed_command()))
+        completion_init()
+        add_completion(command, GROUPS)
+    else:
+        command = typer.main.get_command(application(*words))
+    try:
+        status = command.main(words, prog_name="mesos-actor", standalone_mode=False, complete_var=COMPLETE_VARIABLE)
+    except TyperException as error:
+        # The message names the option; the usual usage block would distract from it.
+        fail(error.format_message(), error.exit_code)
+    except Abort:
+        raise SystemExit(Exit.INTERRUPTED) from None
+    if status:
+        raise SystemExit(status)

@@ -1,139 +1,21 @@
-"""The table of all commands, and running one. Errors are converted here to a one-line message and an exit status."""
+"""Runs one command line. Errors are converted here to a one-line message and an exit status."""
 
 from __future__ import annotations
 
-import importlib
 import os
 import sys
 from collections.abc import Sequence
 from functools import partial
-from typing import NamedTuple
 
 from ...protocol.errors import ConfigError
-from ..terminal.parameters import BadParameter, Command, parameters_of, read_words
+from ..terminal.parameters import BadParameter, parameters_of, read_words
+from .commands import COMMANDS, GROUPS, command_of, members_of
 from .exit_status import Exit, exit_on_error
 from .options import COMPLETE_VARIABLE, Group, with_connection_options
 from .output import fail
 
 CLIENT_VARIABLES = {"MESOS_ACTOR_MASTERS", "MESOS_ACTOR_KEY_DIR", "MESOS_ACTOR_INSECURE", "MESOS_ACTOR_CONTEXT"}
 """The variables that options.py reads."""
-
-
-class Entry(NamedTuple):
-    """A command: the dotted name of its function or `Group` in this package, and a summary that fits 80 columns."""
-
-    target: str
-    summary: str
-    options_first: bool = False
-    """Whether all words from its first argument on are arguments."""
-
-
-COMMANDS = {
-    "run": Entry(
-        "submission.attended.run_command",
-        "Run a command in the foreground, with its input and output.",
-        options_first=True,
-    ),
-    "submit": Entry("submission.submit.submit", "Start a batch in the background, and print its id."),
-    "wait": Entry("work.wait", "Wait until jobs have ended."),
-    "cancel": Entry("work.cancel", "End jobs, with their tasks."),
-    "hold": Entry("work.hold", "Let a batch start no more tasks."),
-    "release": Entry("work.release", "Let a held batch go on."),
-    "update": Entry("work.update", "Change a batch's time limit, priority, max_running or start."),
-    "requeue": Entry("work.requeue", "Stop a batch's running tasks, and run them again."),
-    "jobs": Entry("show.jobs", "List the jobs, with their states and progress."),
-    "show": Entry("show.show", "Show a job's or a task's definition, addresses and use."),
-    "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
-    "cron": Entry("cron.cron", "Run a batch on a schedule."),
-    "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
-    "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
-    "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
-    "signal": Entry("exec_client.signal_command", "Send a signal to a task, or to all tasks of a job."),
-    "kill": Entry("work.kill", "End one task."),
-    "teardown": Entry("work.teardown", "End a framework at once, with its tasks."),
-    "status": Entry("show.status", "Show the cluster's problems, its leader and its usage."),
-    "why": Entry("show.why", "Explain the state of a task, a job or a host."),
-    "top": Entry("show.top", "Show the CPU and memory usage of running tasks, live."),
-    "page": Entry("page.page", "Serve the cluster's web page on this host."),
-    "hosts": Entry("show.agents", "List the hosts, with their used and total resources."),
-    "agents": Entry("show.agents", "List the hosts, with their used and total resources."),
-    "tasks": Entry("show.tasks", "List running and recently ended tasks."),
-    "frameworks": Entry("show.frameworks", "List the frameworks, with their connections and offers."),
-    "logs": Entry("logs.logs", "Print the output of a job or a task."),
-    "files": Entry("files.files", "List, read and copy the files in a task's sandbox."),
-    "events": Entry("events.events", "List changes of masters, hosts and jobs, and failures."),
-    "audit": Entry("operators.access.audit", "List who gave which order."),
-    "history": Entry("history.history", "List past tasks and jobs, and usage by day."),
-    "trace": Entry("history.trace", "Show how long each step of a task took."),
-    "roles": Entry("show.roles", "List the roles, with their weights and shares."),
-    "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
-    "offers": Entry("show.offers", "List the offers that are not answered yet."),
-    "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
-    "masters": Entry("operators.masters.masters", "List, add or remove masters, or transfer leadership."),
-    "start": Entry("operators.serve.start", "Start a master, an agent, or a one-host cluster."),
-    "stop": Entry("operators.serve.stop", "End this host's cluster, master or agent with its tasks."),
-    "init": Entry("operators.serve.init", "Create the key of a cluster or of a user."),
-    "invite": Entry("operators.invitations.invite", "Print the command with which an agent or a user joins."),
-    "join": Entry("operators.invitations.join", "Join a cluster as a user or an agent, with an invitation."),
-    "context": Entry("contexts.context", "List the clusters that you have joined, and choose one."),
-    "keys": Entry("operators.keys.keys", "List and revoke keys, and rotate the cluster's."),
-    "reload": Entry("operators.reload.reload", "Make masters and agents read their configuration again."),
-    "cordon": Entry("operators.hosts.cordon", "Start no new tasks on a host."),
-    "drain": Entry("operators.hosts.drain", "Cordon a host and move its tasks away."),
-    "uncordon": Entry("operators.hosts.uncordon", "Let a host take tasks again."),
-    "maintenance": Entry("operators.hosts.maintenance", "Plan maintenance, and take hosts down and up."),
-    "gone": Entry("operators.hosts.gone", "Remove an agent for good."),
-    "access": Entry("operators.access.access", "Set what users and groups may do."),
-    "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
-    "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
-    "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
-    "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
-    "unreserve": Entry("operators.volumes.unreserve", "Undo a reservation."),
-    "volume": Entry("operators.volumes.volume", "Create, resize and destroy persistent volumes."),
-    "dns": Entry("discovery.dns", "Serve the endpoints of services by DNS."),
-    "registry": Entry("operators.registry.registry", "Show, back up and restore the masters' state."),
-    "completion": Entry("completion.completion", "Print the completion script for your shell."),
-    "sim": Entry("simulate.sim", "Run simulated clusters with random faults."),
-    "replay": Entry("simulate.replay", "Run a failed simulation again."),
-    "chaos": Entry("chaos.chaos", "Inject faults into a real cluster of local processes."),
-}
-"""Every command. Each can be called by itself, also if `--help` lists it only in its group."""
-GROUPS = {
-    "batch": "hold release update requeue",
-    "task": "tasks top kill signal attach trace",
-    "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
-    "cluster": "init invite join context masters keys reload registry events audit endpoints dns",
-    "team": "access secret quota weight roles",
-    "dev": "frameworks offers teardown sim replay chaos completion",
-}
-"""The members of each group. In its group, `tasks` is `list`."""
-COMMANDS |= {
-    "batch": Entry("", "Hold, release, update and requeue a submitted batch."),
-    "task": Entry("", "List, watch (top), kill, signal and trace single tasks."),
-    "host": Entry("", "Drain hosts, plan maintenance, and manage reservations and volumes."),
-    "cluster": Entry("", "Invite and join; manage masters, keys, backups, events and DNS."),
-    "team": Entry("", "Manage access, secrets, quotas and shares."),
-    "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
-}
-SECTIONS = {
-    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
-    "Cluster": "start stop status page hosts history task host cluster team dev",
-}
-"""What `--help` lists."""
-ELSEWHERE = dict.fromkeys(("ps", "ls", "list", "queue"), "jobs") | dict.fromkeys(("rm", "delete", "remove"), "cancel")
-"""Other programs' words for our commands."""
-
-
-def command_of(entry: Entry) -> Command | Group:
-    """Import and return what an entry names."""
-    module, _, attribute = f"{__package__}.{entry.target}".rpartition(".")
-    command: Command | Group = getattr(importlib.import_module(module), attribute)
-    return command
-
-
-def members_of(group: str) -> dict[str, Entry]:
-    """Return the entries of one of `GROUPS`, by their names there."""
-    return {"list" if one == "tasks" else one: COMMANDS[one] for one in GROUPS[group].split()}
 
 
 def well_formed(words: Sequence[str]) -> partial[None] | None:

@@ -15,7 +15,7 @@ from typer.core import TyperCommand, TyperGroup
 from typer.exceptions import Abort, TyperException
 
 from ..terminal.parameters import REQUIRED, BadParameter, Command, Option, Typed, parameters_of
-from .app import COMMANDS, ELSEWHERE, GROUPS, SECTIONS, Entry, command_of, members_of
+from .commands import COMMANDS, ELSEWHERE, GROUPS, SECTIONS, Entry, command_of, members_of
 from .exit_status import Exit
 from .options import COMPLETE_VARIABLE, Group, with_connection_options
 from .output import fail

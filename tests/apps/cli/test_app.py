@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 import typer
 
-from mesos_actor.apps.cli.app import COMMANDS, run
+from mesos_actor.apps.cli.app import run
+from mesos_actor.apps.cli.commands import COMMANDS
 from mesos_actor.apps.cli.typer_app import application
 
 

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 import typer
 
-from mesos_actor.apps.cli.app import GROUPS, run
+from mesos_actor.apps.cli.app import run
+from mesos_actor.apps.cli.commands import GROUPS
 from mesos_actor.apps.cli.exit_status import MEANINGS, Exit, exit_of_error, exit_of_task
 from mesos_actor.apps.cli.typer_app import application
 from mesos_actor.protocol.errors import InvalidInput, NotFound, SecurityError, Unavailable

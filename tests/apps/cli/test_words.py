@@ -14,7 +14,7 @@ import pytest
 
 import mesos_actor
 from mesos_actor._version import __version__
-from mesos_actor.apps.cli import app
+from mesos_actor.apps.cli import app, commands
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Volume
 
 COMMANDS = (
@@ -131,8 +131,11 @@ def test_help_fits_one_screen_and_leads_to_every_command(cli) -> None:  # type: 
 
     assert ended.status == 0
     assert len(ended.out.splitlines()) <= 32
-    pages = ended.out + "".join(cli(group, "--help").out for group in app.GROUPS)
-    assert {name for name in app.COMMANDS if f"\n  {name} " not in pages} == {"agents", "tasks"}  # hosts, task list
+    pages = ended.out + "".join(cli(group, "--help").out for group in commands.GROUPS)
+    assert {name for name in commands.COMMANDS if f"\n  {name} " not in pages} == {
+        "agents",
+        "tasks",
+    }  # hosts, task list
     assert cli().out == ended.out
 
 
@@ -372,10 +375,10 @@ def test_what_is_piped_into_head_is_no_failure() -> None:
 
 def test_the_help_has_one_line_for_each_command_at_80_columns(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
     monkeypatch.setenv("COLUMNS", "80")
-    pages = [cli(*words, "--help").out for words in ((), *zip(app.GROUPS))]
+    pages = [cli(*words, "--help").out for words in ((), *zip(commands.GROUPS))]
     lines = [line.split(maxsplit=1)[1:] for page in pages for line in page.splitlines()]
 
-    assert [name for name, entry in app.COMMANDS.items() if [entry.summary] not in lines] == []
+    assert [name for name, entry in commands.COMMANDS.items() if [entry.summary] not in lines] == []
 
 
 def test_the_package_loads_the_names_that_type_checkers_see() -> None:

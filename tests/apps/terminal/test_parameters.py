@@ -11,6 +11,7 @@ import pytest
 import typer
 
 from mesos_actor.apps.cli import app, typer_app
+from mesos_actor.apps.cli.commands import COMMANDS, command_of
 from mesos_actor.apps.cli.options import Group, with_connection_options
 from mesos_actor.apps.terminal.parameters import Command, declare, parameters_of
 
@@ -20,8 +21,8 @@ ODD = ("--", "-", "-it", "-n3", "-h", "--bogus", "--json=1", "--mast", "--no-jso
 
 def _paths() -> Iterator[str]:
     yield from ("batch hold", "task list", "host volume create")
-    for name, entry in app.COMMANDS.items():
-        command = app.command_of(entry) if entry.target else None
+    for name, entry in COMMANDS.items():
+        command = command_of(entry) if entry.target else None
         if not isinstance(command, Group):
             yield from [name] if command else []
         elif not callable(command.alone):

@@ -71,7 +71,7 @@ def command(*words: str) -> None:
 
 def use_the_client() -> None:
     import mesos_actor
-    from mesos_actor.apps.cli.app import COMMANDS
+    from mesos_actor.apps.cli.commands import COMMANDS
     from mesos_actor.apps.terminal import screen
 
     for name in COMMANDS.keys() - FOR_HOSTS:

@@ -49,8 +49,8 @@ from .requests import Requests
 from .subscription import SUBSCRIPTION, RoleRequests, Subscription, new_operation_id
 from .tracked_tasks import Gangs, TrackedTasks
 
-MAX_KEPT = 101_000
-"""Limit on the records that an author may persist: one per instance of the largest batch, plus a margin."""
+MAX_KEPT = 1_001_000
+"""Limit on the records that an author may persist: one per instance of the largest batch at worst, plus a margin."""
 MAX_KEPT_BYTES = 1 << 20
 """Size limit of a record that an author persists."""
 MAX_KEY_LENGTH = 255

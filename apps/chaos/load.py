@@ -20,7 +20,7 @@ from typing import Any
 import msgspec
 
 from ...actors.framework import Framework, command_task
-from ...features.jobs.batch.attempts import Kept
+from ...features.jobs.batch.records import Records
 from ...features.jobs.batch.scheduler import OUTCOME, Batch
 from ...features.jobs.service.copies import Copy
 from ...features.jobs.service.scheduler import Service
@@ -325,11 +325,10 @@ def ledger_history(framework: Ledger) -> History:
 
 def batch_history(batch: Batch) -> History:
     history = History(batch.name, "batch", [], batch.kept.get(OUTCOME, b"").decode(), _told(batch.kept, _TOLD))
-    for key, data in batch.kept.items():
-        if key.startswith("instance/"):
-            group, _, index = key.removeprefix("instance/").rpartition("/")
-            kept = msgspec.msgpack.decode(data, type=Kept)
-            history.instances.append(Instance(group, int(index), kept.state, kept.attempt))
+    records = Records(batch.spec, batch.kept)
+    for name in records.names:
+        for indexes, kept in records.ranges(name):
+            history.instances += [Instance(name, index, kept.state, kept.attempt) for index in indexes] if kept else []
     return history
 
 

@@ -14,7 +14,7 @@ import msgspec
 
 from mesos_actor.features.jobs.specs.conversion import noun, table_in
 from mesos_actor.features.jobs.specs.cron import MAX_HISTORY, OVERLAP_POLICIES, CronSpec
-from mesos_actor.features.jobs.specs.fields import MAX_INSTANCES
+from mesos_actor.features.jobs.specs.fields import MAX_COPIES, MAX_INSTANCES
 from mesos_actor.features.jobs.specs.jobs import BatchSpec, ServiceSpec, TaskSpec, UpdateSpec
 from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
 from mesos_actor.features.jobs.specs.tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
@@ -175,15 +175,15 @@ CHOICES = {
 RANGES = {
     "priority": (-MAX_PRIORITY, MAX_PRIORITY),
     "task.instances": (1, MAX_INSTANCES),
-    "service.instances": (0, MAX_INSTANCES),
+    "service.instances": (0, MAX_COPIES),
     "retries": (0, 1_000),
     "max_running": (0, MAX_INSTANCES),
     "task.max_failures": (0, MAX_INSTANCES),
     "update.max_failures": (1, 1_000),
-    "min_instances": (0, MAX_INSTANCES),
+    "min_instances": (0, MAX_COPIES),
     "history": (1, MAX_HISTORY),
     "max_agent_losses": (0, 1_000),
-    "parallel": (1, MAX_INSTANCES),
+    "parallel": (1, MAX_COPIES),
 }
 _NUMBER = r"([0-9]+(\.[0-9]*)?|\.[0-9]+)"
 _CLOCK = r"[0-9]+(:[0-5][0-9]){2}|[0-9]+-[0-9]+(:[0-5][0-9]){1,2}"

@@ -7,22 +7,30 @@ or for any end can still start.
 
 from __future__ import annotations
 
-from collections import deque
-from collections.abc import Iterator, Sequence
+from bisect import bisect_left, insort
+from collections import Counter, OrderedDict, deque
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from functools import cached_property
+from heapq import heappop, heappush
+from itertools import chain, islice
+from operator import attrgetter
 
 import msgspec
 
+from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
+from ....actors.constraints import Constraint
 from ....protocol.durations import duration_ms
 from ....protocol.ids import FrameworkId, Role, TaskId
-from ....protocol.messages.values import Command, Demand, Offer, Status, Task
+from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Status, Task, TaskLimits
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TERMINAL, TaskState
 from ..placement import fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec, TaskSpec
-from ..summary import CANCELLED, state_of_outcome
+from ..summary import CANCELLED, state_of_outcome, task_id_of
 from .attempts import End, Kept
+from .records import Instance, Records
 
 # -- how many short tasks are queued behind each launched task (`Task.queued`) -----------------------------------------
 # A queue is sized by time, from the measured time a task. It also takes at most half of its part of the waiting work,
@@ -101,42 +109,37 @@ FAILURE = "failure"
 END = "end"
 """Key prefix of the records that hold other batches' outcomes."""
 
-ENCODER = msgspec.msgpack.Encoder()
-DECODER = msgspec.msgpack.Decoder(Kept)
-
 
 def outcome_without_failure(cancelled: int) -> str:
     """Return the outcome of a batch in which nothing has failed, given the number of its cancelled instances."""
     return f"{CANCELLED}: {cancelled} of its instances" if cancelled else FINISHED
 
 
-class Group:
-    """The runtime state of one group."""
+def attempt_id(instance: Instance, attempt: int) -> TaskId:
+    """Return the id of the task that is this attempt of an instance."""
+    return TaskId(task_id_of(f"{instance[0]}.{instance[1]}", attempt))
 
-    def __init__(self, spec: TaskSpec, dependencies: tuple[Dependency, ...] = ()) -> None:
-        where = f"task ({spec.name})"
+
+class Group:
+    """The runtime state of one group of a checked spec. What only launches need is made on first use, because most
+    groups of a large graph wait."""
+
+    def __init__(self, spec: TaskSpec, dependencies: tuple[Dependency, ...] = (), rank: int = 0) -> None:
         self.spec = spec
-        self.command: Command = spec.to_command()
-        self.resources: Resources = spec.total_resources(where)
-        if spec.revocable:
-            self.resources = self.resources.as_revocable(("cpus",) if spec.revocable == "cpus" else ("cpus", "mem"))
-        self.constraints = spec.parsed_constraints(where)
-        self.placement = Placement(self.constraints, spec.placement)
-        self.grace_ms = duration_ms(spec.kill_grace, where)
-        self.limits = spec.task_limits(where)
-        self.limit_ms = duration_ms(spec.time_limit, where)
-        self.warning = spec.warning(where)
+        #: Its place in the dependency order.
+        self.rank = rank
         self.dependencies = dependencies
         #: The groups whose instance of the same index must be done first.
         self.same_index = tuple(one.name for one in dependencies if one.condition == SAME_INDEX)
+        #: How many of its other dependencies have not ended.
+        self.awaits = len(dependencies) - len(self.same_index)
+        #: The groups that wait for its end, and those that wait for its instances one by one.
+        self.dependents: list[Group] = []
+        self.followers: list[Group] = []
         #: Whether it may run. Only then are there indexes in `ready`.
         self.opened = False
         #: Whether the batch has failed: running tasks are killed, and none are launched.
         self.given_up = False
-        #: Indexes that may be launched now, subject to `max_running`.
-        self.ready: deque[int] = deque()
-        #: Indexes that awaited a retry when the scheduler started.
-        self.retries: list[int] = []
         #: Numbers of instances that have not ended, that failed, that were skipped, and that were cancelled.
         self.remaining = spec.instances
         self.failed = self.skipped = self.cancelled = 0
@@ -146,9 +149,56 @@ class Group:
         self.running = 0
         #: How it ended: `finished`, `failed`, `cancelled` or `skipped`; empty before.
         self.result = ""
-        #: None if its tasks are never queued: their number or their places matter, or they listen on ports.
+
+    @cached_property
+    def ready(self) -> deque[int]:
+        """Indexes that may be launched now, subject to `max_running`."""
+        return deque()
+
+    @cached_property
+    def command(self) -> Command:
+        return self.spec.to_command()
+
+    @cached_property
+    def resources(self) -> Resources:
+        resources, revocable = self.spec.total_resources("task"), self.spec.revocable
+        return resources.as_revocable(("cpus",) if revocable == "cpus" else ("cpus", "mem")) if revocable else resources
+
+    @cached_property
+    def constraints(self) -> tuple[Constraint, ...]:
+        return self.spec.parsed_constraints("task")
+
+    @cached_property
+    def placement(self) -> Placement:
+        return Placement(self.constraints, self.spec.placement)
+
+    @cached_property
+    def grace_ms(self) -> int:
+        return duration_ms(self.spec.kill_grace, "task")
+
+    @cached_property
+    def limits(self) -> TaskLimits:
+        return self.spec.task_limits("task")
+
+    @cached_property
+    def limit_ms(self) -> int:
+        return duration_ms(self.spec.time_limit, "task")
+
+    @cached_property
+    def warning(self) -> LimitWarning | None:
+        return self.spec.warning("task")
+
+    @cached_property
+    def queues(self) -> QueueSizer | None:
+        """None if its tasks are never queued: their number or their places matter, or they listen on ports."""
+        spec = self.spec
         is_bound = spec.gang or spec.max_running or spec.members() or spec.ports or self.placement.relations
-        self.queues = None if is_bound or spec.fixed_ports() else QueueSizer()
+        return None if is_bound or spec.fixed_ports() else QueueSizer()
+
+    def forget(self, *names: str) -> None:
+        """Drop these cached properties. They are made anew if they are used again."""
+        for name in names:
+            vars(self).pop(name, None)
 
     @property
     def started(self) -> int:
@@ -166,9 +216,9 @@ class Group:
             return "it needs the whole host"
         return self.placement.refusal(offer)
 
-    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources]) -> list[int]:
-        """How many instances to launch on each offer, of which `free` is left."""
-        waiting = self.launchable()
+    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int = 0) -> list[int]:
+        """How many instances to launch on each offer, of which `free` is left. `waiting` replaces their number."""
+        waiting = waiting or self.launchable()
         room = [len(self.fill(rest, waiting)[0]) for rest in free]
         if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
             return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
@@ -199,15 +249,16 @@ class Group:
         it, so that the master's next search leaves out that agent and no other."""
         return self.refusal(offer) or ("" if self.fill(offer.resources, 1)[0] else "an instance does not fit")
 
-    def demand(self, role: Role) -> Demand:
-        """The demand of the instances that could be launched now."""
+    def demand(self, role: Role, waiting: int = 0) -> Demand:
+        """The demand of the instances that could be launched now. `waiting` replaces their number."""
+        waiting = waiting or self.launchable()
         if self.spec.exclusive:
-            return Demand(role, self.resources, self.launchable(), True, self.spec.gang, exclusive=True)
+            return Demand(role, self.resources, waiting, True, self.spec.gang, exclusive=True)
         if self.spec.gang:
-            return Demand(role, self.resources, self.launchable(), spread=bool(self.placement.relations), gang=True)
+            return Demand(role, self.resources, waiting, spread=bool(self.placement.relations), gang=True)
         if self.placement.relations:
-            return Demand(role, self.resources, self.launchable() + EXTRA_CANDIDATES, True, spare=EXTRA_CANDIDATES)
-        return Demand(role, self.resources, self.launchable(), self.spec.placement == SPREAD)
+            return Demand(role, self.resources, waiting + EXTRA_CANDIDATES, True, spare=EXTRA_CANDIDATES)
+        return Demand(role, self.resources, waiting, self.spec.placement == SPREAD)
 
     def task(
         self, task_id: TaskId, name: str, resources: Resources, index: int | None, queued: bool, restarts: int
@@ -243,54 +294,131 @@ class Group:
         return bundles, rest
 
 
-class BatchOrder:
-    """The groups and instances of one batch. `changed` collects the records to persist."""
+_RANK = attrgetter("rank")
 
-    def __init__(self, spec: BatchSpec) -> None:
-        self.spec = spec
-        named, dependencies = {group.name: group for group in spec.task}, spec.dependencies()
+
+class Line:
+    """Waiting groups that need the same of a host, so that one of them stands for all in demands and placement."""
+
+    def __init__(self, key: Hashable) -> None:
+        self.key = key
         #: In dependency order.
-        self.groups: dict[str, Group] = {name: Group(named[name], dependencies[name]) for name in spec.order()}
-        #: (group, index) -> the instance's record; absent if it was never launched.
-        self.instances: dict[tuple[str, int], Kept] = {}
+        self.groups: list[Group] = []
+        #: How many of their instances could be launched now.
+        self.count = 0
+
+    @property
+    def head(self) -> Group:
+        return self.groups[0]
+
+
+class Lines:
+    """The groups with instances that could be launched now. Groups of one instance share a line if they can. Any other
+    has its own, because its instances are placed in relation to one another."""
+
+    def __init__(self) -> None:
+        self._lines: OrderedDict[Hashable, Line] = OrderedDict()
+        #: The gangs and the groups that need whole hosts, in dependency order.
+        self._alone: list[Group] = []
+        self._counted: dict[Group, tuple[Line, int]] = {}
+
+    def __len__(self) -> int:
+        return len(self._lines)
+
+    def first(self) -> tuple[Line, ...]:
+        """The lines to serve now, in dependency order. A gang waits alone and goes first, and so does a group that
+        needs whole hosts. Of more lines than the allocator considers, the oldest are served."""
+        if self._alone:
+            return (self._lines[self._alone[0]],)
+        if len(self._lines) < 2:
+            return tuple(self._lines.values())
+        return tuple(sorted(islice(self._lines.values(), MAX_SHAPES_PER_ROLE), key=lambda line: line.head.rank))
+
+    def update(self, group: Group) -> None:
+        """Call this when the group's `launchable` may have changed."""
+        count, (line, before) = group.launchable(), self._counted.get(group, (None, 0))
+        if count == before:
+            return
+        line = line or self._enter(group)
+        line.count += count - before
+        self._counted[group] = line, count
+        if not count:
+            del self._counted[group], line.groups[bisect_left(line.groups, group.rank, key=_RANK)]
+            if not line.groups:
+                del self._lines[line.key]
+            if group.spec.gang or group.spec.exclusive:
+                del self._alone[bisect_left(self._alone, group.rank, key=_RANK)]
+
+    def _enter(self, group: Group) -> Line:
+        spec = group.spec
+        key: Hashable = group
+        if spec.gang or spec.exclusive:
+            insort(self._alone, group, key=_RANK)
+        elif spec.instances == 1:
+            key = (group.resources, group.constraints, spec.placement, spec.picked_ports, spec.fixed_ports())
+        line = self._lines.setdefault(key, Line(key))
+        insort(line.groups, group, key=_RANK)
+        return line
+
+
+class BatchOrder:
+    """The groups and instances of one batch. An event visits only the groups that it affects."""
+
+    def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes]) -> None:
+        self.spec = spec
+        self.instances = Records(spec, kept)
+        named, dependencies = {group.name: group for group in spec.task}, spec.dependencies()
+        self._ranked = [Group(named[name], dependencies[name], at) for at, name in enumerate(self.instances.names)]
+        #: In dependency order.
+        self.groups = {group.spec.name: group for group in self._ranked}
+        for group in self._ranked:
+            for name, condition in group.dependencies:
+                if condition != SAME_INDEX:
+                    self.groups[name].dependents.append(group)
+            for name in dict.fromkeys(group.same_index):
+                self.groups[name].followers.append(group)
+        self.lines = Lines()
         #: The task that is the instance's present attempt -> the instance.
-        self.running: dict[TaskId, tuple[str, int]] = {}
+        self.running: dict[TaskId, Instance] = {}
         #: Tasks that the batch no longer needs. The caller kills them and clears the list.
         self.unwanted: list[TaskId] = []
-        #: Records to persist, by key. Cleared by `take_changes`.
+        #: Further records to persist, by key. Cleared by `take_changes`.
         self.changed: dict[str, bytes] = {}
         self.outcome = ""
         #: The failure that the batch reports once all tasks have ended; empty while nothing has failed.
         self.failure = ""
+        #: How many instances there are, and how many have ended in each of the states OVER.
+        self.size = sum(group.instances for group in spec.task)
+        self.ended = Counter[str]()
+        #: How many groups have opened, and how many have a result.
+        self.opened = self._closed = 0
         #: How many instances have become launchable one by one: lost or failed ones, and those that had to wait for
         #: another instance.
         self.returned = 0
         #: The batches that this one depends on, and the outcomes of those that have ended.
         self.others = spec.others()
         self.ends: dict[str, str] = {}
-        self._by_index = [group for group in self.groups.values() if group.same_index]
-        #: Whether anything that can affect groups has ended since the last `settle`.
-        self.unsettled = False
+        #: A heap with the ranks of the groups that `settle` must look at.
+        self.unsettled = list(range(len(self._ranked)))
+        self._is_aborted = False
 
     def settle(self) -> None:
         """Decide from the results so far which groups start, which never will, and whether the batch has ended."""
-        self.unsettled = False
-        if self._must_wait():
+        if self.others and self._must_wait():
             return
-        results: dict[str, str] = {}
-        for name, group in self.groups.items():  # in dependency order, so one pass is enough
-            if not group.opened and not group.given_up and not group.result:
-                fate = verdict(group.dependencies, results)
+        while self.unsettled:
+            group = self._ranked[heappop(self.unsettled)]
+            if not (group.awaits or group.opened or group.given_up or group.result):
+                fate = verdict(group.dependencies, {name: self.groups[name].result for name, _ in group.dependencies})
                 if fate == FINISHED:
                     self._open(group)
-                elif fate:
+                else:
                     self._close(group, fate)
             if not group.result and not (group.running if group.given_up else group.remaining):
                 has_failed = group.remaining or group.failed or group.skipped
                 self._close(group, FAILED if has_failed else CANCELLED if group.cancelled else FINISHED)
-            results[name] = group.result
-        if not self.outcome and all(results.values()):
-            self.outcome = self._failure() or outcome_without_failure(sum(g.cancelled for g in self.groups.values()))
+        if not self.outcome and self._closed == len(self.groups):
+            self.outcome = self._failure() or outcome_without_failure(self.ended["cancelled"])
 
     def awaited(self) -> list[FrameworkId]:
         """The other batches whose end is not known yet."""
@@ -319,45 +447,57 @@ class BatchOrder:
 
     def _failure(self) -> str:
         """Describe the first failure and the number of failures; empty if there were none."""
-        failed = sum(group.failed for group in self.groups.values())
+        failed = self.ended["failed"]
         return f"{self.failure}; {failed} instances failed" if failed > 1 else self.failure
 
     def _open(self, group: Group) -> None:
-        """Mark the unlaunched instances ready; with `same-index`, only those that wait for no other instance."""
+        """Mark the instances ready that await a retry, and the unlaunched ones; with `same-index`, only those that wait
+        for no other instance."""
         group.opened, name = True, group.spec.name
-        group.ready.extend(group.retries)
-        waiting = (index for index in group.spec.all_indexes() if (name, index) not in self.instances)
-        if not group.same_index:
+        self.opened += 1
+        ranges = list(self.instances.ranges(name))
+        for indexes, record in ranges:
+            if record is not None and record.awaits_retry and record.state not in OVER:
+                group.ready.extend(indexes)
+        waiting = chain.from_iterable(indexes for indexes, record in ranges if record is None)
+        if group.same_index:
+            for index in waiting:
+                if self._consider(group, index):
+                    self._notify_followers(group, index)
+        else:
             group.ready.extend(waiting)
-            return
-        for index in tuple(waiting):
-            self._consider(group, index)
+        self.lines.update(group)
 
     def _close(self, group: Group, result: str) -> None:
         """End the group. Dependencies on its instances that never ran can no longer be met."""
         group.result = result
-        for index in group.spec.all_indexes() if group.remaining and self._by_index else ():
-            record = self.instances.get((group.spec.name, index))
-            if record is None or record.state not in OVER:
-                self._notify_same_index(group.spec.name, index)
+        group.forget("ready", "command", "placement", "queues")
+        self._closed += 1
+        for other in group.dependents:
+            other.awaits -= 1
+            if not other.awaits:
+                heappush(self.unsettled, other.rank)
+        for indexes, record in self.instances.ranges(group.spec.name) if group.followers else ():
+            for index in indexes if record is None or record.state not in OVER else ():
+                self._notify_followers(group, index)
 
-    def _notify_same_index(self, name: str, index: int) -> None:
+    def _notify_followers(self, group: Group, index: int) -> None:
         """Update the dependents of an instance that has ended or will never run. Iterative: chains may be long."""
-        over = {name}
-        for group in self._by_index:
-            if group.opened and not over.isdisjoint(group.same_index) and self._consider(group, index):
-                over.add(group.spec.name)
+        over = [group]
+        while over:
+            over += [one for one in over.pop().followers if one.opened and self._consider(one, index)]
 
     def _consider(self, group: Group, index: int) -> bool:
         """Mark an instance ready once its `same-index` dependencies are done. Returns True if one of them never will
         be, so that this instance cannot run either."""
         instance = (group.spec.name, index)
-        if instance in self.instances or group.given_up:
+        if self.instances.get(instance) is not None or group.given_up:
             return False
         fates = {self._fate((name, index)) for name in group.same_index}
         if fates == {"done"}:
             group.ready.append(index)
             self.returned += 1
+            self.lines.update(group)
             return False
         never = next((fate for fate in ("skipped", "cancelled") if fate in fates), "")
         if never:
@@ -365,7 +505,7 @@ class BatchOrder:
             self.count(group, self.instances[instance])
         return bool(never)
 
-    def _fate(self, instance: tuple[str, int]) -> str:
+    def _fate(self, instance: Instance) -> str:
         """An instance's result: `done`, `cancelled`, `skipped` if it cannot finish for another reason, or empty."""
         record = self.instances.get(instance)
         if record is not None and record.state in OVER:
@@ -373,7 +513,7 @@ class BatchOrder:
         result = self.groups[instance[0]].result
         return result and ("cancelled" if result == CANCELLED else "skipped")
 
-    def cancel(self, instance: tuple[str, int]) -> None:
+    def cancel(self, instance: Instance) -> None:
         """Cancel an instance permanently, unless it has ended; a rank, with its whole gang. What waits for its success
         is cancelled too."""
         name, group = instance[0], self.groups[instance[0]]
@@ -383,17 +523,17 @@ class BatchOrder:
         if self.unsettled:
             self.settle()
 
-    def _cancel(self, instance: tuple[str, int]) -> None:
-        record, group = self.instances.get(instance, Kept("launched", 0, 0)), self.groups[instance[0]]
+    def _cancel(self, instance: Instance) -> None:
+        record, group = self.instances.get(instance) or Kept("launched", 0, 0), self.groups[instance[0]]
         if record.state in OVER or record.state == "cancelling":
             return
-        running = next((task_id for task_id, one in self.running.items() if one == instance), None)
-        if running is not None:
+        if self.running.get(running := attempt_id(instance, record.attempt)) == instance:
             self.keep(instance, msgspec.structs.replace(record, state="cancelling"))
             self.unwanted.append(running)
             return
         if instance[1] in group.ready:
             group.ready.remove(instance[1])
+            self.lines.update(group)
         record = Kept("cancelled", record.attempt, record.failures)
         self.keep(instance, record)
         self.over(instance, record)
@@ -410,39 +550,48 @@ class BatchOrder:
         failure that did not occur."""
         again: dict[str, set[int]] = {}
         for name, group in self.groups.items():
-            others = set[int]().union(*(again.get(name, ()) for name in group.same_index))
+            indexes = set[int]().union(*(again.get(name, ()) for name in group.same_index))
             anew = any(one.name in again and one.condition != SAME_INDEX for one in group.dependencies)
-            indexes = {
-                index
-                for index in group.spec.all_indexes()
-                if anew or index in others or (group.result != SKIPPED and self._fate((name, index)) != "done")
-            }
+            for part, record in self.instances.ranges(name):
+                if anew or (group.result != SKIPPED and (record is None or record.state != "done")):
+                    indexes.update(part)
             if indexes:
                 again[name] = indexes
         return again
 
-    def give_up(self) -> None:
-        """Abort the batch. Only groups that wait for a failure or any end continue, and their dependents."""
+    def give_up(self, failed: Group) -> None:
+        """Abort this group, which has too many failures, and with the first such the batch. Only groups that wait for
+        a failure or any end continue, and their dependents."""
         going_on: set[str] = set()
-        for name, group in self.groups.items():
+        stopped = {failed.spec.name: failed}
+        for name, group in () if self._is_aborted else self.groups.items():
             if any(one.condition in (FAILED, ENDED) or one.name in going_on for one in group.dependencies):
                 going_on.add(name)
-        for name, group in self.groups.items():
-            if name not in going_on or group.failed > group.spec.max_failures:
-                group.given_up = True
-                group.ready.clear()
-        self.unwanted += [task_id for task_id, (name, _) in self.running.items() if self.groups[name].given_up]
-        self.unsettled = True
+            else:
+                stopped[name] = group
+        self._is_aborted = True
+        for group in stopped.values():
+            group.given_up = True
+            self._clear(group)
+            heappush(self.unsettled, group.rank)
+        self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name in stopped]
 
-    def count(self, group: Group, record: Kept) -> None:
-        """Count an ended instance of the group."""
-        group.remaining -= 1
-        group.failed += record.state == "failed"
-        group.skipped += record.state == "skipped"
-        group.cancelled += record.state == "cancelled"
-        self.unsettled = self.unsettled or group.remaining == 0
+    def _clear(self, group: Group) -> None:
+        if group.opened and not group.result:
+            group.ready.clear()
+            self.lines.update(group)
 
-    def over(self, instance: tuple[str, int], record: Kept, why: str = "") -> None:
+    def count(self, group: Group, record: Kept, instances: int = 1) -> None:
+        """Count ended instances of the group."""
+        self.ended[record.state] += instances
+        group.remaining -= instances
+        group.failed += instances * (record.state == "failed")
+        group.skipped += instances * (record.state == "skipped")
+        group.cancelled += instances * (record.state == "cancelled")
+        if not group.remaining:
+            heappush(self.unsettled, group.rank)
+
+    def over(self, instance: Instance, record: Kept, why: str = "") -> None:
         """Record an instance's final state. Too many failures abort the batch."""
         group = self.groups[instance[0]]
         self.count(group, record)
@@ -450,20 +599,21 @@ class BatchOrder:
             self.failure = f"failed: {why}"
             self.changed[FAILURE] = self.failure.encode()
         if group.failed > group.spec.max_failures and not group.given_up:
-            self.give_up()
-        self._notify_same_index(*instance)
+            self.give_up(group)
+        if group.followers:
+            self._notify_followers(group, instance[1])
 
-    def keep(self, instance: tuple[str, int], record: Kept) -> None:
-        self.instances[instance] = record
-        self.changed[f"instance/{instance[0]}/{instance[1]}"] = ENCODER.encode(record)
+    def keep(self, instance: Instance, record: Kept) -> None:
+        self.instances.put(instance, record)
 
-    def take_changes(self) -> Iterator[tuple[str, bytes]]:
-        """The records changed since the last call. Persist them before sending anything that depends on them."""
+    def take_changes(self) -> Iterator[tuple[str, bytes | None]]:
+        """The records changed since the last call; None: deleted. Persist them all together, before sending anything
+        that depends on them."""
         changed, self.changed = self.changed, {}
-        return iter(changed.items())
+        return chain(changed.items(), self.instances.take_changes())
 
     def abandon(self, outcome: str) -> None:
         """Launch nothing more; the batch ends with `outcome`."""
         self.outcome = self.outcome or outcome
         for group in self.groups.values():
-            group.ready.clear()
+            self._clear(group)

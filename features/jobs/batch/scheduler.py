@@ -6,9 +6,12 @@ import json
 import re
 from collections import deque
 from collections.abc import Mapping, Sequence
+from functools import cached_property
+from itertools import groupby
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
@@ -27,6 +30,7 @@ from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from ..summary import CANCELLED, is_over
 from .attempts import DETAILS_WAIT_S, End, lacks_details
+from .order import Line
 from .state import BatchState
 
 OUTCOME = "outcome"
@@ -60,7 +64,10 @@ def with_changes(spec: dict[str, Any], kept: Mapping[str, bytes]) -> dict[str, A
 
 
 def _changed(spec: BatchSpec, kept: Mapping[str, bytes]) -> BatchSpec:
-    return msgspec.convert(with_changes(msgspec.to_builtins(spec), kept), BatchSpec) if CHANGES in kept else spec
+    if CHANGES not in kept:
+        return spec
+    changed = with_changes({"task": [{}]}, kept)
+    return replace(spec, **changed | {"task": tuple(replace(group, **changed["task"][0]) for group in spec.task)})
 
 
 class Batch(Framework):
@@ -77,9 +84,8 @@ class Batch(Framework):
         self.takes_revocable = any(group.revocable for group in spec.task)
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "batch"}
-        self.state = BatchState(spec)
-        #: The groups in the last declared demand, and the value of `state.returned` at that time.
-        self.declared: tuple[tuple[str, ...], int] = ((), 0)
+        #: The lines in the last declared demand, and how often instances had joined a line by then.
+        self.declared: tuple[tuple[Line, ...], int] = ((), 0)
         self.suppressed = False
         self.host_ports = HostPorts()
         self.has_fixed_ports = any(group.fixed_ports() for group in spec.task)
@@ -87,6 +93,11 @@ class Batch(Framework):
         self._undetailed: dict[str, Status] = {}
         #: The tasks that may have been launched with another time limit than their group has now.
         self._outdated: list[TaskId] = []
+
+    @cached_property
+    def state(self) -> BatchState:
+        """Made from the records at the start. A client that only submits the batch needs none."""
+        return BatchState(self.spec)
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -108,9 +119,9 @@ class Batch(Framework):
         self._update_pause()
         if OUTCOME in self.kept:
             self.state.outcome = self.kept[OUTCOME].decode()
-        for name, group in self.state.groups.items():
-            if group.spec.gang and group.running:
-                members = [task_id for task_id, instance in self.state.running.items() if instance[0] == name]
+        for name, ranks in groupby(self.state.running, lambda task_id: self.state.running[task_id][0]):
+            if (group := self.state.groups[name]).spec.gang:
+                members = list(ranks)
                 if set(group.ends.values()) - {End.FINISHED}:  # the process before may not have killed the others
                     self.state.unwanted += members
                 else:
@@ -175,7 +186,7 @@ class Batch(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         offers = self.host_ports.usable(offers, self.now_s, self.has_fixed_ports)
-        if any(self.state.groups[name].spec.gang for name in self.state.waiting()):
+        if any(line.head.spec.gang for line in self.state.waiting()):
             self._launch_gang(offers)
         else:
             self._launch(offers)
@@ -183,7 +194,7 @@ class Batch(Framework):
         self._proceed()
 
     def _launch_gang(self, offers: Sequence[Offer]) -> None:
-        group = self.state.groups[self.state.waiting()[0]]
+        group = self.state.waiting()[0].head
         shares = self.state.gang_shares(offers)
         if shares is None:
             for offer in offers:
@@ -249,14 +260,15 @@ class Batch(Framework):
         """Declare the demand when it has grown, and suppress offers when there is none. (Launches are deducted from the
         declared demand, so an instance that must run again has to be declared again.)"""
         waiting = self.state.waiting()
-        wanted = (waiting, self.state.returned)
+        wanted = (waiting, self.state.opened + self.state.returned if waiting else 0)
         if wanted == self.declared and self.suppressed == (not waiting):
             return
         self.declared = wanted
         if waiting:
-            groups = [self.state.groups[name] for name in waiting]
             role = Role(self.spec.role)
-            self.request_demand(with_constraints((group.demand(role), group.constraints) for group in groups))
+            self.request_demand(
+                with_constraints((one.head.demand(role, one.count), one.head.constraints) for one in waiting)
+            )
             if self.suppressed:
                 self.revive()
         else:
@@ -308,8 +320,10 @@ class Batch(Framework):
         self.spec, self.declared = spec, ((), -1)
         for one in spec.task:
             group = self.state.groups[one.name]
-            group.spec, group.limit_ms = one, duration_ms(one.time_limit, one.name)
-            group.queues = None if one.max_running else group.queues
+            group.spec = one
+            group.forget("limit_ms", *["queues"] * bool(one.max_running))
+            if group.opened and not group.result:
+                self.state.lines.update(group)
         if changes.time_limit is not None:
             self._outdated = list(self.state.running)
             self._send_limits()
@@ -344,7 +358,8 @@ def instance_to_cancel(
         )
     if running and task_id in running:
         return running[TaskId(task_id)]
-    for group in sorted(groups, key=lambda one: len(one.name), reverse=True):  # `v1.1.0` names an instance of `v1.1`
+    candidates = (group for group in groups if task_id.startswith(group.name))
+    for group in sorted(candidates, key=lambda one: len(one.name), reverse=True):  # `v1.1.0` is an instance of `v1.1`
         found = re.fullmatch(rf"{re.escape(group.name)}\.(\d{{1,18}})(\.\d+)?", task_id)
         if found and int(found[1]) in group.all_indexes():
             return group.name, int(found[1])

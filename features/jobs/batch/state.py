@@ -2,19 +2,22 @@
 
 An instance goes `waiting -> ready -> launched -> done`, back to `ready` if its task was lost or may be retried, or to
 `failed`. Exceeding `max_failures` aborts the batch: running tasks are killed, and only groups that wait for a failure
-or for any end can still start. One small record per instance is persisted, before its launch is sent. All other state
-is derived from these records and the spec.
+or for any end can still start. An instance's record is persisted before its launch is sent. All other state is derived
+from these records and the spec.
 """
 
 from __future__ import annotations
 
+from bisect import bisect_left
 from collections.abc import Mapping, Sequence
-from itertools import groupby, product
+from heapq import heappush
+from itertools import chain, groupby, product
 from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
+from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
 from ....protocol.messages.values import Offer, Status, Task
@@ -23,10 +26,10 @@ from ....protocol.task_state import TaskState, is_terminal
 from ....protocol.validation.task_queue import is_queue_drop
 from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
-from ..summary import task_id_of
 from .attempts import End, Kept, after_end, end_of, end_of_gang, failure_text, is_lost
-from .order import DECODER, END, FAILURE, OVER, BatchOrder, Group
+from .order import END, FAILURE, OVER, BatchOrder, Group, Line, attempt_id
 from .output_names import output_files
+from .records import Instance
 
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
 """States of a task whose agent has not returned."""
@@ -47,13 +50,15 @@ class BatchState(BatchOrder):
     """The whole state of one batch."""
 
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes] | None = None) -> None:
-        super().__init__(spec)
+        super().__init__(spec, kept or {})
         #: For the names of output files; the scheduler sets it at its registration.
         self.framework_id = ""
         #: Attempt whose agent was lost -> its instance. The loss does not count if the agent returns with the attempt.
-        self.away: dict[TaskId, tuple[str, int]] = {}
-        #: Whether the last `place` stopped at the message size limit, so that the rest of the offer is still useful.
+        self.away: dict[TaskId, Instance] = {}
+        #: Whether the last `place` stopped at a limit of its own, so that the rest of the offer is still useful.
         self.cut_short = False
+        #: What is left of the message that `place` fills.
+        self._room_bytes = 0
         #: Whether a hold or a start time keeps the batch from launching; the scheduler sets it.
         self.is_paused = False
         self.sites = Sites(kept or {})
@@ -64,124 +69,133 @@ class BatchState(BatchOrder):
     def _leave_out(self) -> None:
         """Mark the instances that the spec does not select as done."""
         for name, group in self.groups.items():
-            for index in set(group.spec.all_indexes()).difference(group.spec.chosen()):
-                self.instances[name, index] = Kept("done", 0, 0)
-                self.count(group, self.instances[name, index])
+            if group.spec.indexes is None:
+                continue
+            indexes, start = group.spec.all_indexes(), 0
+            for end in chain((bisect_left(indexes, index) for index in sorted(group.spec.chosen())), [len(indexes)]):
+                if start < end and self.instances.get((name, indexes[start])) is None:
+                    self.instances.put((name, indexes[start]), Kept("done", 0, 0), end - start)
+                start = end + 1
 
     def _restore(self, kept: Mapping[str, bytes]) -> None:
         for key, data in kept.items():
             kind, _, rest = key.partition("/")
             if kind == END:
                 self.ends[rest] = data.decode()
-            name, _, index = rest.rpartition("/")
-            group = self.groups.get(name)
-            if kind != "instance" or group is None:
-                continue
-            instance = (name, int(index))
-            record = DECODER.decode(data)
-            self.instances[instance] = record
-            if record.state in OVER:
-                self.count(group, record)
-            elif record.end is not None:
-                group.ends[instance[1]] = record.end
-            elif record.awaits_retry:
-                group.retries.append(instance[1])
-            else:
-                task_id = self._task_id(instance, record.attempt)
-                self.running[task_id] = instance
+        for name, group in self.groups.items():
+            for indexes, record in self.instances.ranges(name):
+                if record is not None:
+                    self._restore_range(group, indexes, record)
+        self.failure = kept[FAILURE].decode() if FAILURE in kept else self.failure
+        for group in self.groups.values():
+            if group.failed > group.spec.max_failures:
+                self.give_up(group)
+
+    def _restore_range(self, group: Group, indexes: Sequence[int], record: Kept) -> None:
+        name = group.spec.name
+        if record.state in OVER:
+            self.count(group, record, len(indexes))
+        elif record.end is not None:
+            group.ends |= dict.fromkeys(indexes, record.end)
+        elif not record.awaits_retry:
+            for index in indexes:
+                task_id = attempt_id((name, index), record.attempt)
+                self.running[task_id] = (name, index)
                 group.placement.add(task_id, self.sites[record.agent_id])
                 group.running += 1
                 self.unwanted += [task_id] * (record.state != "launched")
-            if record.state == "failed":
-                self.failure = self.failure or f"failed: {name}[{index}] failed before"
-        self.failure = kept[FAILURE].decode() if FAILURE in kept else self.failure
-        if any(group.failed > group.spec.max_failures for group in self.groups.values()):
-            self.give_up()
+        if record.state == "failed":
+            self.failure = self.failure or f"failed: {name}[{indexes[0]}] failed before"
 
     # -- launching -------------------------------------------------------------------------------------------------
 
-    def place(self, offer: Offer, shares: Mapping[str, int] | None = None) -> list[Task]:
-        """Return the tasks to launch on this offer, and mark them launched. Each group gets at most its share, and all
-        tasks fit in one message."""
-        shares = shares or {}
+    def place(self, offer: Offer, shares: Mapping[Line, int] | None = None) -> list[Task]:
+        """Return the tasks to launch on this offer, and mark them launched. Each line gets at most its share; without
+        `shares`, as much as fits. All tasks fit in one message."""
         tasks: list[Task] = []
-        available, room = offer.resources, MAX_TASKS_BYTES
-        self.cut_short = False
-        for group in map(self.groups.__getitem__, self.waiting()):
-            if group.spec.gang and group.spec.name not in shares:
+        available, self._room_bytes = offer.resources, MAX_TASKS_BYTES
+        lines, self.cut_short = self.waiting(), len(self.lines) > MAX_SHAPES_PER_ROLE
+        for line in lines:
+            if not line.count or (shares is None and (line.head.spec.gang or line.head.refusal(offer) is not None)):
                 continue
-            if not group.ready or (group.spec.name not in shares and group.refusal(offer) is not None):
-                continue
-            most = group.launchable()
-            bundles, available = group.fill(available, min(most, shares.get(group.spec.name, most)))
-            if bundles and (group.placement.relations or has_zone(offer)):
-                self.sites.note(offer)
-            site = self.sites[offer.agent_id]
-            queued = group.queues.size(offer, len(bundles), most) if group.queues else 0
-            for bundle, place in product(bundles, range(1 + queued)):
-                instance = (group.spec.name, group.ready[0])
-                record = self._next_attempt(instance, offer.agent_id)
-                task = self._task(group, instance, record, bundle, queued=place > 0)
-                size = task_bytes(task)
-                if size > MAX_TASKS_BYTES:
-                    self._never_fits(instance, record, size)
-                    if self.outcome or group.given_up:
-                        return tasks
-                    continue
-                if size > room or len(tasks) >= MAX_TASKS_PER_ACCEPT:
-                    self.cut_short = True
+            most = line.count if shares is None else min(line.count, shares.get(line, 0))
+            bundles, available = line.head.fill(available, most)
+            while bundles and line.groups:
+                group = line.head
+                own, bundles = bundles[: group.launchable()], bundles[group.launchable() :]
+                goes_on = self._launch(group, offer, own, tasks)
+                self.lines.update(group)
+                if not goes_on:
                     return tasks
-                room -= size
-                group.ready.popleft()
-                self.keep(instance, record)
-                self.running[task.task_id] = instance
-                group.placement.add(task.task_id, site)
-                group.running += 1
-                tasks.append(task)
         return tasks
 
-    def shares(self, offers: Sequence[Offer]) -> list[dict[str, int]]:
-        """For each offer, how many instances of each group to launch there. No entry: as many as fit."""
-        if len(offers) == 1 and not any(group.placement.relations for group in self.groups.values()):
-            return [{}]
-        shares = [dict.fromkeys(self.groups, 0) for _ in offers]
-        free = [offer.resources for offer in offers]
-        for name in self.waiting():
-            group = self.groups[name]
-            if group.spec.gang:
+    def _launch(self, group: Group, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
+        """Add to `tasks` an instance on each bundle, and those queued behind it. Returns whether more may follow."""
+        if group.placement.relations or has_zone(offer):
+            self.sites.note(offer)
+        site = self.sites[offer.agent_id]
+        queued = group.queues.size(offer, len(bundles), group.launchable()) if group.queues else 0
+        for bundle, place in product(bundles, range(1 + queued)):
+            instance = (group.spec.name, group.ready[0])
+            record = self._next_attempt(instance, offer.agent_id)
+            task = self._task(group, instance, record, bundle, queued=place > 0)
+            size = task_bytes(task)
+            if size > MAX_TASKS_BYTES:
+                self._never_fits(instance, record, size)
+                if self.outcome or group.given_up:
+                    return False
                 continue
-            for at, count in enumerate(group.distribute(offers, free)):
-                shares[at][name] = count
-                _, free[at] = group.fill(free[at], count)
+            if size > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
+                self.cut_short = True
+                return False
+            self._room_bytes -= size
+            group.ready.popleft()
+            self.keep(instance, record)
+            self.running[task.task_id] = instance
+            group.placement.add(task.task_id, site)
+            group.running += 1
+            tasks.append(task)
+        return True
+
+    def shares(self, offers: Sequence[Offer]) -> Sequence[Mapping[Line, int] | None]:
+        """For each offer, how many instances of each line to launch there. None: as many as fit."""
+        lines = self.waiting()
+        if len(offers) == 1 and not any(line.head.placement.relations for line in lines):
+            return [None]
+        shares: list[dict[Line, int]] = [{} for _ in offers]
+        free = [offer.resources for offer in offers]
+        for line in (line for line in lines if not line.head.spec.gang):
+            for at, count in enumerate(line.head.distribute(offers, free, line.count)):
+                shares[at][line] = count
+                _, free[at] = line.head.fill(free[at], count)
         return shares
 
-    def gang_shares(self, offers: Sequence[Offer]) -> list[dict[str, int]] | None:
+    def gang_shares(self, offers: Sequence[Offer]) -> list[dict[Line, int]] | None:
         """Like `shares`, for the whole of the waiting gang and nothing else; None if the offers do not hold it."""
-        group = self.groups[self.waiting()[0]]
-        if not (counts := group.distribute_gang(offers)):
-            return None
-        return [dict.fromkeys(self.groups, 0) | {group.spec.name: count} for count in counts]
+        line = self.waiting()[0]
+        return [{line: count} for count in line.head.distribute_gang(offers)] or None
 
     def refusal(self, offer: Offer) -> str:
         """Why the waiting instances cannot use the offer; empty if it is only too small, or none are waiting."""
-        problems = (group.refusal(offer) for group in self.groups.values() if group.ready)
+        problems = (line.head.refusal(offer) for line in self.lines.first())
         return next((problem for problem in problems if problem is not None), "")
 
-    def _next_attempt(self, instance: tuple[str, int], agent_id: AgentId) -> Kept:
+    def _next_attempt(self, instance: Instance, agent_id: AgentId) -> Kept:
         before = self.instances.get(instance)
         if before is None:
             return Kept("launched", 0, 0, agent_id)
         return replace(before, attempt=before.attempt + 1, agent_id=agent_id, awaits_retry=False)
 
-    def _never_fits(self, instance: tuple[str, int], record: Kept, size: int) -> None:
+    def _never_fits(self, instance: Instance, record: Kept, size: int) -> None:
         self.groups[instance[0]].ready.popleft()
+        self.lines.update(self.groups[instance[0]])
         record = Kept("failed", record.attempt, record.failures + 1)
         self.keep(instance, record)
         self.over(instance, record, f"{self.named(instance)} ERROR: {too_long('its task', size)}")
         self.settle()
 
-    def _task(self, group: Group, instance: tuple[str, int], record: Kept, resources: Resources, queued: bool) -> Task:
-        task_id, spec, index = self._task_id(instance, record.attempt), group.spec, instance[1]
+    def _task(self, group: Group, instance: Instance, record: Kept, resources: Resources, queued: bool) -> Task:
+        task_id, spec, index = attempt_id(instance, record.attempt), group.spec, instance[1]
         task = group.task(
             task_id, f"{self.spec.name}/{spec.name}{spec.which(index)}", resources, index, queued, record.restarts
         )
@@ -190,11 +204,6 @@ class BatchState(BatchOrder):
         values = spec.name_values(index, self.framework_id, task_id)
         files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, record.failures)
         return msgspec.structs.replace(task, command=msgspec.structs.replace(task.command, output_files=files))
-
-    @staticmethod
-    def _task_id(instance: tuple[str, int], attempt: int) -> TaskId:
-        name, index = instance
-        return TaskId(task_id_of(f"{name}.{index}", attempt))
 
     # -- news ------------------------------------------------------------------------------------------------------
 
@@ -223,14 +232,16 @@ class BatchState(BatchOrder):
             self.settle()
         return True
 
-    def _on_ended(self, status: Status, instance: tuple[str, int], end: End) -> None:
+    def _on_ended(self, status: Status, instance: Instance, end: End) -> None:
         record, group = self.instances[instance], self.groups[instance[0]]
         del self.running[status.task_id]
         group.running -= 1
         group.placement.remove(status.task_id)
-        self.unsettled = self.unsettled or (group.given_up and not group.running)
+        if group.given_up and not group.running:
+            heappush(self.unsettled, group.rank)
         if group.ready and group.spec.max_running:
             self.returned += 1  # there is room for another one
+            self.lines.update(group)
         if status.state is TaskState.UNREACHABLE:
             remember(self.away, status.task_id, instance)
         end, why = (
@@ -257,7 +268,7 @@ class BatchState(BatchOrder):
         for index in sorted(records, key=lambda one: one != first):
             self._conclude((name, index), fate, records[first].why)
 
-    def _conclude(self, instance: tuple[str, int], record: Kept, why: str = "") -> None:
+    def _conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
         """Store the record that follows an attempt, which ended as `why` says."""
         group = self.groups[instance[0]]
         if (self.outcome or group.given_up) and record.state not in ("done", "cancelled"):
@@ -270,6 +281,7 @@ class BatchState(BatchOrder):
         else:
             group.ready.append(instance[1])
             self.returned += 1
+            self.lines.update(group)
 
     def _on_returned(self, status: Status) -> None:
         """A lost agent reports an earlier attempt, or that it never had it. So that attempt did not crash the agent."""
@@ -281,7 +293,7 @@ class BatchState(BatchOrder):
             if (record := self.instances[name, index]).agent_losses:
                 self.keep((name, index), replace(record, agent_losses=record.agent_losses - 1))
 
-    def named(self, instance: tuple[str, int]) -> str:
+    def named(self, instance: Instance) -> str:
         """`GROUP[INDEX]`, followed by the instance's item."""
         name, index = instance
         return f"{name}[{index}]{self.groups[name].spec.which(index)}"
@@ -292,12 +304,13 @@ class BatchState(BatchOrder):
         """The tasks believed to be running, which a restarted scheduler reconciles."""
         return [(task_id, self.instances[instance].agent_id) for task_id, instance in self.running.items()]
 
-    def waiting(self) -> tuple[str, ...]:
-        """The names of the groups with instances that could be launched now; none when the batch is over or paused. A
-        gang waits alone and goes first, and so does a group that needs whole hosts."""
-        groups = () if self.outcome or self.is_paused else self.groups.values()
-        specs = [group.spec for group in groups if group.launchable()]
-        return next(((one.name,) for one in specs if one.gang or one.exclusive), tuple(one.name for one in specs))
+    def waiting(self) -> tuple[Line, ...]:
+        """The lines with instances that could be launched now; none when the batch is over or paused."""
+        return () if self.outcome or self.is_paused else self.lines.first()
+
+    def started(self) -> int:
+        """How many tasks are believed to be running, and are not queued behind another."""
+        return sum(self.groups[name].started for name in {name for name, _ in self.running.values()})
 
     def progress(self) -> list[tuple[str, int, int, int]]:
         """(group, done, running, instances) for each group, in the order of the spec."""

@@ -44,7 +44,7 @@ from .log import JobLog
 from .submission import Submission, read_state
 
 MAX_PENDING = 5
-"""Groups of a batch whose waiting instances are described."""
+"""Lines of a batch whose waiting instances are described."""
 REPEATED = 2
 """Consecutive failures from which a copy counts as failing."""
 
@@ -105,20 +105,19 @@ def _of_copies(state: ServiceState, now_us: int) -> Iterator[Fault]:
 
 
 def _of_batch(batch: Batch) -> Progress:
-    groups, waiting = batch.state.groups.values(), [batch.state.groups[name] for name in batch.state.waiting()]
-    wanted, running = sum(group.spec.instances for group in groups), sum(group.started for group in groups)
-    failed, skipped = sum(group.failed for group in groups), sum(group.skipped + group.cancelled for group in groups)
+    state = batch.state
+    waiting, running = state.waiting(), state.started()
     return Progress(
-        wanted=wanted,
+        wanted=state.size,
         running=running,
-        done=wanted - sum(group.remaining for group in groups) - failed - skipped,
-        failed=failed,
-        skipped=skipped,
+        done=state.ended["done"],
+        failed=state.ended["failed"],
+        skipped=state.ended["skipped"] + state.ended["cancelled"],
         pending=tuple(
-            Pending(one.spec.name, one.launchable(), one.resources, _texts(one.spec.parsed_constraints("task")))
+            Pending(one.head.spec.name, one.count, one.head.resources, _texts(one.head.constraints))
             for one in waiting[:MAX_PENDING]
         ),
-        faults=(Fault("starved", sum(one.launchable() for one in waiting)),) if waiting and not running else (),
+        faults=(Fault("starved", sum(one.count for one in waiting)),) if waiting and not running else (),
         next_run_us=batch.spec.start_at * 1_000_000,
         paused=_cut(_pause_of(batch)),
     )

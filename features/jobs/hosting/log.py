@@ -59,6 +59,7 @@ class JobLog:
 
     def write(self, changes: Mapping[str, bytes | None]) -> tuple[tuple[bytes, ...], bool]:
         """Apply `changes` to `state`. Returns the chunks to store, and whether they replace all earlier changes."""
+        changes = {key: value for key, value in changes.items() if value is not None or key in self.state}
         self._apply(changes)
         compacts = self._log_bytes > 2 * self._changes_bytes + MIN_COMPACTION_BYTES or self._chunks > MAX_CHUNKS // 2
         if compacts:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import lru_cache
 from typing import Annotated
 
@@ -17,10 +17,11 @@ from ....protocol.resources.text import shown
 
 
 @lru_cache(maxsize=16)
-def parse_indexes(items: tuple[int | str, ...], field: str) -> tuple[int, ...]:
+def parse_indexes(items: tuple[int | str, ...], field: str) -> Sequence[int]:
     """Return the sorted numbers of `items`, which are numbers or inclusive ranges with an optional step. Raises
     InvalidInput for anything else, an empty range, or too many numbers."""
-    found: list[int] = []
+    found: list[range] = []
+    count = 0
     for item in items:
         match = re.fullmatch(r"([0-9]{1,18})(?:-([0-9]{1,18})(?::([0-9]{1,18}))?)?", str(item).strip())
         if match is None:
@@ -30,10 +31,10 @@ def parse_indexes(items: tuple[int | str, ...], field: str) -> tuple[int, ...]:
         first, last, step = int(match[1]), int(match[2] or match[1]), int(match[3] or 1)
         if first > last or not step:
             raise InvalidInput(f"{field}: {item} is an empty range; put the lower number first, and step by 1 or more")
-        found += range(first, last + 1, step)[: MAX_INSTANCES + 1]
-        if len(found) > MAX_INSTANCES:
+        found.append(range(first, last + 1, step))
+        if (count := count + len(found[-1])) > MAX_INSTANCES:
             raise InvalidInput(f"{field}: has more than {MAX_INSTANCES} numbers; split it")
-    return tuple(sorted(set(found)))
+    return found[0] if len(found) == 1 else tuple(sorted(set[int]().union(*found)))
 
 
 def index_texts(indexes: Iterable[int]) -> list[str]:
@@ -47,8 +48,10 @@ Amount = int | float | str
 Duration = Annotated[Amount, msgspec.Meta(title="duration")]
 Size = Annotated[Amount, msgspec.Meta(title="size")]
 
-MAX_INSTANCES = 100_000
-"""The most tasks one batch or service may have."""
+MAX_INSTANCES = 1_000_000
+"""The most tasks one batch may have."""
+MAX_COPIES = 100_000
+"""The most tasks one service may have."""
 
 
 def check_name(name: str, where: str) -> None:

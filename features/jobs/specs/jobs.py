@@ -7,7 +7,9 @@ names the field, the value and the fix. Specs are plain data; a scheduler stores
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from operator import ne
 from typing import Any, ClassVar, Literal
 
 import msgspec
@@ -31,6 +33,7 @@ from ..batch.output_names import DISCARD, file_name, name_values, pattern_error
 from .conversion import convert
 from .dependencies import SAME_INDEX, Dependency, parse_dependency
 from .fields import (
+    MAX_COPIES,
     MAX_INSTANCES,
     Duration,
     check_name,
@@ -49,7 +52,7 @@ from .templates import RESTART, SIGNALS
 
 SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
-MAX_GROUPS = 1_000
+MAX_GROUPS = 100_000
 """The most task groups a batch may have."""
 
 
@@ -294,7 +297,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         if self.indexes is None:
             return self.all_indexes(where)
         chosen = frozenset(parse_indexes(self.indexes, f"{where}.indexes"))
-        if others := chosen.difference(self.all_indexes(where)):
+        every = self.all_indexes(where)
+        if others := [one for one in chosen if one not in every] if isinstance(every, range) else chosen - set(every):
             known = f"{self.array or f'0-{self.instances - 1}'}, the indexes of {self.instances} instances"
             raise InvalidInput(f"{where}.indexes: {min(others)} is not within {known}")
         return chosen
@@ -334,24 +338,26 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             raise InvalidInput(f"output_marker: {problem}; leave it out")
         if not 1 <= len(self.task) <= MAX_GROUPS:
             raise InvalidInput(f"task: a batch has from 1 to {MAX_GROUPS} groups of tasks, this one {len(self.task)}")
-        names = [group.name for group in self.task]
         sizes = {group.name: group.instances for group in self.task}
+        numbers = {group.name: number for number, group in reversed(list(enumerate(self.task)))}
         dependencies = self.dependencies()
         for number, group in enumerate(self.task):
             where = f"task[{number}] ({group.name})"
             group.check(where)
-            if names.index(group.name) < number:
+            if numbers[group.name] < number:
                 raise InvalidInput(f"{where}.name: used twice; give each group its own")
             for other, condition in dependencies[group.name]:
                 if other not in sizes:
-                    advice = nearest(other, names) or "; write the `name` of another [[task]]"
+                    advice = nearest(other, list(sizes)) or "; write the `name` of another [[task]]"
                     raise InvalidInput(f"{where}.after: there is no group {other!r}{advice}")
                 if condition == SAME_INDEX and sizes[other] != group.instances:
                     raise InvalidInput(
                         f"{where}.after: {other} has {sizes[other]} instances and {group.name} {group.instances}; "
                         f"with {SAME_INDEX} give both the same number"
                     )
-                if condition == SAME_INDEX and [*self.task[names.index(other)].all_indexes()] != [*group.all_indexes()]:
+                if condition == SAME_INDEX and any(
+                    map(ne, self.task[numbers[other]].all_indexes(), group.all_indexes())
+                ):
                     raise InvalidInput(f"{where}.after: with {SAME_INDEX}, give it the same `array` as {other}")
         if (instances := sum(sizes.values())) > MAX_INSTANCES:
             raise InvalidInput(f"task: a batch has at most {MAX_INSTANCES} instances, this one {instances}; split it")
@@ -400,22 +406,28 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         }
 
     def order(self) -> list[str]:
-        """The group names in dependency order. Raises InvalidInput for a cycle."""
-        waits = {name: {one.name for one in others} for name, others in self.dependencies().items()}
+        """The group names by the length of their longest chain of dependencies, and then as written. The ranges in a
+        batch's log count on this order. Raises InvalidInput for a cycle."""
+        dependencies = self.dependencies()
+        numbers = {name: number for number, name in enumerate(dependencies)}
+        waits = {name: len(others) for name, others in dependencies.items()}
+        dependents = defaultdict[str, list[str]](list)
+        for name, others in dependencies.items():
+            for other in others:
+                dependents[other.name].append(name)
         ordered: list[str] = []
-        while waits:
-            free = [name for name, others in waits.items() if not others]
-            if not free:
-                number, group = next(pair for pair in enumerate(self.task) if pair[1].name in waits)
-                raise InvalidInput(
-                    f"task[{number}] ({group.name}).after: these groups wait for one another: "
-                    f"{', '.join(sorted(waits))}; take one out of an `after`"
-                )
-            for name in free:
-                del waits[name]
-            for others in waits.values():
-                others.difference_update(free)
-            ordered += free
+        free = [name for name, count in waits.items() if not count]
+        while free:
+            level, free = sorted(free, key=numbers.__getitem__), []
+            ordered += level
+            for name in (name for done in level for name in dependents.get(done, ())):
+                waits[name] -= 1
+                free += [] if waits[name] else [name]
+        if stuck := [name for name, count in waits.items() if count]:
+            raise InvalidInput(
+                f"task[{numbers[stuck[0]]}] ({stuck[0]}).after: these groups wait for one another: "
+                f"{', '.join(sorted(stuck[:20]))}{', …' * (len(stuck) > 20)}; take one out of an `after`"
+            )
         return ordered
 
 
@@ -446,11 +458,11 @@ class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
 
     def check(self, where: str) -> None:
         """Raise InvalidInput for the first invalid field."""
-        check_range(self.parallel, 1, MAX_INSTANCES, f"{where}.parallel")
+        check_range(self.parallel, 1, MAX_COPIES, f"{where}.parallel")
         if self.order not in (START_FIRST, STOP_FIRST):
             raise InvalidInput(f"{where}.order: {shown(self.order)} is not one of {START_FIRST}, {STOP_FIRST}")
         check_range(self.max_failures, 1, 1_000, f"{where}.max_failures")
-        check_range(self.canary, 0, MAX_INSTANCES, f"{where}.canary")
+        check_range(self.canary, 0, MAX_COPIES, f"{where}.canary")
         for field in ("healthy_after", "start_within"):
             duration_ms(getattr(self, field), f"{where}.{field}")
 
@@ -534,7 +546,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     def check(self, where: str = "service") -> None:
         GroupShape.check(self, where)
         check_name(self.name, where)
-        check_range(self.instances, 0, MAX_INSTANCES, f"{where}.instances")
+        check_range(self.instances, 0, MAX_COPIES, f"{where}.instances")
         check_role(self.role)
         _check_priority(self.priority)
         for field in ("backoff", "backoff_max", "failover_timeout"):
@@ -546,7 +558,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
                 f"{where}: it would be restarted whenever its own copies change; name {self.name} only in a template "
                 "whose on_change is a signal or 'nothing'"
             )
-        check_range(self.min_instances or 0, 0, MAX_INSTANCES, f"{where}.min_instances")
+        check_range(self.min_instances or 0, 0, MAX_COPIES, f"{where}.min_instances")
         for name in self.after:
             check_text(name, f"{where}.after")
         if self.at_most_one and self.update.order != STOP_FIRST:

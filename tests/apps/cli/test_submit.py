@@ -17,7 +17,7 @@ from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.runtime.connection import Connection
-from tests.features.jobs.batch.test_state import offer, status
+from tests.features.jobs.batch.test_state import offer, status, store
 
 CLUSTER = Connection("", "", False, 1.0)
 FILES = [{"name": "old.py", "data": ""}, {"name": "same.py", "data": ""}]
@@ -32,7 +32,7 @@ def ended(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     batch.note_end(FrameworkId("other"), "finished")
     for task, end in zip(batch.place(offer()), ("FINISHED", "FAILED", "FINISHED"), strict=True):
         batch.note(status(task.task_id, TaskState[end]))
-    monkeypatch.setattr(jobs, "read", lambda *_: (Submission("batch", spec), dict(batch.take_changes())))
+    monkeypatch.setattr(jobs, "read", lambda *_: (Submission("batch", spec), store(batch)))
     return {"state": "removed", "labels": {}, "job": {"kind": "batch"}, "outcome": "failed: t[1]"}
 
 

@@ -21,7 +21,7 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.cluster import SimCluster
-from tests.features.jobs.batch.test_state import ids, offer, state, status
+from tests.features.jobs.batch.test_state import ids, offer, state, status, store
 
 # -- a batch queues short tasks, and only those ------------------------------------------------------------------------
 
@@ -128,7 +128,7 @@ def test_a_scheduler_that_comes_back_counts_what_runs_already() -> None:
     batch = state(group)
     place(batch)
 
-    assert place(state(group, kept=dict(batch.take_changes()))) == []
+    assert place(state(group, kept=store(batch))) == []
 
 
 def test_a_batch_goes_on_past_failures_and_ends_as_failed() -> None:
@@ -146,7 +146,7 @@ def test_one_failure_more_gives_the_batch_up() -> None:
 
     batch.note(status(tasks[0], FAILED, "status 1"))
     assert batch.outcome == ""
-    batch = state(*groups, kept=dict(batch.take_changes()))
+    batch = state(*groups, kept=store(batch))
     batch.note(status(tasks[1], FAILED, "status 2"))
 
     assert (batch.outcome, batch.unwanted) == ("", ids(tasks[2:]))
@@ -182,7 +182,7 @@ def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
     batch.note(status(tasks[0], FAILED))
 
     assert (batch.outcome, batch.unwanted, place(batch)) == ("", ["a.1", "b.0"], [])
-    batch = state(*groups, kept=dict(batch.take_changes()))
+    batch = state(*groups, kept=store(batch))
     assert (batch.outcome, batch.unwanted, place(batch)) == ("", ["a.1", "b.0"], [])
     batch.note(status(tasks[1], TaskState.KILLED))
     (clean_up,) = place(batch)
@@ -204,7 +204,7 @@ def test_each_instance_waits_for_the_one_of_its_index() -> None:
     tasks = place(batch)
     batch.note(status(tasks[2], FINISHED))
     batch.note(status(tasks[0], FAILED, "status 1"))
-    batch = state(*groups, kept=dict(batch.take_changes()))
+    batch = state(*groups, kept=store(batch))
 
     assert ids(place(batch)) == ["b.2"]
     batch.note(status(tasks[1], FINISHED))
@@ -236,7 +236,7 @@ def test_what_is_ended_for_good_is_not_run_again_and_fails_nothing() -> None:
     for task_id in ("a.0", "a.3"):  # one runs, one waits
         batch.cancel(find(batch, task_id))
     assert batch.unwanted == ["a.0"] and not batch.waiting()
-    batch = state(*groups, kept=dict(batch.take_changes()))
+    batch = state(*groups, kept=store(batch))
     assert batch.unwanted == ["a.0"] and not batch.waiting()
     for task in tasks:
         batch.note(status(task, TaskState.KILLED if task.task_id == "a.0" else FINISHED))
@@ -306,7 +306,7 @@ def test_what_did_not_finish_is_what_must_run_again() -> None:
     )
     batch = state(*groups)
     play(batch, a_1=FAILED, b_2=FAILED)
-    batch = state(*groups, kept=dict(batch.take_changes()))
+    batch = state(*groups, kept=store(batch))
 
     assert batch.unfinished() == {"a": {1}, "b": {1, 2}, "whole": {0}, "report": {0, 1}}
 
@@ -359,13 +359,13 @@ def test_whatever_ends_how_nothing_begins_too_early(groups: list[dict[str, Any]]
         for group in groups:
             running = sum(name == group["name"] for name, _ in batch.running.values())
             assert running <= (group["max_running"] or 2)
-        kept.update(batch.take_changes())
+        store(batch, kept)
         if batch.running:
             task_id = data.draw(st.sampled_from(sorted(batch.running)))
             end = data.draw(st.sampled_from([FINISHED, FINISHED, FAILED, TaskState.KILLED, TaskState.GONE]))
             ends[batch.running[task_id]] = end
             batch.note(status(task_id, end))
-            kept.update(batch.take_changes())
+            store(batch, kept)
         if data.draw(st.integers(0, 9)) == 0:
             batch = BatchState(batch.spec, kept)
             for task_id in [
@@ -374,7 +374,8 @@ def test_whatever_ends_how_nothing_begins_too_early(groups: list[dict[str, Any]]
                 batch.note(status(task_id, TaskState.UNKNOWN))
 
     assert batch.outcome
-    assert (batch.outcome == "finished") == all(record.state == "done" for record in batch.instances.values())
+    records = [record for name in batch.groups for _, record in batch.instances.ranges(name) if record]
+    assert (batch.outcome == "finished") == all(record.state == "done" for record in records)
 
 
 def judge(text: str, index: int, ends: dict[tuple[str, int], TaskState], running: set[str]) -> None:

@@ -43,6 +43,17 @@ def state(*tasks: dict[str, Any], kept: dict[str, bytes] | None = None) -> Batch
     return BatchState(batch_spec({"name": "b", "task": [{"command": ["x"], "mem": 0, **t} for t in tasks]}), kept)
 
 
+def store(batch: BatchState, kept: dict[str, bytes] | None = None) -> dict[str, bytes]:
+    """Apply the batch's changes to `kept`, and return that."""
+    kept = {} if kept is None else kept
+    for key, data in batch.take_changes():
+        if data is None:
+            del kept[key]
+        else:
+            kept[key] = data
+    return kept
+
+
 def ids(tasks: list[Task]) -> list[str]:
     return [task.task_id for task in tasks]
 
@@ -227,7 +238,7 @@ def test_a_scheduler_that_comes_back_asks_about_what_it_had_launched() -> None:
     tasks = batch.place(offer("cpus:2"))
     batch.note(status(tasks[0], TaskState.FINISHED))
 
-    again = state({"name": "t", "instances": 3}, kept=dict(batch.take_changes()))
+    again = state({"name": "t", "instances": 3}, kept=store(batch))
 
     assert again.launched() == [("t.1", "a")]
     assert ids(again.place(offer())) == ["t.2"]
@@ -242,7 +253,7 @@ def test_a_scheduler_that_comes_back_between_two_groups_launches_the_second_once
     (task,) = batch.place(offer())
     batch.note(status(task, TaskState.FINISHED))
 
-    again = state(*groups, kept=dict(batch.take_changes()))
+    again = state(*groups, kept=store(batch))
 
     assert ids(again.place(offer())) == ["b.0", "b.1"]
 
@@ -257,7 +268,7 @@ def test_whatever_happens_each_instance_finishes_exactly_once(data: st.DataObjec
         if batch.outcome:
             break
         batch.place(offer(data.draw(st.sampled_from(["cpus:1", "cpus:2", "cpus:8"]))))
-        kept.update(batch.take_changes())
+        store(batch, kept)
         if data.draw(st.booleans()) and batch.running:
             task_id = data.draw(st.sampled_from(sorted(batch.running)))
             outcomes = [TaskState.FINISHED, TaskState.GONE, TaskState.RUNNING]
@@ -267,7 +278,7 @@ def test_whatever_happens_each_instance_finishes_exactly_once(data: st.DataObjec
             if new is TaskState.FINISHED:
                 finished.append(batch.running[task_id])
             batch.note(status(task_id, new))
-            kept.update(batch.take_changes())
+            store(batch, kept)
         if data.draw(st.integers(0, 9)) == 0:
             batch = BatchState(batch.spec, kept)
         assert len(set(batch.running.values())) == len(batch.running), "an instance runs once at a time"
@@ -306,7 +317,7 @@ def test_an_instance_that_is_always_lost_fails_the_batch() -> None:
     for _ in range(MAX_LOSSES):
         (task,) = batch.place(offer())
         batch.note(status(task, TaskState.GONE))
-    batch = state({"name": "t"}, kept=dict(batch.take_changes()))  # a restart forgets no loss
+    batch = state({"name": "t"}, kept=store(batch))  # a restart forgets no loss
     assert batch.outcome == ""
     (task,) = batch.place(offer())
     batch.note(status(task, TaskState.GONE))
@@ -321,7 +332,7 @@ def test_a_task_under_which_agents_are_lost_does_not_travel_on() -> None:
         batch.note(status(task, TaskState.UNREACHABLE))
         (task,) = batch.place(offer())
         batch.note(status(task, TaskState.DROPPED))  # it never ran there
-    batch = BatchState(batch.spec, dict(batch.take_changes()))
+    batch = BatchState(batch.spec, store(batch))
     assert batch.outcome == ""
     (last,) = batch.place(msgspec.structs.replace(offer(), agent_id=AgentId("c-S7")))
     batch.note(status(last, TaskState.UNREACHABLE))
@@ -355,7 +366,7 @@ def test_a_failure_that_is_reported_again_after_a_restart_counts_once() -> None:
     before = BatchState(spec)
     (task,) = before.place(offer())
     before.note(status(task.task_id, TaskState.FAILED))
-    after = BatchState(spec, dict(before.take_changes()))
+    after = BatchState(spec, store(before))
     after.note(status(task.task_id, TaskState.FAILED))
 
     assert [task.task_id for task in after.place(offer())] == ["t.0.1"]

@@ -1,0 +1,106 @@
+"""Cost against size, for work that could become quadratic. Every curve should be flat. No cluster runs.
+
+    python benchmarks/cost_by_size.py                  # prints a table
+    python benchmarks/cost_by_size.py --only graph     # the curves whose title has this word
+    python benchmarks/cost_by_size.py --save           # also writes cost_by_size.json, for cost_by_size_plot.py
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import time
+from collections import deque
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from mesos_actor.features.jobs.batch.state import BatchState
+from mesos_actor.features.jobs.hosting.log import JobLog
+from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.protocol.ids import AgentId, OfferId, Role
+from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.protocol.task_state import Source, TaskState
+
+AGENT = AgentId("a05b104aa6ab3ec7-S0-2050c9ff2d")
+SLOT = Offer(OfferId("o"), AGENT, "host", Role("*"), Resources.parse("cpus:1;mem:4096"))
+SLOTS = 2
+
+
+def run_batch(groups: list[dict[str, Any]]) -> tuple[float, int]:
+    """Check a batch and run its state to the end, with a write to the log for every launch and every end. Returns the
+    CPU seconds and the bytes written, including compactions."""
+    began_s, log, written_bytes = time.process_time(), JobLog(), 0
+    state = BatchState(batch_spec({"name": "batch", "task": groups}))
+    log.write({"submission": b""})
+    running: deque[Task] = deque()
+    while not state.outcome:
+        if len(running) < SLOTS and state.waiting():
+            running += state.place(SLOT, state.shares([SLOT])[0])
+        else:
+            state.note(Status(running.popleft().task_id, TaskState.FINISHED, Source.AGENT))
+        written_bytes += sum(map(len, log.write(dict(state.take_changes()))[0]))
+    return time.process_time() - began_s, written_bytes
+
+
+def graph(tasks: int, after: Callable[[int], list[int]]) -> list[dict[str, Any]]:
+    """Groups of one task each, with commands that differ. `after` returns the tasks that one waits for."""
+    return [
+        {"name": f"t{number}", "command": ["true", str(number)], "after": [f"t{other}" for other in after(number)]}
+        for number in range(tasks)
+    ]
+
+
+def layers(tasks: int) -> list[dict[str, Any]]:
+    """Layers of 20, in which each task comes after two of the layer before."""
+    return graph(tasks, lambda at: [at - 20, at // 20 * 20 - 20 + (at + 7) % 20] if at >= 20 else [])
+
+
+def fan_in(tasks: int) -> list[dict[str, Any]]:
+    """All tasks wait at once, and the last comes after the others."""
+    return graph(tasks, lambda at: list(range(at)) if at == tasks - 1 else [])
+
+
+def array(instances: int) -> list[dict[str, Any]]:
+    return [{"name": "true", "command": ["true"], "instances": instances}]
+
+
+class Curve(NamedTuple):
+    title: str
+    unit: str
+    sizes: tuple[int, ...]
+    cost: Callable[[int], float]
+    """The cost of the whole, in `unit`, at a size."""
+
+
+GRAPHS, ARRAYS = (250, 1_000, 10_000, 100_000), (1_000, 10_000, 100_000, 1_000_000)
+CURVES = (
+    Curve("a graph in layers: CPU a task", "µs", GRAPHS, lambda size: 1e6 * run_batch(layers(size))[0]),
+    Curve("a graph with one fan-in: CPU a task", "µs", GRAPHS, lambda size: 1e6 * run_batch(fan_in(size))[0]),
+    Curve("a graph in layers: log a task", "bytes", GRAPHS, lambda size: run_batch(layers(size))[1]),
+    Curve("an array: log an instance", "bytes", ARRAYS, lambda size: run_batch(array(size))[1]),
+)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", default="", help="a part of the titles of the curves to measure")
+    parser.add_argument("--largest", type=int, default=100_000, help="larger sizes are left out")
+    parser.add_argument("--save", action="store_true", help="replace these curves in cost_by_size.json")
+    options = parser.parse_args()
+    path = Path(__file__).with_suffix(".json")
+    saved = json.loads(path.read_text()) if path.exists() else {}
+    print("| | size | cost | against the smallest |\n|---|---|---|---|")
+    for curve in (curve for curve in CURVES if options.only in curve.title):
+        curve.cost(curve.sizes[0])  # fills caches
+        points = saved[title := f"{curve.title}, {curve.unit}"] = []
+        for size in (size for size in curve.sizes if size <= options.largest):
+            points.append((size, cost := round(curve.cost(size) / size, 2)))
+            print(f"| {title} | {size:,} | {cost:,.1f} | {cost / points[0][1]:.2f} |", flush=True)
+    if options.save:
+        path.write_text(json.dumps(saved) + "\n")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,114 @@
+"""The records of a batch's instances. Neighbours with equal records share one, in memory and in the log.
+
+The instances of all groups stand in one row, so what is done is a few ranges, in an array as in a graph. The key of a
+range names its first instance. Its value is a `Kept`, or `{count: Kept}` for several instances.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left, bisect_right
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import accumulate
+
+import msgspec
+
+from ..specs.jobs import BatchSpec
+from .attempts import Kept
+
+Instance = tuple[str, int]
+"""A group's name and an index."""
+
+_PREFIX = "instance/"
+_ENCODER = msgspec.msgpack.Encoder()
+_DECODER = msgspec.msgpack.Decoder(Kept | dict[int, Kept])
+
+
+class Records:
+    """Maps each instance to its record, starting from the scheduler's records `kept`. One that was never launched has
+    none. A change costs the same however many instances there are."""
+
+    def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes]) -> None:
+        indexes = {group.name: group.all_indexes() for group in spec.task}
+        self.names = spec.order()
+        """The groups, in the order in which they stand in the row."""
+        self._offsets = [0, *accumulate(len(indexes[name]) for name in self.names)]
+        self._groups = {name: (offset, indexes[name]) for name, offset in zip(self.names, self._offsets, strict=False)}
+        #: Where each range begins in the row, and its record. The last is empty and stands behind the row.
+        self._starts = [0, self._offsets[-1]]
+        self._records: list[Kept | None] = [None, None]
+        #: The starts of changed ranges -> whether the log has a record there.
+        self._changed: dict[int, bool] = {}
+        found = []
+        for key, data in kept.items():
+            name, _, index = key.removeprefix(_PREFIX).rpartition("/")
+            if key.startswith(_PREFIX) and name in self._groups:
+                value = _DECODER.decode(data)
+                ((count, record),) = value.items() if isinstance(value, dict) else ((1, value),)
+                found.append((self._position((name, int(index))), count, record))
+        for start, count, record in sorted(found):
+            at = self._split(start)
+            self._split(start + count)
+            self._records[at] = record
+        self._changed.clear()
+
+    def get(self, instance: Instance) -> Kept | None:
+        """Return the instance's record, if it has one."""
+        return self._records[bisect_right(self._starts, self._position(instance)) - 1]
+
+    def __getitem__(self, instance: Instance) -> Kept:
+        if (record := self.get(instance)) is None:
+            raise KeyError(instance)
+        return record
+
+    def put(self, first: Instance, record: Kept, count: int = 1) -> None:
+        """Give the record to `count` neighbours, which must all have the same one now, or none."""
+        start, records = self._position(first), self._records
+        at = self._split(start)
+        self._split(start + count)
+        self._changed.setdefault(start, records[at] is not None)
+        records[at] = record
+        for later in (at + 1, at):
+            if later and records[later] == records[later - 1]:
+                self._changed.setdefault(self._starts[later - 1], True)
+                self._changed.setdefault(self._starts.pop(later), True)
+                del records[later]
+
+    def ranges(self, name: str) -> Iterator[tuple[Sequence[int], Kept | None]]:
+        """Yield all indexes of a group, ascending, in parts that have one record or none."""
+        offset, indexes = self._groups[name]
+        done = 0
+        while done < len(indexes):
+            at = bisect_right(self._starts, offset + done)
+            part, done = indexes[done : self._starts[at] - offset], self._starts[at] - offset
+            yield part, self._records[at - 1]
+
+    def take_changes(self) -> Iterator[tuple[str, bytes | None]]:
+        """Yield the keys and values to persist since the last call; None deletes a key."""
+        changed, self._changed, starts = self._changed, {}, self._starts
+        for start, is_stored in changed.items():
+            at = bisect_left(starts, start)
+            if starts[at] == start and (record := self._records[at]) is not None:
+                count = starts[at + 1] - start
+                yield self._key(start), _ENCODER.encode(record if count == 1 else {count: record})
+            elif is_stored:
+                yield self._key(start), None
+
+    def _split(self, position: int) -> int:
+        """Let a range begin at this position, and return its number."""
+        at = bisect_left(self._starts, position)
+        if self._starts[at] != position:
+            self._starts.insert(at, position)
+            self._records.insert(at, record := self._records[at - 1])
+            if record is not None:
+                self._changed.setdefault(self._starts[at - 1], True)
+                self._changed.setdefault(position, False)
+        return at
+
+    def _position(self, instance: Instance) -> int:
+        offset, indexes = self._groups[instance[0]]
+        return offset + (indexes.index(instance[1]) if type(indexes) is range else bisect_left(indexes, instance[1]))
+
+    def _key(self, position: int) -> str:
+        name = self.names[bisect_right(self._offsets, position) - 1]
+        offset, indexes = self._groups[name]
+        return f"{_PREFIX}{name}/{indexes[position - offset]}"

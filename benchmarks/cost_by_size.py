@@ -1,8 +1,8 @@
 """Cost against size, for work that could become quadratic. Every curve should be flat. No cluster runs.
 
-    python benchmarks/cost_by_size.py                  # prints a table
-    python benchmarks/cost_by_size.py --only graph     # the curves whose title has this word
-    python benchmarks/cost_by_size.py --save           # also writes cost_by_size.json, for cost_by_size_plot.py
+python benchmarks/cost_by_size.py                  # prints a table
+python benchmarks/cost_by_size.py --only graph     # the curves whose title has this word
+python benchmarks/cost_by_size.py --save           # also writes cost_by_size.json, for cost_by_size_plot.py
 """
 
 from __future__ import annotations

@@ -26,6 +26,8 @@ _FIX = "write a duration like 500ms, 30s, 1m30s, 2d or 1:00:00"
 
 def duration_ms(value: object, field: str, *, bare_ms: int | None = 1_000) -> int:
     """Like `exact_ms`, but also refuses a fraction of a millisecond."""
+    if type(value) is int and bare_ms and 0 <= value * bare_ms <= MAX_DURATION_MS:  # as most defaults in a large spec
+        return value * bare_ms
     exact = exact_ms(value, field, bare_ms=bare_ms)
     if exact != int(exact):
         raise invalid(field, value, "is not a whole number of milliseconds", _FIX)

@@ -200,11 +200,6 @@ class Group:
         for name in names:
             vars(self).pop(name, None)
 
-    @property
-    def started(self) -> int:
-        """Number of instances whose task is believed to be running, and is not queued behind another."""
-        return self.running - (len(self.queues.queued) if self.queues else 0)
-
     def launchable(self) -> int:
         """How many instances could be launched now, if there were room for them."""
         most = self.spec.max_running
@@ -298,7 +293,8 @@ _RANK = attrgetter("rank")
 
 
 class Line:
-    """Waiting groups that need the same of a host, so that one of them stands for all in demands and placement."""
+    """Waiting groups that need the same of a host, so that one of them stands for all in demands and placement,
+    and their tasks can be queued behind one another."""
 
     def __init__(self, key: Hashable) -> None:
         self.key = key
@@ -321,6 +317,8 @@ class Lines:
         #: The gangs and the groups that need whole hosts, in dependency order.
         self._alone: list[Group] = []
         self._counted: dict[Group, tuple[Line, int]] = {}
+        #: What the groups of a shared line have learned about the time of their tasks. It outlasts the line.
+        self._sizers: dict[Hashable, QueueSizer | None] = {}
 
     def __len__(self) -> int:
         return len(self._lines)
@@ -356,6 +354,8 @@ class Lines:
             insort(self._alone, group, key=_RANK)
         elif spec.instances == 1:
             key = (group.resources, group.constraints, spec.placement, spec.picked_ports, spec.fixed_ports())
+            key = (key, group.queues is None)
+            group.queues = self._sizers.setdefault(key, group.queues)
         line = self._lines.setdefault(key, Line(key))
         insort(line.groups, group, key=_RANK)
         return line
@@ -471,7 +471,7 @@ class BatchOrder:
     def _close(self, group: Group, result: str) -> None:
         """End the group. Dependencies on its instances that never ran can no longer be met."""
         group.result = result
-        group.forget("ready", "command", "placement", "queues")
+        group.forget("ready", "command", "placement")
         self._closed += 1
         for other in group.dependents:
             other.awaits -= 1

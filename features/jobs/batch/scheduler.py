@@ -39,7 +39,7 @@ OUTCOME = "outcome"
 OTHERS = "others"
 """The timer that polls other batches."""
 ASK_AGAIN_S = 1.0
-START, LIMITS, DETAILS = "start", "limits", "details/"
+START, LIMITS, DECLARE, DETAILS = "start", "limits", "declare", "details/"
 REPEAT_LIMITS_S = 10.0
 """The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
 CHANGES = "changes"
@@ -86,7 +86,7 @@ class Batch(Framework):
         self.labels = {"mesos-actor/kind": "batch"}
         #: The lines in the last declared demand, and how often instances had joined a line by then.
         self.declared: tuple[tuple[Line, ...], int] = ((), 0)
-        self.suppressed = False
+        self.suppressed = self._will_declare = False
         self.host_ports = HostPorts()
         self.has_fixed_ports = any(group.fixed_ports() for group in spec.task)
         #: Ends that are known only from the master, while the agents' updates are awaited.
@@ -164,7 +164,9 @@ class Batch(Framework):
             self.set_timer(OTHERS, ASK_AGAIN_S)
 
     def on_timer(self, name: str) -> None:
-        if name == OTHERS:
+        if name == DECLARE:
+            self._declare()
+        elif name == OTHERS:
             self._ask_about_others()
         elif name == LIMITS:
             self._send_limits()
@@ -254,12 +256,14 @@ class Batch(Framework):
         unwanted, self.state.unwanted = self.state.unwanted, []
         for task_id in unwanted:
             self.kill(task_id, self.where(task_id))
-        self._declare()
+        if not self._will_declare:  # the updates and offers that arrive together share one declaration
+            self._will_declare = True
+            self.set_timer(DECLARE, 0)
 
     def _declare(self) -> None:
         """Declare the demand when it has grown, and suppress offers when there is none. (Launches are deducted from the
         declared demand, so an instance that must run again has to be declared again.)"""
-        waiting = self.state.waiting()
+        self._will_declare, waiting = False, self.state.waiting()
         wanted = (waiting, self.state.opened + self.state.returned if waiting else 0)
         if wanted == self.declared and self.suppressed == (not waiting):
             return

@@ -9,6 +9,7 @@ from these records and the spec.
 from __future__ import annotations
 
 from bisect import bisect_left
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from heapq import heappush
 from itertools import chain, groupby, product
@@ -116,37 +117,31 @@ class BatchState(BatchOrder):
         available, self._room_bytes = offer.resources, MAX_TASKS_BYTES
         lines, self.cut_short = self.waiting(), len(self.lines) > MAX_SHAPES_PER_ROLE
         for line in lines:
-            if not line.count or (shares is None and (line.head.spec.gang or line.head.refusal(offer) is not None)):
+            if shares is None and (line.head.spec.gang or line.head.refusal(offer) is not None):
                 continue
             most = line.count if shares is None else min(line.count, shares.get(line, 0))
             bundles, available = line.head.fill(available, most)
-            while bundles and line.groups:
-                group = line.head
-                own, bundles = bundles[: group.launchable()], bundles[group.launchable() :]
-                goes_on = self._launch(group, offer, own, tasks)
-                self.lines.update(group)
-                if not goes_on:
-                    return tasks
+            if bundles and not self._launch(line, offer, bundles, tasks):
+                self.cut_short = True
+                break
         return tasks
 
-    def _launch(self, group: Group, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
+    def _launch(self, line: Line, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
         """Add to `tasks` an instance on each bundle, and those queued behind it. Returns whether more may follow."""
-        if group.placement.relations or has_zone(offer):
+        if line.head.placement.relations or has_zone(offer):
             self.sites.note(offer)
         site = self.sites[offer.agent_id]
-        queued = group.queues.size(offer, len(bundles), group.launchable()) if group.queues else 0
+        queued = line.head.queues.size(offer, len(bundles), line.count) if line.head.queues else 0
         for bundle, place in product(bundles, range(1 + queued)):
+            group = line.head
             instance = (group.spec.name, group.ready[0])
             record = self._next_attempt(instance, offer.agent_id)
             task = self._task(group, instance, record, bundle, queued=place > 0)
             size = task_bytes(task)
             if size > MAX_TASKS_BYTES:
                 self._never_fits(instance, record, size)
-                if self.outcome or group.given_up:
-                    return False
-                continue
+                return False
             if size > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
-                self.cut_short = True
                 return False
             self._room_bytes -= size
             group.ready.popleft()
@@ -154,6 +149,7 @@ class BatchState(BatchOrder):
             self.running[task.task_id] = instance
             group.placement.add(task.task_id, site)
             group.running += 1
+            self.lines.update(group)
             tasks.append(task)
         return True
 
@@ -209,8 +205,8 @@ class BatchState(BatchOrder):
 
     def note_launch(self, tasks: Sequence[Task], now_s: float) -> None:
         """Start to time the result of `place`. Tasks are queued only once some have been timed."""
-        for name, some in groupby(tasks, lambda task: self.running[task.task_id][0]):
-            if queues := self.groups[name].queues:
+        for queues, some in groupby(tasks, lambda task: self.groups[self.running[task.task_id][0]].queues):
+            if queues is not None:
                 queues.launched(list(some), now_s)
 
     def note(self, status: Status, now_s: float = 0.0) -> bool:
@@ -308,13 +304,15 @@ class BatchState(BatchOrder):
         """The lines with instances that could be launched now; none when the batch is over or paused."""
         return () if self.outcome or self.is_paused else self.lines.first()
 
-    def started(self) -> int:
-        """How many tasks are believed to be running, and are not queued behind another."""
-        return sum(self.groups[name].started for name in {name for name, _ in self.running.values()})
+    def started(self) -> Counter[str]:
+        """For each group, how many tasks are believed to be running, and are not queued behind another."""
+        tasks = ((task_id, name, self.groups[name].queues) for task_id, (name, _) in self.running.items())
+        return Counter(name for task_id, name, queues in tasks if queues is None or task_id not in queues.queued)
 
     def progress(self) -> list[tuple[str, int, int, int]]:
         """(group, done, running, instances) for each group, in the order of the spec."""
+        started = self.started()
         return [
-            (spec.name, spec.instances - group.remaining, group.started, spec.instances)
-            for spec, group in ((spec, self.groups[spec.name]) for spec in self.spec.task)
+            (one.name, one.instances - self.groups[one.name].remaining, started[one.name], one.instances)
+            for one in self.spec.task
         ]

@@ -1,7 +1,8 @@
 """The actor of one job's scheduler: runs an ordinary framework driver whose records are stored in the registry.
 
 The actor reads the job's log, starts the driver, and turns the driver's Persist effects into writes to the log. It
-keeps the durability contract of actor.py: a message leaves only after all earlier records are committed.
+keeps the durability contract of actor.py: a message leaves only after all earlier records are committed. Only a request
+for offers may go ahead, since it promises nothing. So the end of a task and the launch of the next share one write.
 """
 
 from __future__ import annotations
@@ -33,7 +34,15 @@ from ....protocol.messages.jobs import (
     WriteJob,
 )
 from ....protocol.messages.records import SubscriptionRecord, UserRecord
-from ....protocol.messages.scheduler import Instruction, OperationResult, Refused, Subscribe
+from ....protocol.messages.scheduler import (
+    Acknowledge,
+    Instruction,
+    OperationResult,
+    Refused,
+    RequestDemand,
+    Revive,
+    Subscribe,
+)
 from ....protocol.senders import Sender
 from ..batch.scheduler import Batch
 from ..cron import Cron
@@ -106,7 +115,7 @@ def _of_copies(state: ServiceState, now_us: int) -> Iterator[Fault]:
 
 def _of_batch(batch: Batch) -> Progress:
     state = batch.state
-    waiting, running = state.waiting(), state.started()
+    waiting, running = state.waiting(), state.started().total()
     return Progress(
         wanted=state.size,
         running=running,
@@ -155,6 +164,8 @@ def _texts(constraints: tuple[object, ...]) -> tuple[str, ...]:
 
 
 RETRY_US = SECOND_US
+LINGER_US = 10_000
+"""How long a write for which only acknowledgements wait is delayed, in case a launch follows."""
 MAX_HELD = 500_000
 """Messages that wait for a write. A scheduler with more is restarted."""
 INSTRUCTIONS = "instructions"
@@ -192,6 +203,8 @@ class HostedScheduler(Actor):
         #: The next transaction, and the messages that wait for it.
         self._changes: dict[str, bytes | None] = {}
         self._held_next: list[Send] = []
+        #: Whether these two lists have more than acknowledgements.
+        self._is_urgent = self._is_next_urgent = False
         #: The last report on this connection, and whether the timer for the next one is set.
         self._reported: Progress | None = None
         self._will_report = False
@@ -256,7 +269,7 @@ class HostedScheduler(Actor):
         """Call a handler of the driver, collect its records, and hold back the messages that depend on them."""
         if self.driver is None:
             return
-        start, had_changes = len(ctx.effects), bool(self._changes)
+        start, had_changes, was_urgent = len(ctx.effects), bool(self._changes), self._is_next_urgent
         try:
             if len(self._held) + len(self._held_next) > MAX_HELD:
                 raise Unavailable(f"more than {MAX_HELD} messages waited for the registry")
@@ -274,8 +287,8 @@ class HostedScheduler(Actor):
                 ctx.effects.append(effect)
             elif effect.key != SUBSCRIPTION:  # the id is known, and a scheduler derives its end from its own records
                 self._changes[effect.key] = effect.record.data if isinstance(effect.record, UserRecord) else None
-        if self._changes and not had_changes:
-            ctx.set_timer(_FLUSH, 0)
+        if self._changes and (not had_changes or self._is_next_urgent != was_urgent):
+            ctx.set_timer(_FLUSH, 0 if self._is_next_urgent else LINGER_US)
         if not self._will_report:
             self._will_report = True
             ctx.set_timer(_REPORT, REPORT_DELAY_US)
@@ -296,10 +309,15 @@ class HostedScheduler(Actor):
         if isinstance(send.message, Subscribe):  # epochs take the place of incarnations
             self._reported = None
             send = Send(send.to, replace(send.message, info=self._submission.info(send.message.info), force=True))
-        if self._changes:
+        is_urgent = not isinstance(send.message, Acknowledge)
+        if isinstance(send.message, RequestDemand | Revive) and not (self._is_urgent or self._is_next_urgent):
+            ctx.effects.append(send)
+        elif self._changes:
             self._held_next.append(send)
+            self._is_next_urgent |= is_urgent
         elif self._requests:
             self._held.append(send)
+            self._is_urgent |= is_urgent
         else:
             ctx.effects.append(send)
 
@@ -316,6 +334,7 @@ class HostedScheduler(Actor):
             return
         chunks, compacts = self._log.write(self._changes)
         self._changes, self._held, self._held_next = {}, self._held_next, []
+        self._is_urgent, self._is_next_urgent = self._is_next_urgent, False
         start, self._next_index = self._next_index, self._next_index + len(chunks)
         for index, chunk in enumerate(chunks, start):
             first_index = start if compacts and index == self._next_index - 1 else 0
@@ -339,7 +358,7 @@ class HostedScheduler(Actor):
             self._ask(ctx)
         else:
             ctx.effects += self._held
-            self._held = []
+            self._held, self._is_urgent = [], False
             self._flush(ctx)
 
     def _replay(self, ctx: Context, page: JobPage) -> None:

@@ -52,6 +52,7 @@ from .templates import RESTART, SIGNALS
 
 SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
+START_TIMEOUT = "5m"
 MAX_GROUPS = 100_000
 """The most task groups a batch may have."""
 
@@ -106,7 +107,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     gang: bool = False
     """All instances start together or not at all. If one does not finish, the others are killed, and a retry runs
     all of them again."""
-    start_timeout: Duration = "5m"
+    start_timeout: Duration = START_TIMEOUT
     """A gang whose instances are not all running this long after their launch is killed, and placed again."""
 
     def check(self, where: str) -> None:
@@ -134,7 +135,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             raise InvalidInput(f"{where}.template: only a service has on_change = '{RESTART}'; give a signal, or none")
         if self.gang:
             self._check_gang(where)
-        elif self.start_timeout != TaskSpec(name="").start_timeout:
+        elif self.start_timeout != START_TIMEOUT:
             raise InvalidInput(f"{where}.start_timeout: applies to a gang only; set gang = true, or leave it out")
 
     def warning(self, where: str) -> LimitWarning | None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from functools import lru_cache
 from typing import Any
 
 import msgspec
@@ -59,6 +60,25 @@ class CarriedFile(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 MAX_AGENT_LOSSES = 3
 """The default of `max_agent_losses`: a task that crashes its host must not crash every host in turn."""
+
+
+@lru_cache(maxsize=256)
+def _resources(cpus: Amount, mem: Size, disk: Size, gpus: int, *others: tuple[str, Amount]) -> Resources:
+    """Cached, because the groups of a graph have few shapes. The text of an InvalidInput continues a key."""
+    # Parse each separately: in a combined text, a value could inject other resources, a range or a set.
+    usual, custom = {"cpus": cpus, "mem": mem, "disk": disk, "gpus": gpus}, dict(others)
+    entries = []
+    for name, value in (usual | custom).items():
+        key = f".custom_resources.{name}" if name in custom else f".{name}"
+        if name in custom and name in (*usual, "ports"):
+            raise InvalidInput(f".custom_resources: {name} has a field of its own; set that")
+        if (milli := milli_of(key, value, sized=name in SIZED_NAMES)) < 0:
+            raise InvalidInput(f"{key}: {shown(value)} is negative; give zero or more")
+        entries.append(Resource(name, milli))
+    try:
+        return Resources(tuple(entries)).normalized()
+    except InvalidInput as error:
+        raise InvalidInput(f": {error}") from None
 
 
 class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -140,20 +160,10 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def resources(self, where: str) -> Resources:
         """The resources of one task, without its ports."""
-        # Parse each separately: in a combined text, a value could inject other resources, a range or a set.
-        usual = {"cpus": self.cpus, "mem": self.mem, "disk": self.disk, "gpus": self.gpus}
-        entries = []
-        for name, value in (usual | self.custom_resources).items():
-            key = f"{where}.custom_resources.{name}" if name in self.custom_resources else f"{where}.{name}"
-            if name in self.custom_resources and name in (*usual, "ports"):
-                raise InvalidInput(f"{where}.custom_resources: {name} has a field of its own; set that")
-            if (milli := milli_of(key, value, sized=name in SIZED_NAMES)) < 0:
-                raise InvalidInput(f"{key}: {shown(value)} is negative; give zero or more")
-            entries.append(Resource(name, milli))
         try:
-            return Resources(tuple(entries)).normalized()
+            return _resources(self.cpus, self.mem, self.disk, self.gpus, *self.custom_resources.items())
         except InvalidInput as error:
-            raise InvalidInput(f"{where}: {error}") from None
+            raise InvalidInput(f"{where}{error}") from None
 
     def port_list(self) -> tuple[Port, ...]:
         """Its `ports`, in the order of PORT0, PORT1, ... Raises InvalidInput."""
@@ -203,8 +213,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def checks(self, where: str, command: Command | None = None) -> dict[str, Any]:
         """Return the checks by purpose, for a task's `command` or else for sample ports. Raises InvalidInput."""
         tables = {purpose: table for purpose in (HEALTH, READINESS) if (table := getattr(self, purpose)) is not None}
-        command = command or self.sample_command()
-        return {purpose: table.to_check(command, f"{where}.{purpose}") for purpose, table in tables.items()}
+        return {
+            key: table.to_check(command or self.sample_command(), f"{where}.{key}") for key, table in tables.items()
+        }
 
     def with_checks(self, task: Task) -> Task:
         """Return `task` with the checks of this spec."""
@@ -214,6 +225,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
 
     def task_limits(self, where: str) -> TaskLimits:
         """The limits of one task. Raises InvalidInput."""
+        if not self.limits:
+            return NO_LIMITS
         limits = parse_limits(self.limits, f"{where}.limits")
         if problem := limits_error(limits, self.resources(where)):
             raise InvalidInput(f"{where}.limits: {problem}")
@@ -346,8 +359,9 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             check_text(name + secret, f"{where}.secret_env")
             if name in self.env or len(name) > MAX_NAME_CHARS:
                 raise InvalidInput(f"{where}.secret_env: {shown(name)} is in `env` too, or too long; choose another")
-        facts = variables.facts_of(self.sample_command().env, "", "")
-        for key, text in self._texts_with_variables():
+        texts = [(key, text) for key, text in self._texts_with_variables() if variables.VARIABLE.search(text)]
+        facts = variables.facts_of(self.sample_command().env, "", "") if texts else {}
+        for key, text in texts:
             try:
                 variables.expand(text, facts)
             except InvalidInput as error:

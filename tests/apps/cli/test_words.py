@@ -193,7 +193,7 @@ WRONG = [
     (["run", "--mem", "1QB", "--", "true"], "--mem: '1QB'"),
     (["run", "--instances", "0", "--", "true"], "'0' is not a whole number from 1"),
     (["run", "--instances", "many", "--", "true"], "'--instances': 'many' is not"),
-    (["run", "--instances", "200000", "--", "true"], "run.instances: 200000 is not from 1 to 100000"),
+    (["run", "--instances", "2000000", "--", "true"], "run.instances: 2000000 is not from 1 to 1000000"),
     (["run", "--env", "=A", "--", "true"], "--env =A: write NAME=VALUE, or NAME"),
     (["run", "--constraint", "rack", "--", "true"], "--constraint: 'rack' is not a constraint"),
     (["run", "--role", "a/../b", "--", "true"], "role: "),

@@ -326,6 +326,17 @@ def test_a_wrong_dependency_is_refused_by_name(after: str, instances: int, words
         batch_spec({"name": "n", "task": [{"name": "map", "command": ["x"], "instances": 2}, second]})
 
 
+def test_a_group_that_opens_late_passes_on_a_failure_of_the_same_index() -> None:
+    batch = state(
+        {"name": "a", "instances": 2, "max_failures": 2},
+        {"name": "gate"},
+        {"name": "b", "instances": 2, "after": ["a:same-index", "gate"]},
+        {"name": "c", "instances": 2, "after": ["b:same-index"]},
+    )
+
+    assert play(batch, a_0=FAILED) == ["a.0", "a.1", "gate.0", "b.1", "c.1"]
+
+
 CONDITIONS = ("", ":failed", ":ended", ":same-index")
 
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from mesos_actor.features.jobs.batch import state as batch_state
 from mesos_actor.features.jobs.batch.attempts import MAX_LOSSES
 from mesos_actor.features.jobs.batch.order import INDEX
+from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
@@ -43,7 +44,7 @@ def state(*tasks: dict[str, Any], kept: dict[str, bytes] | None = None) -> Batch
     return BatchState(batch_spec({"name": "b", "task": [{"command": ["x"], "mem": 0, **t} for t in tasks]}), kept)
 
 
-def store(batch: BatchState, kept: dict[str, bytes] | None = None) -> dict[str, bytes]:
+def store(batch: BatchState | Records, kept: dict[str, bytes] | None = None) -> dict[str, bytes]:
     """Apply the batch's changes to `kept`, and return that."""
     kept = {} if kept is None else kept
     for key, data in batch.take_changes():
@@ -379,3 +380,34 @@ def test_a_dropped_queue_is_no_loss_also_if_another_scheduler_has_launched_it() 
         batch.note(status(task, TaskState.DROPPED, reason=DROP_REASON))
 
     assert batch.waiting() and not batch.failure
+
+
+def test_the_tasks_of_a_graph_are_one_demand_and_spread_over_the_offers() -> None:
+    offers = [replace(offer(), agent_id=AgentId(name)) for name in "ab"]
+    batch = state(*({"name": f"t{at}"} for at in range(4)), {"name": "large", "cpus": 9})
+
+    assert [(line.head.spec.name, line.count) for line in batch.waiting()] == [("t0", 4), ("large", 1)]
+    placed = [batch.place(one, shares) for one, shares in zip(offers, batch.shares(offers), strict=True)]
+    assert list(map(ids, placed)) == [["t0.0", "t1.0"], ["t2.0", "t3.0"]]
+
+
+def test_short_tasks_of_a_graph_are_queued_but_never_behind_what_they_wait_for() -> None:
+    first = [{"name": f"t{at}"} for at in range(40)]
+    batch = state(*first, *({"name": f"u{at}", "after": [f"t{at}"]} for at in range(40)))
+    slot, finished, longest = replace(offer("cpus:1"), max_queued=31), set[str](), 0
+    while tasks := batch.place(slot):
+        batch.note_launch(tasks, 0)
+        assert all(name.replace("u", "t") in finished for name in ids(tasks) if name.startswith("u"))
+        assert batch.started().total() == 1
+        for task in tasks:
+            batch.note(status(task, TaskState.FINISHED), 0.001)
+        finished, longest = finished | set(ids(tasks)), max(longest, len(tasks))
+
+    assert (batch.outcome, len(finished)) == ("finished", 80) and longest > 5
+
+
+def test_more_shapes_than_a_demand_has_are_served_in_turns() -> None:
+    batch = state(*({"name": f"t{at}", "cpus": 0, "mem": 1 + at} for at in range(150)))
+
+    assert (len(batch.place(offer("mem:99999"))), batch.cut_short) == (100, True)
+    assert (len(batch.place(offer("mem:99999"))), batch.cut_short) == (50, False)

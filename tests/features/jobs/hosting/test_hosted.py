@@ -233,6 +233,16 @@ def test_a_compaction_remembers_that_a_submitted_key_was_deleted() -> None:
     assert restored.state == log.state == {"b": b"2"}
 
 
+def test_a_step_of_a_chain_is_one_write() -> None:
+    sim = cluster(agents=1)
+    steps = [{"name": f"t{at}", "command": ["true"], "after": [f"t{at - 1}"] if at else []} for at in range(20)]
+    job = submit(sim, "batch", {"name": "chain", "task": steps})
+
+    assert outcome(sim, job) == "finished"
+    stored = sim.masters[0].replica.machine.state.frameworks[job].job
+    assert stored is not None and stored.next_index == 1 + len(steps) + 1  # with the submission and the outcome
+
+
 def test_a_batch_of_100_000_instances_keeps_another_principal_waiting_for_one_task_only() -> None:
     sim = cluster(agents=2)
     large = submit(sim, "batch", batch(100_000), "bob")

@@ -5,7 +5,7 @@ A bug is a function that changes a class for the length of a test.
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from functools import wraps
 from types import SimpleNamespace
 from typing import Any
@@ -43,6 +43,7 @@ from mesos_actor.actors.master_parts.sessions import Sessions
 from mesos_actor.actors.master_parts.tables.cluster_state import ClusterState, UnreachableTasks
 from mesos_actor.actors.master_parts.tables.entries import AgentEntry, FrameworkEntry
 from mesos_actor.features.jobs.batch import order as batch_order
+from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.specs.jobs import ServiceSpec
@@ -258,6 +259,18 @@ def groups_are_opened_twice(patch: pytest.MonkeyPatch) -> None:
             group.ready.extend(tuple(group.ready))
 
     patch.setattr(BatchState, "__init__", begin_twice)
+
+
+def ranges_are_stored_as_their_first_instance(patch: pytest.MonkeyPatch) -> None:
+    """A batch's log loses how many instances share a record."""
+    take_changes = Records.take_changes
+
+    def without_counts(self: Records) -> Iterator[tuple[str, bytes | None]]:
+        for key, data in take_changes(self):
+            value = data and msgspec.msgpack.decode(data)
+            yield key, msgspec.msgpack.encode(*value.values()) if isinstance(value, dict) else data
+
+    patch.setattr(Records, "take_changes", without_counts)
 
 
 def what_runs_already_is_not_counted(patch: pytest.MonkeyPatch) -> None:

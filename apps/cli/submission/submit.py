@@ -125,13 +125,13 @@ def _check_others(cluster: Connection, spec: BatchSpec) -> None:
             raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
 
 
-def _batch_in(cluster: Connection, source: JobFile) -> Any:
+def _batch_in(cluster: Connection, source: JobFile) -> tuple[Any, BatchSpec]:
     """Return the file's batch, checked before options are added to it, so that its errors have their lines."""
     with source.located():
         spec = batch_spec(source.data)
         spec.check_names()
         _check_others(cluster, spec)
-    return source.data
+    return source.data, spec
 
 
 def _with_id(cluster: Connection, after: str) -> str:
@@ -210,7 +210,7 @@ def submit(
         raw = spec_files.read_file(Path(FROM_INPUT))
         if not is_spec(raw):
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
-    predecessor, passed = "", own_variables.names_given(given)
+    spec, predecessor, passed = None, "", own_variables.names_given(given)
     if again:
         changes = with_local_files(changed_fields(line, given))
         data, predecessor = rest_of(cluster, job_id(cluster, again, exact=True), changes)
@@ -220,17 +220,18 @@ def submit(
         data = with_local_files(given(words or []))
     else:
         refuse_task_options(line, given)
-        data = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
+        data, spec = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
     if after := [_with_id(cluster, text) for text in after or ()]:
         data = {**data, "after": after if again else [*data.get("after", []), *after]}
     data |= {"hold": True} if hold else {}
     data |= {"start_at": unix_time_s(start_at, "--start-at")} if start_at else {}
-    try:
-        spec = batch_spec(data)
-        spec.check_names()
-    except InvalidInput as error:
-        raise (without_spec_location(error, data, "submit") if by_options else error) from None
-    _check_others(cluster, spec)
+    if spec is None or after or hold or start_at:  # checking a large graph again would take seconds
+        try:
+            spec = batch_spec(data)
+            spec.check_names()
+        except InvalidInput as error:
+            raise (without_spec_location(error, data, "submit") if by_options else error) from None
+        _check_others(cluster, spec)
     if dry_run:
         own_variables.read(passed)
         Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large

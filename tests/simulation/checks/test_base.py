@@ -127,6 +127,11 @@ def live_without_a_bug(day: Callable[[], None]) -> None:
         (bugs.executors_are_left_running, days.executors_die, "nothing-outlives-its-container"),
         (bugs.tasks_of_a_dead_executor_go_on, days.executors_die, "nothing-outlives-its-container"),
         (bugs.groups_are_opened_twice, days.a_batch_comes_back_between_two_groups, "no-instance-twice"),
+        (
+            bugs.ranges_are_stored_as_their_first_instance,
+            days.a_batch_comes_back_between_two_groups,
+            "no-instance-twice",
+        ),
         (bugs.what_runs_already_is_not_counted, days.a_scheduler_comes_back_while_few_run, "max-running-is-kept"),
         (bugs.any_end_is_taken_for_a_success, days.a_batch_fails, "nothing-runs-before-its-turn"),
         (

@@ -233,7 +233,8 @@ class NobodyWaitsInVain(ClusterInvariant):
 
 
 class NoInstanceTwice(ClusterInvariant):
-    """A batch launches no second attempt at an instance while it considers the first one running."""
+    """A batch launches no second attempt at an instance while it considers the first one running, and no attempt
+    twice."""
 
     name = "no-instance-twice"
     looks_at = (Offers,)
@@ -247,3 +248,10 @@ class NoInstanceTwice(ClusterInvariant):
             name, index = next(one for one, count in Counter(running.values()).items() if count > 1)
             tasks = sorted(task_id for task_id, one in running.items() if one == (name, index))
             self.fail(f"{mine.name} has {' and '.join(tasks)} running, both {name}[{index}]")
+
+    def finish(self) -> None:
+        for mine in (mine for mine in self.sim.frameworks if isinstance(mine.framework, Batch)):
+            runs = {(one.task_id, one.container_id) for one in mine.statuses if one.container_id and one.update_id}
+            for task_id, count in Counter(task_id for task_id, _ in sorted(runs)).items():
+                if count > 1:
+                    self.fail(f"{mine.name} has launched {task_id} {count} times")

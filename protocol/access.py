@@ -17,7 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from .fair_bounds import is_full_for
-from .ids import Principal
+from .ids import Principal, qualified_name
 from .messages.access import AccessRule, AccessTable
 from .messages.values import Command, FrameworkInfo, Task
 from .ownership import TRUSTED, may_act_for
@@ -254,11 +254,6 @@ def command_of(task: Task) -> Command:
     command = task.command if task.executor is None else task.executor.command
     assert command is not None
     return command
-
-
-def qualified_name(name: str, roles: Sequence[str]) -> str:
-    """`NAME.ROLE`, with the top-level role: a job's name that another team's job of that name does not have."""
-    return f"{name}.{roles[0].partition('/')[0]}" if roles else name
 
 
 def is_group(rule: AccessRule) -> bool:

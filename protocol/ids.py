@@ -23,6 +23,7 @@ place of the leader's, because ours survive the leader.
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 from typing import NewType
 
 ClusterId = NewType("ClusterId", str)
@@ -168,3 +169,8 @@ def is_sidecar(task_id: TaskId) -> bool:
 def dns_name(name: str) -> str:
     """Return the form in which service discovery compares the names of frameworks and tasks."""
     return re.sub(r"[^a-z0-9_.-]+", "-", name.lower())
+
+
+def qualified_name(name: str, roles: Sequence[str]) -> str:
+    """`NAME.ROLE`, with the top-level role: a job's name that another team's job of that name does not have."""
+    return f"{name}.{roles[0].partition('/')[0]}" if roles else name

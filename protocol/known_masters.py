@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import overload
 
-from .ids import Address
+from .ids import Address, Node, address
 
 MAX_ADDRESSES = 64
 
@@ -42,6 +42,10 @@ class KnownMasters(Sequence[Address]):
         self.extend(present, former)
         others = (one for one in self._all if one not in present and one not in former)
         self._on_learned((*present, *others)[:MAX_ADDRESSES], former)
+
+    def learn_names(self, present: Iterable[str], former: Iterable[str]) -> None:
+        """Like `learn`, for masters given as `host:port`."""
+        self.learn(*([address(Node(f"tcp://{name}"), "master") for name in names] for names in (present, former)))
 
     @overload
     def __getitem__(self, at: int) -> Address: ...

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import AsyncIterator, Callable
 from typing import TypeVar
 
@@ -133,7 +132,7 @@ class SandboxClient:
                 offset_bytes = max(offset_bytes, piece.offset_bytes)
                 await self._refresh()
                 ended = self._task["state"] in TERMINAL
-                await asyncio.sleep(0 if ended else waits_s.next())
+                await self.client.sleep(0 if ended else waits_s.next())
 
 
 async def send_signal(client: Client, task: Row, number: int) -> None:

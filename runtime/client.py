@@ -1,48 +1,49 @@
 """The cluster client: sends queries and operations to the leading master, and requests to agents.
 
-`Client` is for asyncio programs. Scripts and the command line block on it through `Connection`.
+`Client` is for asyncio programs. Scripts and the command line block on it through `Connection`. Every command imports
+this module, so it leaves asyncio, the runtime and most messages to those that need them.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import math
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ..actors.leader_search import LeaderSearch
 from ..protocol.durations import rounded_up
 from ..protocol.errors import InvalidInput, LocalError, MesosActorError, NotFound, Unanswered, Unavailable
-from ..protocol.ids import Address, Node, OperationId, Principal, node_of
+from ..protocol.ids import Address, OperationId, node_of
 from ..protocol.known_masters import KnownMasters
-from ..protocol.messages.access import Join, PublishedKeys
 from ..protocol.messages.base import Message
-from ..protocol.messages.clients import Leader, Order, Query, QueryResult, WhoLeads
-from ..protocol.messages.containers import FileData, FileList
-from ..protocol.messages.exec_sessions import ExecResult
-from ..protocol.messages.history import QueryHistory
-from ..protocol.messages.jobs import ReadJob, SubmitJob
-from ..protocol.messages.raft import MemberDescription, RegistryPiece
-from ..protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
-from ..protocol.ports import Outlet
+from ..protocol.messages.questions import (
+    ASK_ELSEWHERE,
+    CONDITIONS,
+    Leader,
+    OperationResult,
+    Query,
+    QueryResult,
+    Refused,
+    WhoLeads,
+)
 from ..protocol.resources.text import shown
-from ..protocol.senders import Sender
 from ..protocol.validation.network import is_loopback
-from ..transport import master_list
 from ..transport.codec import encode_message
 from ..transport.invitations import is_renewal_due, store_published
-from ..transport.routes import is_unknown
 from ..transport.security import ASK_FOR_INVITATION, Keys
-from ..transport.transport import Deliver, LinkLost, Transport
-from ..transport.zmq import ZmqTransport
+from .channels import Channel, Report
 from .config_values import MAX_MASTERS, host_and_port, name_of
-from .logs import Log
-from .loop import Runtime
 from .progress import activity, tell_once
+
+if TYPE_CHECKING:
+    from ..protocol.messages.access import Join
+    from ..protocol.messages.clients import Order
+    from ..protocol.messages.history import QueryHistory
+    from ..protocol.messages.jobs import ReadJob, SubmitJob
 
 Row = dict[str, Any]
 
@@ -59,6 +60,10 @@ NOT_ADMITTED = (
     "it does not know our key: ask an operator for an invitation if that was revoked or never admitted (masters that "
     "have restarted know it only once a majority runs)"
 )
+HOLD_S = 2.0
+"""How long the leader may hold a query back. That also delays noticing a leader that has hung."""
+POLL_S = 0.2
+"""The least time between two held queries, for a leader that answers at once."""
 MAX_ROWS = 1_000_000
 """The maximum number of rows that one query returns."""
 
@@ -68,20 +73,19 @@ def new_id() -> OperationId:
     return OperationId(os.urandom(12).hex())
 
 
-ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (Leader, QueryResult, OperationResult, FileData, FileList, ExecResult, MemberDescription, RegistryPiece, Refused),
-    Sender.ASKED,
-)
-"""A client accepts only answers to its own requests."""
-
-
 class Client:
     """An asyncio client for a cluster. Any master's address is enough.
 
     Use `async with Client(masters, keys) as client:`, then call `query`, `order` or `ask`.
     """
 
-    def __init__(self, masters: Sequence[Address], keys: Keys | None, timeout_s: float = 5.0) -> None:
+    def __init__(
+        self,
+        masters: Sequence[Address],
+        keys: Keys | None,
+        timeout_s: float = 5.0,
+        channel: Callable[[KnownMasters, Keys | None, Report], Channel] | None = None,
+    ) -> None:
         if not masters:
             raise InvalidInput("masters: none given; name at least one as HOST:PORT")
         self.masters = KnownMasters.of(masters)
@@ -91,7 +95,6 @@ class Client:
         self.outages = 0
         """How often such a request was repeated."""
         self._waiting_text = f"waiting for a leading master at {', '.join(map(name_of, masters))}"
-        self._answers = _Answers()
         #: The last known leader.
         self._leader = self.masters[0]
         #: The transport's latest report, used to explain a timeout.
@@ -101,20 +104,14 @@ class Client:
         self._has_met_leader = False
         #: The masters that take no connection, with the cause.
         self._absent: dict[Address, str] = {}
+        if channel is None:
+            from .channels.looped import LoopedChannel
 
-        def transport(deliver: Deliver, lost: LinkLost) -> Transport:
-            self._transport = ZmqTransport(
-                security=keys, on_deliver=deliver, on_link_lost=lost, masters=self.masters, report=self._on_report
-            )
-            return self._transport
-
-        self._runtime = Runtime(transport=transport, log=Log(level="error"))
-        self._runtime.add_port("client", self._answers)
-        self._list = master_list.ListFollower(self.masters)
-        self._runtime.add_port(master_list.MAILBOX, self._list)
+            channel = LoopedChannel
+        self._channel = channel(self.masters, keys, self._on_report)
 
     async def __aenter__(self) -> Client:
-        await self._runtime.start()
+        await self._channel.open()
         return self
 
     async def __aexit__(self, kind: object, *_: object) -> None:
@@ -122,17 +119,19 @@ class Client:
             if kind is None and self._has_met_leader:
                 await self.renew_keys()
         finally:
-            await self._runtime.stop()
+            await self._channel.close()
 
     @property
     def keys(self) -> Keys | None:
         """The keys in use, once the client is entered; None without security."""
-        return self._transport.keys
+        return self._channel.keys
 
     async def renew_keys(self) -> None:
         """Store the leader's `cluster.pub` if ours is due, so that a user who has joined follows a rotation. If that
         fails, the next client tries again."""
         if (keys := self.keys) is not None and keys.directory is not None and is_renewal_due(keys):
+            from ..protocol.messages.access import PublishedKeys
+
             with contextlib.suppress(MesosActorError, OSError):
                 (row,) = await self.query("cluster-keys")
                 store_published(keys.directory, PublishedKeys(row["text"]))
@@ -164,6 +163,26 @@ class Client:
             raise MesosActorError(f"the master answered a question with {type(answer).__name__}")
         return [json.loads(row) for row in answer.rows], answer.next
 
+    async def wait_for(self, framework_id: str, until: str, limit_s: float) -> Row | None:
+        """Return a job's row of the query `frameworks` as soon as it is `started` or `over` (see `CONDITIONS`), or as
+        it is after `limit_s`; None if the leader knows no such job. Raises Unavailable."""
+        deadline_s, match = time.monotonic() + limit_s, {"framework_id": framework_id}
+        rows, asked_s = await self.query("frameworks", match), -math.inf
+        while rows and not CONDITIONS[until](rows[0]) and time.monotonic() < deadline_s:
+            await self.sleep(max(0.0, min(asked_s + POLL_S, deadline_s) - time.monotonic()))
+            hold_s = max(0.0, min(HOLD_S, deadline_s - (asked_s := time.monotonic())))
+            query = Query(new_id(), "frameworks", match, until=until, hold_ms=int(hold_s * 1_000) + 1)
+            answer = await self.ask(self._leader, query, query.operation_id, hold_s + ASK_AGAIN_S)
+            if isinstance(answer, QueryResult):
+                rows = [json.loads(row) for row in answer.rows]
+            else:  # search for the leader again
+                rows = await self.query("frameworks", match)
+        return rows[0] if rows else None
+
+    async def sleep(self, seconds: float) -> None:
+        """Let this time pass, with or without an asyncio loop."""
+        await self._channel.sleep(seconds)
+
     async def order(self, message: Order | SubmitJob | ReadJob | Join) -> OperationResult:
         """Run an operation and return its result. Raises InvalidInput with the reason if it is refused, Unavailable if
         it may be retried later."""
@@ -184,15 +203,10 @@ class Client:
         """Send `message` and return the answer with `operation_id`, or None on timeout. Raises InvalidInput, naming the
         value, if the message cannot be sent."""
         _check_sendable(message)
-        if to.endswith(("/master", "/registry")):
-            self._list.watch(to)  # now, because a command may end with the answer
-        try:
-            answer = await asyncio.wait_for(self._answers.ask(to, message, operation_id), timeout_s)
-        except TimeoutError:
-            answer = None
+        answer = await self._channel.ask(to, message, operation_id, timeout_s)
         if answer is not None:
             self._absent.clear()
-        elif self._transport.is_absent(node_of(to)) and to not in self._absent and len(self._absent) < MAX_MASTERS:
+        elif self._channel.is_absent(node_of(to)) and to not in self._absent and len(self._absent) < MAX_MASTERS:
             self._absent[to] = _why_absent(name_of(to))
             if self._is_nobody_there() and self.timeout_s > ASK_AGAIN_S and not self.failover_timeout_s:
                 tell_once(f"{self.hint()} (trying for {self.timeout_s:g} s)")
@@ -219,7 +233,7 @@ class Client:
         raise Unanswered(f"{away}; {self.hint()}")
 
     async def _ask_within_timeout(self, message: Message, operation_id: OperationId) -> Message:
-        upload_s = sum(map(len, message.chunks)) // UPLOAD_BYTES_PER_S if isinstance(message, SubmitJob) else 0
+        upload_s = sum(map(len, getattr(message, "chunks", ()))) // UPLOAD_BYTES_PER_S  # of a SubmitJob
 
         async def ask(master: Address, wait_s: float) -> Message | None:
             if upload_s:  # upload only to a master that leads and responds
@@ -260,7 +274,7 @@ class Client:
                 self._heard_follower = True
                 if not search.follow(answer.leader):
                     search.advance()
-                    await asyncio.sleep(min(LOOK_AGAIN_S, left_s))
+                    await self.sleep(min(LOOK_AGAIN_S, left_s))
             attempt += 1
         return search.current, None
 
@@ -285,6 +299,8 @@ class Client:
 
 def _why_absent(master: str) -> str:
     """Say why `host:port` takes no connection, and what to do."""
+    from ..transport.routes import is_unknown
+
     host, _ = host_and_port("masters", master)
     if is_unknown(host):
         return f"the name {host} does not resolve; correct --masters or MESOS_ACTOR_MASTERS"
@@ -312,49 +328,6 @@ def _unsendable(message: Message) -> str:
             except UnicodeEncodeError:
                 return f"{key or field}: {shown(text)} is not valid Unicode text; write it in UTF-8"
     return ""
-
-
-class _Answers:
-    """The client's mailbox: passes each answer to the request that waits for it."""
-
-    def __init__(self) -> None:
-        #: operation -> (target node, future of its answer, which is None if the link is lost)
-        self._waiting: dict[OperationId, tuple[Node, asyncio.Future[Message | None]]] = {}
-        self._outlet: Outlet | None = None
-
-    def start(self, outlet: Outlet) -> None:
-        self._outlet = outlet
-
-    async def ask(self, to: Address, message: Message, operation_id: OperationId) -> Message | None:
-        assert self._outlet is not None, "asked before the client was entered"
-        future: asyncio.Future[Message | None] = asyncio.get_running_loop().create_future()
-        self._waiting[operation_id] = node_of(to), future
-        try:
-            self._outlet.send(to, message)
-            return await future
-        finally:
-            self._waiting.pop(operation_id, None)
-
-    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        if type(message) not in ACCEPTS:
-            return
-        operation_id = getattr(message, "operation_id", None)
-        if isinstance(message, Refused) and not message.operation_id and len(self._waiting) == 1:
-            # A peer that could not decode the request refuses without an operation id.
-            operation_id = next(iter(self._waiting))
-        _, future = self._waiting.get(operation_id, ("", None)) if operation_id else ("", None)
-        if future is not None and not future.done():
-            future.set_result(message)
-
-    def on_link_lost(self, node: Node) -> None:
-        """End the pending requests to `node`, which will get no answer. See ports.LinkListener."""
-        for there, future in self._waiting.values():
-            if there == node and not future.done():
-                future.set_result(None)
-
-    def close(self) -> None:
-        for _, future in self._waiting.values():
-            future.cancel()
 
 
 def _refusal(reason: str, text: str) -> MesosActorError:

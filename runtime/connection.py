@@ -37,12 +37,14 @@ class Connection(NamedTuple):
     failover_timeout_s: float = 0.0
     """See `Client.failover_timeout_s`."""
 
-    def client(self) -> Client:
-        """Return a new client, for use in `async with`."""
+    def client(self, is_blocking: bool = False) -> Client:
+        """Return a new client, for use in `async with`; see `ask` for `is_blocking`."""
+        from .channels.blocking import BlockingChannel
         from .client import Client
         from .credentials import credentials
 
-        client = Client(*credentials(self.masters, self.key_dir, self.insecure), self.timeout_s)
+        masters, keys = credentials(self.masters, self.key_dir, self.insecure)
+        client = Client(masters, keys, self.timeout_s, BlockingChannel if is_blocking else None)
         client.failover_timeout_s = self.failover_timeout_s
         return client
 
@@ -50,16 +52,23 @@ class Connection(NamedTuple):
         """Return the result of `ask(client)`, which runs in an asyncio loop of its own."""
         import asyncio
 
-        async def connected() -> T:
-            async with self.client() as client:
-                return await ask(client)
+        return asyncio.run(_connected(self.client(), ask))
 
-        return asyncio.run(connected())
+    def ask(self, ask: Callable[[Client], Awaitable[T]]) -> T:
+        """Like `call`, but starts much faster, because it has no loop. So `ask` may await only the client's methods."""
+        from .channels.blocking import complete
+
+        return complete(_connected(self.client(is_blocking=True), ask))
 
     def query(self, what: str, match: dict[str, str] | None = None) -> list[Row]:
         """Return all rows of a query; see `Client.query`."""
-        return self.call(lambda client: client.query(what, match))
+        return self.ask(lambda client: client.query(what, match))
 
     def order(self, message: Order) -> OperationResult:
         """Run an operation and return its result; see `Client.order`."""
-        return self.call(lambda client: client.order(message))
+        return self.ask(lambda client: client.order(message))
+
+
+async def _connected(client: Client, ask: Callable[[Client], Awaitable[T]]) -> T:
+    async with client:
+        return await ask(client)

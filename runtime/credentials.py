@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from ..protocol.environment import CONTAINER_ID, SECRETS
 from ..protocol.errors import ConfigError, SecurityError
@@ -27,7 +28,9 @@ from ..transport.security import (
     user_key_dir,
 )
 from .config_values import host_and_port, master_addresses, name_of
-from .logs import Log
+
+if TYPE_CHECKING:
+    from .logs import Log
 
 DEFAULT_MASTERS = "127.0.0.1:5050"
 """This user's one-host cluster."""

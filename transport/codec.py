@@ -18,18 +18,17 @@ values of a client's long message are counted before it is decoded.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Generic, TypeVar, Union
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 
-import msgpack
 import msgspec
 
+from ..protocol import messages
 from ..protocol.errors import LocalError, PeerError, StorageError
 from ..protocol.ids import Node
-from ..protocol.messages import MESSAGES, RECORDS
 from ..protocol.messages.base import Message, Record
-from ..protocol.messages.scheduler import Refused
+from ..protocol.messages.questions import Refused
 
 PROTOCOL_VERSION = 1
 """The version of the frame layout. Changes to message fields do not affect it (protocol/messages/base.py)."""
@@ -68,12 +67,9 @@ EARLY_MESSAGES = 64
 
 T = TypeVar("T")
 
+
 if TYPE_CHECKING:
-    AnyMessage = Message
-    AnyRecord = Record
-else:
-    AnyMessage = Union[tuple(MESSAGES.values())]  # noqa: UP007 - made from the registry
-    AnyRecord = Union[tuple(RECORDS.values())]  # noqa: UP007
+    AnyMessage = Message  # see `_with_all_messages`
 
 BAD_DATA = (msgspec.DecodeError, RecursionError, UnicodeDecodeError)
 """Exceptions from decoding untrusted bytes. msgspec.ValidationError is a DecodeError."""
@@ -163,12 +159,12 @@ class _Tag(msgspec.Struct):
 class _LazyDecoder(Generic[T]):
     """A decoder that is built at its first use. One for all messages or records takes over 10 ms to build."""
 
-    def __init__(self, kind: type[T]) -> None:
+    def __init__(self, kind: Callable[[], Any]) -> None:
         self._kind = kind
 
     @cached_property
     def decode(self) -> Callable[[bytes | memoryview | msgspec.Raw], T]:
-        return msgspec.msgpack.Decoder(self._kind).decode
+        return msgspec.msgpack.Decoder(self._kind()).decode
 
 
 class _FrameDecoder:
@@ -189,22 +185,32 @@ class _FrameDecoder:
         return self.decode(data)
 
     def build(self) -> None:
-        self.decode = msgspec.msgpack.Decoder(Frame).decode
+        self.decode = msgspec.msgpack.Decoder(_with_all_messages(Frame)).decode
+
+
+def _any_of(classes: Mapping[str, type]) -> Any:
+    return Union[tuple(classes.values())]  # noqa: UP007
+
+
+def _with_all_messages(kind: type[T]) -> type[T]:
+    """Return `kind` once its annotation `AnyMessage` has a meaning, which loads all messages."""
+    globals()["AnyMessage"] = _any_of(messages.MESSAGES)
+    return kind
 
 
 def _by_tag(data: msgspec.Raw) -> Message:
-    return msgspec.msgpack.decode(data, type=MESSAGES[_tag_of(data)])
+    return msgspec.msgpack.decode(data, type=messages.message_class(_tag_of(data)))
 
 
 _encoder = msgspec.msgpack.Encoder()
 _frame_decoder = _FrameDecoder()
 _raw_frame_decoder = msgspec.msgpack.Decoder(_RawFrame)
 _bulk_decoder = msgspec.msgpack.Decoder(Bulk)
-_envelope_decoder = _LazyDecoder(Envelope)
+_envelope_decoder = _LazyDecoder[Envelope](lambda: _with_all_messages(Envelope))
 _raw_envelope_decoder = msgspec.msgpack.Decoder(_RawEnvelope)
 _tag_decoder = msgspec.msgpack.Decoder(_Tag)
-_message_decoder = _LazyDecoder(AnyMessage)
-_record_decoder = _LazyDecoder(AnyRecord)
+_message_decoder = _LazyDecoder[Message](lambda: _any_of(messages.MESSAGES))
+_record_decoder = _LazyDecoder[Record](lambda: _any_of(messages.RECORDS))
 
 
 def build_frame_decoder() -> None:
@@ -279,6 +285,8 @@ def encode_header(node: Node, epoch: int, sequence: int, count: int, notice: str
 
 def count_messages(data: bytes | memoryview) -> int:
     """How many messages the frame in `data` claims to hold, by its header alone. Raises PeerError when it has none."""
+    import msgpack  # only for long frames
+
     header = msgpack.Unpacker()
     header.feed(data[:MAX_HEADER_BYTES])
     try:
@@ -384,7 +392,7 @@ def _read_frame_by_message(data: bytes | memoryview) -> tuple[Frame, list[Unread
 
 def _unreadable(item: _RawEnvelope, error: Exception) -> Unreadable:
     tag = _tag_of(item.message)
-    if tag and tag not in MESSAGES:
+    if tag and tag not in messages.MESSAGES:
         reason, text = "unknown-message", f"no message '{tag[:MAX_TEXT_LENGTH]}' is known to this version"
     else:
         reason, text = "malformed", f"{tag or 'message'} cannot be read: {_text(error)}"
@@ -443,7 +451,7 @@ def decode_record(data: bytes) -> Record:
         return _record_decoder.decode(data)
     except BAD_DATA as error:
         tag = _tag_of(data)
-        if tag and tag not in RECORDS:
+        if tag and tag not in messages.RECORDS:
             raise StorageError(
                 f"record '{tag[:MAX_TEXT_LENGTH]}' was written by a newer version of mesos-actor: "
                 "start that version, or name another work directory"

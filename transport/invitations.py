@@ -12,14 +12,13 @@ import os
 import time
 from collections.abc import Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 import zmq
 from zmq.utils import z85
 
 from ..protocol.errors import SecurityError
-from ..protocol.keys import key_id
-from ..protocol.messages.access import PublishedKeys
 from .security import (
     KEY_FILES,
     Keys,
@@ -29,6 +28,9 @@ from .security import (
     read_or_create_secret,
     replace_file,
 )
+
+if TYPE_CHECKING:
+    from ..protocol.messages.access import PublishedKeys
 
 PREFIX = "ma1"
 INVITATION_FILE = "invitation"
@@ -89,6 +91,8 @@ class Joining:
 
     def __init__(self, token: Token, directory: Path) -> None:
         """Changes nothing. Refuses a directory with a key of another kind or cluster."""
+        from ..protocol.keys import key_id
+
         self._directory, self._id = directory, key_id(token.keys.public.decode())
         self._final = directory / ("client.key" if token.user else "agent.key")
         self._draft = directory / f"{self._id}.joining"

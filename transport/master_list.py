@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 
 from ..protocol.errors import MesosActorError
 from ..protocol.ids import Address, Node, Principal, address, node_of
@@ -94,7 +94,7 @@ class ListFollower:
         ):
             self._changes = message.changes
             try:
-                self._masters.learn(_mailboxes(message.names), _mailboxes(message.removed))
+                self._masters.learn_names(message.names, message.removed)
             except MesosActorError as error:
                 text = f"the masters are now {','.join(message.names)}, which cannot be stored: {error}"
                 self._outlet.log("masters_not_stored", "warning", text=text)
@@ -106,7 +106,3 @@ class ListFollower:
     def close(self) -> None:
         if self._timer is not None:
             self._timer.cancel()
-
-
-def _mailboxes(names: Iterable[str]) -> list[Address]:
-    return [address(Node(f"tcp://{name}"), "master") for name in names]

@@ -22,7 +22,6 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
-import secrets
 import stat
 import struct
 from collections.abc import Callable, Iterator
@@ -440,7 +439,7 @@ def _publish_cluster(key_dir: Path) -> None:
 @contextlib.contextmanager
 def _draft_of(path: Path, content: bytes, mode: int) -> Iterator[Path]:
     """Yield a synced temporary file beside `path`. Raises SecurityError, also for an OSError in the block."""
-    draft = path.with_name(f".{path.name}.{secrets.token_hex(8)}")
+    draft = path.with_name(f".{path.name}.{os.urandom(8).hex()}")
     try:
         with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode), "wb") as file:
             file.write(content + b"\n")

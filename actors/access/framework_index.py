@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 
-from ...protocol.access import qualified_name
-from ...protocol.ids import FrameworkId, dns_name
+from ...protocol.ids import FrameworkId, dns_name, qualified_name
 from ...protocol.messages.values import FrameworkInfo
 
 Key = tuple[str, str]

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from ...protocol.messages.checks import ProbeResult
+from ...protocol.messages.containers import ProbeResult
 from ...protocol.messages.values import GENERAL, HEALTH, Check, CheckState, CheckStatus, Status, Task
 from ...protocol.task_state import TERMINAL, TaskState
 

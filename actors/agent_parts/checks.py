@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from ...protocol.ids import Address, ContainerId
-from ...protocol.messages.checks import ProbeResult, StartCheck
+from ...protocol.messages.containers import ProbeResult, StartCheck
 from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context, handles

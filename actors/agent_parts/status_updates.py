@@ -14,8 +14,7 @@ from msgspec.structs import replace
 from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, local
 from ...protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
 from ...protocol.messages.bounds import MAX_REASON_CHARS
-from ...protocol.messages.checks import StopChecks
-from ...protocol.messages.containers import ForgetContainer
+from ...protocol.messages.containers import ForgetContainer, StopChecks
 from ...protocol.messages.scheduler import ExecutorLost, Update
 from ...protocol.messages.values import CheckState, Status, TaskReport
 from ...protocol.senders import Sender

@@ -97,6 +97,7 @@ class LeaderTerm:
         )
         self.registration_parts = RegistrationParts(tables, self.agents, self.authorizer)
         self.operators = Operators(tables, self.registry, self.offers, self.failures)
+        self.held = self.operators.held
         self.watchers = Watchers(tables, self.operators)
         self.frameworks = Frameworks(
             tables, self.registry, self.portions, self.offers, self.reconciling, self.sessions, self.operators
@@ -151,6 +152,7 @@ class LeaderTerm:
         self.kills.give_up(ctx, refused)
         self.operations.give_up(ctx, refused)
         self.watchers.end(ctx, refused)
+        self.held.give_up(ctx, refused)
         for where in (*self.cluster.agent_at, *self.cluster.framework_at):
             ctx.send(where, refused)
         self.tables.timers.cancel_all(ctx)
@@ -159,6 +161,7 @@ class LeaderTerm:
         """Disconnect all peers in the process `node`."""
         self.registry.pending.forget_node(node)
         self.portions.link_lost(node)
+        self.held.link_lost(ctx, node)
         self.registration_parts.link_lost(node)
         self.failures.disconnect_node(ctx, node)
         self.frameworks.disconnect_node(ctx, node)
@@ -176,6 +179,8 @@ class LeaderTerm:
             self.auditor.find_answers(ctx)
         if self.tables.changes.notes:  # as `_wake_watchers`, without a call for every message
             self.watchers.wake(ctx)
+        if self.held.due:
+            self.held.answer_due(ctx)
 
     def on_timer(self, ctx: Context, name: str) -> None:
         self.tables.timers.fired(name)
@@ -187,11 +192,13 @@ class LeaderTerm:
     def _wake_watchers(self, ctx: Context) -> None:
         if self.tables.changes.notes:
             self.watchers.wake(ctx)
+        if self.held.due:
+            self.held.answer_due(ctx)
 
     def check(self) -> None:
         """Check that the tables are consistent, and that every disconnected peer has a deadline or is being removed.
         Raises InternalError with every contradiction."""
-        found = contradictions(self.cluster, self.tables.outstanding)
+        found = [*contradictions(self.cluster, self.tables.outstanding), *self.held.overdue()]
         if found:
             raise InternalError("; ".join(found))
         check_allocator = getattr(self.tables.allocator, "check", None)

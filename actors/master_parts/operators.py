@@ -8,7 +8,7 @@ import msgspec
 
 from ...protocol.ids import Address, FrameworkId, OperationId
 from ...protocol.messages.agents import AskEndpoints, ServiceEndpoints
-from ...protocol.messages.clients import Instruct, Query, SetRoleWeight
+from ...protocol.messages.clients import Instruct, Query, QueryResult, SetRoleWeight
 from ...protocol.messages.containers import ReportCondition
 from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
 from ...protocol.messages.scheduler import Instruction, InstructionDone, OperationResult
@@ -20,6 +20,7 @@ from ..composition import after_commit, recovers
 from ..conditions import Conditions
 from ..sharing.principal_limits import frameworks_of_team
 from .inspection import endpoints, explanations, queries
+from .inspection.held_queries import HeldQueries
 from .membership.agent_failures import AgentFailures
 from .offers import Offers
 from .registry_client import Operation, RegistryClient, request_of
@@ -44,6 +45,7 @@ class Operators(TermPart):
         self.instructions: dict[FrameworkId, dict[OperationId, Address]] = {}
         #: problems of the masters, as reported by our registry
         self.conditions = Conditions(lambda _ctx: None)
+        self.held = HeldQueries(tables, self._answer)
 
     @handles(SetRoleWeight, sender=Sender.OPERATOR)
     def on_set_role_weight(self, ctx: Context, sender: Address, message: SetRoleWeight) -> None:
@@ -123,8 +125,8 @@ class Operators(TermPart):
             result = OperationResult(message.operation_id, message.ok, message.reason, message.text, message.data)
             ctx.send(asker, result)
 
-    def view(self, ctx: Context) -> queries.View:
-        """Return the cluster's state as the sender of the current message may see it."""
+    def view(self, ctx: Context, principal: str | None = None) -> queries.View:
+        """Return the cluster's state as `principal` may see it; by default the sender of the current message."""
         return queries.View(
             self.cluster,
             self.outstanding,
@@ -138,18 +140,17 @@ class Operators(TermPart):
             ctx.now_us,
             self.backoff,
             self.journal,
-            Viewer(self.cluster, ctx.principal),
+            Viewer(self.cluster, ctx.principal if principal is None else principal),
             self.conditions.all,
             elected_us=self.term.since_us,
         )
 
     @handles(Query, sender=Sender.ANYBODY)
     def on_query(self, ctx: Context, sender: Address, message: Query) -> None:
-        result = queries.answer(self.view(ctx), message, explanations.SOURCES)
-        if isinstance(result, str):
-            self.replies.refuse(ctx, sender, message, "invalid", result)
-        else:
-            ctx.send(sender, result)
+        self.held.take(ctx, sender, message)
+
+    def _answer(self, ctx: Context, principal: str, query: Query) -> QueryResult | str:
+        return queries.answer(self.view(ctx, principal), query, explanations.SOURCES)
 
     @handles(AskEndpoints, sender=Sender.AGENT)
     def on_ask_endpoints(self, ctx: Context, agent: AgentEntry, message: AskEndpoints) -> None:

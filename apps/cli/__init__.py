@@ -40,6 +40,17 @@ def _run(arguments: list[str]) -> None:
     from ...runtime import progress
 
     progress.enable()
+    _import_msgspec()
     from .app import run
 
     run(arguments)
+
+
+def _import_msgspec() -> None:
+    """Keep msgspec from importing its optional `typing_extensions`, which loads `inspect`: a tenth of a question."""
+    if "typing_extensions" not in sys.modules:
+        sys.modules["typing_extensions"] = None  # type: ignore[assignment]
+        try:
+            import msgspec  # noqa: F401
+        finally:
+            del sys.modules["typing_extensions"]

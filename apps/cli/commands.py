@@ -41,7 +41,7 @@ COMMANDS = {
     "signal": Entry("exec_client.signal_command", "Send a signal to a task, or to all tasks of a job."),
     "kill": Entry("work.kill", "End one task."),
     "teardown": Entry("work.teardown", "End a framework at once, with its tasks."),
-    "status": Entry("show.status", "Show the cluster's problems, its leader and its usage."),
+    "status": Entry("views.status_view.status", "Show the cluster's problems, its leader and its usage."),
     "why": Entry("show.why", "Explain the state of a task, a job or a host."),
     "top": Entry("show.top", "Show the CPU and memory usage of running tasks, live."),
     "page": Entry("page.page", "Serve the cluster's web page on this host."),

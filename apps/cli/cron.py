@@ -114,7 +114,7 @@ def _cron_jobs(cluster: Connection) -> list[Row]:
 
 
 def _id_of(cluster: Connection, name: str) -> str:
-    return str(cluster.call(lambda client: find_live_job(client, name, "cron"))["framework_id"])
+    return str(cluster.ask(lambda client: find_live_job(client, name, "cron"))["framework_id"])
 
 
 def _instruct(name: str, verb: str, cluster: Connection) -> Row:

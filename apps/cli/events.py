@@ -139,8 +139,3 @@ def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sum
 def holder_text(row: Row) -> str:
     """One line about a framework's tasks on a host."""
     return printable(f"  {row['tasks']} of {row['name']} ({row['framework_id']}){row['text'] and ': '}{row['text']}")
-
-
-def agents_named(agents: Sequence[Row], name: str) -> list[Row]:
-    """Return the agents with this id or host name."""
-    return [row for row in agents if name == row["agent_id"] or name.lower() == row["hostname"].lower()]

@@ -221,7 +221,7 @@ def _read(cluster: Connection, query: QueryHistory, most: int, take: Callable[[S
             shown.text = f"reading the history: {count:,} rows so far"
 
     with activity("reading the history") as shown:
-        return cluster.call(read)
+        return cluster.ask(read)
 
 
 def _export(cluster: Connection, query: QueryHistory, most: int, target: str) -> None:
@@ -247,7 +247,7 @@ def trace(
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Each step of one task, from its submission to its exit, with its time."""
-    found = cluster.call(lambda client: find_task(client, task, job))
+    found = cluster.ask(lambda client: find_task(client, task, job))
     task, match = found["task_id"], {field: found[field] for field in ("task_id", "framework_id")}
     rows: list[Row] = []
     has_more = _read(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)

@@ -11,15 +11,13 @@ end `build-prod`.
 
 from __future__ import annotations
 
-import difflib
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from ...features.jobs.summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
-from ...protocol.access import qualified_name
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
-from ...protocol.ids import id_number, is_sidecar
+from ...protocol.ids import id_number, is_sidecar, qualified_name
 from ...protocol.messages.history import QueryHistory
 from ...protocol.task_state import TERMINAL
 from ...runtime.client import Client, Row, new_id
@@ -67,12 +65,17 @@ async def read_history(
     return found
 
 
+def agents_named(agents: Sequence[Mapping[str, Any]], name: str) -> list[Mapping[str, Any]]:
+    """Return the agents with this id or host name."""
+    return [row for row in agents if name == row["agent_id"] or name.lower() == row["hostname"].lower()]
+
+
 # -- jobs -----------------------------------------------------------------------------------------------------------
 
 
 def job_id(cluster: Connection, word: str, exact: bool = False) -> str:
     """Return the id of the job that `word` means; "" for "". Raises like `find_job`."""
-    return word and str(cluster.call(lambda client: find_job(client, word, exact=exact))["framework_id"])
+    return word and str(cluster.ask(lambda client: find_job(client, word, exact=exact))["framework_id"])
 
 
 async def find_job(client: Client, word: str, kind: str = "", exact: bool = False) -> Row:
@@ -142,6 +145,8 @@ async def _by_prefix(client: Client, word: str, exact: bool) -> list[Row]:
 
 
 async def _not_found(client: Client, word: str, what: str) -> NotFound:
+    import difflib
+
     names = {job["name"] for job in await client.query("frameworks")} - {word}
     near = "".join(f"did you mean {name!r}? Or " for name in difflib.get_close_matches(word, names, 1, 0.7))
     return NotFound(f"there is no {what} {word!r}; {near}see: mesos-actor jobs --all")

@@ -378,7 +378,7 @@ def _services(cluster: Connection, name: str) -> list[Row]:
 
 
 def _the_service(cluster: Connection, name: str) -> Row:
-    return cluster.call(lambda client: find_live_job(client, name, "service"))
+    return cluster.ask(lambda client: find_live_job(client, name, "service"))
 
 
 def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> dict[str, Any]:

@@ -1,6 +1,4 @@
-"""Read-only commands: status, jobs, show, hosts, tasks, why, top, frameworks, offers, roles."""
-
-from __future__ import annotations
+"""Read-only commands: jobs, show, hosts, tasks, why, top, frameworks, offers, roles."""
 
 import sys
 from collections.abc import Sequence
@@ -16,11 +14,9 @@ from ..terminal.listing import Sort, listing, watchable
 from ..terminal.parameters import Argument, BadParameter, Option
 from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
-from .events import agents_named
-from .names import Target, find_job, job_id, resolve, tasks_of
+from .names import Target, agents_named, find_job, job_id, resolve, tasks_of
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
 from .output import Row, fail, note, print_object, print_rows
-from .views.status_view import print_status
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
 
 MAX_ENDED, MAX_ATTEMPTS = 20, 3
@@ -45,12 +41,6 @@ def _empty(match: dict[str, str], what: str, otherwise: str) -> str:
         return otherwise
     filters = " ".join(f"--{name.removesuffix('_id').removesuffix('name')} {value}" for name, value in match.items())
     return f"no {what} match {filters}"
-
-
-@watchable
-def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
-    """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used."""
-    print_status(cluster, as_json)
 
 
 @listing
@@ -83,7 +73,7 @@ def jobs(
     ended = sorted(filter(has_ended, rows), key=lambda job: -job["since_us"])
     shown = [*filterfalse(has_ended, rows), *ended[: None if in_full or as_json else MAX_ENDED]]
     empty = _empty(_match(state=state), "jobs", "no jobs; try: mesos-actor run -- echo hello")
-    print_rows(cluster.call(lambda client: with_history(client, shown)), JOBS, as_json, empty)
+    print_rows(cluster.ask(lambda client: with_history(client, shown)), JOBS, as_json, empty)
     if len(shown) < len(rows):
         note(f"{len(rows) - len(shown):,} more have ended; --all lists them")
 
@@ -96,7 +86,7 @@ def show(name: JobOrTask, job: OfJob = "", cluster: Connection = CLUSTER, as_jso
     """
     from .views.job_view import describe, print_description, read_definition
 
-    target = cluster.call(lambda client: resolve(client, name, job))
+    target = cluster.ask(lambda client: resolve(client, name, job))
     found = cluster.call(lambda client: describe(client, target))
     if not target.part:
         found["definition"] = read_definition(cluster, target.job)
@@ -144,7 +134,7 @@ def tasks(
         found = await tasks_of(client, Target(await find_job(client, job or framework)))
         return [task for task in found if match.items() <= task.items()]
 
-    rows = cluster.call(of_job) if job or framework else cluster.query("tasks", match)
+    rows = cluster.ask(of_job) if job or framework else cluster.query("tasks", match)
     if not rows:
         _check_known(cluster, match)
     if not as_json:
@@ -195,7 +185,7 @@ def why(
 
     Example: mesos-actor why web
     """
-    rows = cluster.call(lambda client: _explain(client, subject, job))
+    rows = cluster.ask(lambda client: _explain(client, subject, job))
     if not rows:  # only the history remembers it
         show(subject, job, cluster, as_json)
         return

@@ -24,13 +24,15 @@ from .exit_status import Exit
 from .names import Target, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
 from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option, unix_time_s
 from .output import fail, note, printable
-from .submission.jobs import OUTPUT_LABEL, POLL_INTERVAL_S, instruct
+from .submission.jobs import OUTPUT_LABEL, instruct
 from .views.tables import REPORT_AWAY_S, away_s, away_text, ends_in, progress_of
 
 CANCEL_S = 30.0
 """How long `cancel` waits for the tasks to stop."""
 FETCH_S = 10.0
 """How often `wait` fetches the output files of a batch that still runs."""
+LOOK_S = 1.0
+"""How often `wait` looks at the progress. The leader tells it at once when the first of its jobs ends."""
 REPORT_S = 10.0
 """Without a terminal, `wait` prints its progress after this time, and then at most so often, if it has changed."""
 
@@ -59,17 +61,18 @@ def wait(
     async def find(client: Client) -> list[Row]:
         return [await latest_run(client, await find_job(client, word)) for word in ids]
 
-    words = {job["framework_id"]: word for job, word in zip(cluster.call(find), ids, strict=True)}
+    words = {job["framework_id"]: word for job, word in zip(cluster.ask(find), ids, strict=True)}
     waiting, failed = list(words), False
     is_whole, fetched_s = True, dict.fromkeys(words, time.monotonic())
     missed: set[str] = set()
-    pause_s, told, told_s = 0.05, "", time.monotonic()
+    hold_s, told, told_s = 0.0, "", time.monotonic()
     with activity("waiting") as shown:
         while waiting:
             for framework_id in list(waiting):
                 left_s = failover_timeout_s if deadline is None else max(0.0, deadline - time.monotonic())
                 cluster = cluster._replace(failover_timeout_s=min(failover_timeout_s, left_s))
-                job = cluster.call(partial(find_job, word=framework_id))
+                job = cluster.ask(partial(_when_over, framework_id=framework_id, limit_s=hold_s))
+                hold_s = 0.0  # the others are only looked at
                 if framework_id == waiting[0]:
                     more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
                     progress = progress_of(job)
@@ -98,10 +101,13 @@ def wait(
                     note(f"mesos-actor: {away_text(job)}")
             if waiting and deadline is not None and time.monotonic() > deadline:
                 fail(f"still running after {for_s:g} s: {', '.join(map(words.__getitem__, waiting))}", Exit.NOT_YET)
-            if waiting:
-                time.sleep(pause_s)
-                pause_s = min(1.0, pause_s * 1.5)
+            hold_s = LOOK_S if deadline is None else min(LOOK_S, deadline - time.monotonic())
     raise SystemExit(Exit.FAILED if failed else Exit.DONE if is_whole else Exit.OUTPUT_LOST)
+
+
+async def _when_over(client: Client, framework_id: str, limit_s: float) -> Row:
+    """Return a job as soon as it is over, or as it is after `limit_s`. Raises NotFound, Unavailable."""
+    return await client.wait_for(framework_id, "over", limit_s) or await find_job(client, framework_id)
 
 
 def cancel(
@@ -118,7 +124,7 @@ def cancel(
         return [await resolve(client, name, exact=True) for name in names]
 
     cancelled: list[Row] = []
-    for target in cluster.call(find):  # a misspelt name ends nothing
+    for target in cluster.ask(find):  # a misspelt name ends nothing
         job = target.job
         if has_ended(job):
             print(printable(f"{label(job)} has ended already: {state_of(job)}"))
@@ -128,13 +134,11 @@ def cancel(
             _cancel_job(cluster, job)
             cancelled.append(job)
     deadline_s = time.monotonic() + CANCEL_S
-    for ending in cancelled:
-        job = ending
+    for job in cancelled:
         with activity(f"waiting for {label(job)} to end"):
-            while not is_over(job) and time.monotonic() < deadline_s:
-                time.sleep(POLL_INTERVAL_S)
-                job = cluster.call(partial(find_job, word=job["framework_id"]))
-        print(printable(f"{label(job)} is {'cancelled' if is_over(job) else 'being cancelled; its tasks still end'}"))
+            left_s = deadline_s - time.monotonic()
+            last = cluster.ask(partial(_when_over, framework_id=job["framework_id"], limit_s=left_s))
+        print(printable(f"{label(job)} is {'cancelled' if is_over(last) else 'being cancelled; its tasks still end'}"))
 
 
 def _cancel_job(cluster: Connection, job: Row) -> None:
@@ -144,7 +148,7 @@ def _cancel_job(cluster: Connection, job: Row) -> None:
             instruct(cluster, job["framework_id"], {"do": "remove"})
             return
     cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
-    for run in cluster.call(partial(runs_of, cron_job=job)) if kind_of(job) == "cron" else ():
+    for run in cluster.ask(partial(runs_of, cron_job=job)) if kind_of(job) == "cron" else ():
         if not has_ended(run):
             cluster.order(Teardown(run["framework_id"], new_id(), CANCELLED))
 
@@ -197,7 +201,7 @@ def requeue(
 ) -> None:
     """Stop the running tasks of batches, and run them again. That uses no retry, whatever they exit with."""
     for target in _batches(cluster, names):
-        tasks = [task["task_id"] for task in cluster.call(partial(chosen_tasks, target=target, must_run=True))]
+        tasks = [task["task_id"] for task in cluster.ask(partial(chosen_tasks, target=target, must_run=True))]
         instruct(cluster, target.job["framework_id"], {"do": "requeue", "tasks": tasks})
         print(printable(f"{target.part or label(target.job)} is requeued"))
 
@@ -213,7 +217,7 @@ def _update(cluster: Connection, names: list[str], changes: Row, told: str) -> N
 
 
 def _batches(cluster: Connection, names: list[str]) -> list[Target]:
-    targets = [cluster.call(partial(resolve, word=name, exact=True)) for name in names]
+    targets = [cluster.ask(partial(resolve, word=name, exact=True)) for name in names]
     for job, _ in targets:
         if has_ended(job):
             fail(f"{label(job)} has ended; see: mesos-actor submit --again {job['number']}", Exit.WRONG_USE)
@@ -241,7 +245,7 @@ def kill(
     """
     if for_good and grace is not None:
         raise BadParameter("--for-good ends a task with its own kill_grace; leave --grace out")
-    target = cluster.call(lambda client: resolve(client, task, job, exact=True))
+    target = cluster.ask(lambda client: resolve(client, task, job, exact=True))
     if not target.part:
         fail(
             f"{task!r} is a job; end it with: mesos-actor cancel {task}; or see: mesos-actor tasks {task}",
@@ -250,7 +254,7 @@ def kill(
     if for_good:
         _cancel_instance(cluster, target)
         return
-    found = cluster.call(lambda client: find_task(client, target.part, target.job["framework_id"], must_run=True))
+    found = cluster.ask(lambda client: find_task(client, target.part, target.job["framework_id"], must_run=True))
     grace_ms = -1 if grace is None else round(grace * 1000)
     cluster.order(
         KillByOperator(new_id(), task_id=found["task_id"], framework_id=found["framework_id"], grace_ms=grace_ms)

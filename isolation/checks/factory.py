@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ...protocol.messages.checks import StartCheck
+from ...protocol.messages.containers import StartCheck
 from ...protocol.messages.values import COMMAND
 from .port import ChecksPort, Prober
 

@@ -14,7 +14,7 @@ from typing import Protocol
 from ...protocol.errors import Unavailable
 from ...protocol.ids import Address, ContainerId, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.checks import ProbeResult, StartCheck, StopChecks
+from ...protocol.messages.containers import ProbeResult, StartCheck, StopChecks
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 

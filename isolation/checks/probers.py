@@ -26,7 +26,7 @@ from msgspec.structs import replace
 
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.ids import OperationId
-from ...protocol.messages.checks import StartCheck
+from ...protocol.messages.containers import StartCheck
 from ...protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
 from ...protocol.messages.values import HTTP, HTTPS, TCP
 from ..confinement.syscalls import CLONE_NEWNET, setns

@@ -1,59 +1,73 @@
 """The index of all message classes (`MESSAGES`) and record classes (`RECORDS`).
 
 The codec, the documentation and the round-trip test use this index, so every declared class is encoded, documented and
-tested.
+tested. It is made at its first use: a short command needs few messages, and declaring all takes a tenth of its time.
 """
 
 from __future__ import annotations
 
-import inspect
+from types import ModuleType
+from typing import TYPE_CHECKING, Any
 
-from . import (
-    access,
-    agents,
-    checks,
-    clients,
-    containers,
-    events,
-    exec_sessions,
-    executors,
-    history,
-    hosts,
-    http,
-    jobs,
-    lane,
-    operations,
-    quotas,
-    raft,
-    records,
-    registry,
-    reload,
-    scheduler,
-    values,
-    watching,
-)
 from .base import Message, Record, Value
 
-__all__ = ["MESSAGES", "MODULES", "RECORDS", "Message", "Record", "Value"]
+__all__ = ["MESSAGES", "MODULES", "RECORDS", "Message", "Record", "Value", "message_class"]
 
-MODULES = (
-    *(scheduler, agents, executors, containers, registry, raft, clients, hosts, quotas, access, events, operations),
-    *(watching, history, jobs, lane, records, http, checks, exec_sessions, reload, values),
-)
-"""The modules that declare them, in the order of docs/dev/messages.md."""
+if TYPE_CHECKING:
+    MODULES: tuple[ModuleType, ...]
+    """The modules that declare them, in the order of docs/dev/messages.md."""
+    MESSAGES: dict[str, type[Message]]
+    """Every message class by its tag."""
+    RECORDS: dict[str, type[Record]]
+    """Every record class by its tag."""
 
 
-def _declared(root: type[Message] | type[Record]) -> dict[str, type]:
-    found: dict[str, type] = {}
-    for module in MODULES:
-        for name, cls in vars(module).items():
-            if inspect.isclass(cls) and issubclass(cls, root) and cls.__module__ == module.__name__:
-                found[name] = cls
+def message_class(tag: str) -> type[Message]:
+    """Return `MESSAGES[tag]`, without making the index if the class is loaded already. Raises KeyError."""
+    loaded = (one for one in Message.__subclasses__() if one.__name__ == tag and one.__module__.startswith(__name__))
+    found: type[Message] = next(loaded, None) or (globals().get("MESSAGES") or __getattr__("MESSAGES"))[tag]
     return found
 
 
-MESSAGES: dict[str, type[Message]] = _declared(Message)
-"""Every message class by its tag."""
+def __getattr__(name: str) -> Any:
+    if name not in ("MODULES", "MESSAGES", "RECORDS"):
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+    from . import (
+        access,
+        agents,
+        clients,
+        containers,
+        events,
+        exec_sessions,
+        executors,
+        history,
+        hosts,
+        http,
+        jobs,
+        lane,
+        operations,
+        questions,
+        quotas,
+        raft,
+        records,
+        registry,
+        reload,
+        scheduler,
+        values,
+        watching,
+    )
 
-RECORDS: dict[str, type[Record]] = _declared(Record)
-"""Every record class by its tag."""
+    modules = (
+        *(scheduler, agents, executors, containers, registry, raft, questions, clients, hosts, quotas, access),
+        *(events, operations, watching, history, jobs, lane, records, http, exec_sessions, reload, values),
+    )
+    if name == "MODULES":
+        return modules
+    root = Message if name == "MESSAGES" else Record
+    globals()[name] = {
+        tag: cls
+        for module in modules
+        for tag, cls in vars(module).items()
+        if isinstance(cls, type) and issubclass(cls, root) and cls.__module__ == module.__name__
+    }
+    return globals()[name]

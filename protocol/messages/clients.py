@@ -10,35 +10,20 @@ from typing import Annotated
 
 import msgspec
 
-from ..ids import Address, AgentId, FrameworkId, OperationId, Principal, Role, TaskId
+from ..ids import AgentId, FrameworkId, OperationId, Principal, Role, TaskId
 from ..resources.bundle import Resources
 from .access import ChangeAccess, Invite, PutSecret, RemoveSecret, RevokeKeys
 from .base import Message
-from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id, Match, Row, Text
+from .bounds import MAX_DEMAND_CONSTRAINTS, Data, Few, Id
 from .hosts import ChangeMaintenance, CordonAgent, UncordonAgent
 from .operations import ChangeResources
+from .questions import MAX_PAGE as MAX_PAGE
+from .questions import Leader as Leader
+from .questions import Query as Query
+from .questions import QueryResult as QueryResult
+from .questions import WhoLeads as WhoLeads
 from .quotas import UpdateQuotas
 from .scheduler import Teardown
-
-MAX_PAGE = 1_000
-"""The maximum number of rows in one reply."""
-
-
-class Query(Message, frozen=True):
-    """Queries the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`, `why`,
-    `events`, `maintenance`, `problems`, `access`, `audit`, `secrets`, `quotas`, `resources`, `volumes`, `keys`,
-    `cluster-keys`.
-    `match` filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`).
-    Answer: QueryResult, or Refused.
-
-    `endpoints` lists the ready tasks of `{"service": …}`. `fit` says why no host can take a task; see `Needs`."""
-
-    operation_id: Id[OperationId]
-    what: Id[str]
-    match: Match = {}
-    after: Text = ""
-    """The `next` of the page before; empty: from the start."""
-    limit: int = MAX_PAGE
 
 
 class Needs(msgspec.Struct, frozen=True):
@@ -57,14 +42,6 @@ class Needs(msgspec.Struct, frozen=True):
     def match(self) -> dict[str, str]:
         """Return the `match` of the query `fit`."""
         return {"needs": msgspec.json.encode(self).decode()}
-
-
-class QueryResult(Message, frozen=True):
-    """One page of results. `rows`: one JSON object each. `next`: the cursor of the next page, empty on the last."""
-
-    operation_id: Id[OperationId]
-    rows: Few[Row] = ()
-    next: Text = ""
 
 
 class SetRoleWeight(Message, frozen=True):
@@ -130,16 +107,3 @@ class OnBehalf(Message, frozen=True):
     client: Id[str]
     """The client's IP address."""
     order: Order
-
-
-class WhoLeads(Message, frozen=True):
-    """Asks for the address of the leading master. Any master answers with Leader."""
-
-    operation_id: Id[OperationId] = OperationId("")
-
-
-class Leader(Message, frozen=True):
-    """The address of the leading master; empty if unknown. Answer to WhoLeads."""
-
-    address: Id[Address]
-    operation_id: Id[OperationId] = OperationId("")

@@ -13,7 +13,7 @@ from .access import SecretValue
 from .base import Message, Value
 from .bounds import Data, Few, Id, Text
 from .operations import BoundVolume
-from .values import NO_LIMITS, Command, OutputLimit, Statistics, TaskLimits
+from .values import NO_LIMITS, Check, Command, OutputLimit, Statistics, TaskLimits
 
 # -- agent to containerizer -----------------------------------------------------------------------------------------
 
@@ -424,3 +424,34 @@ class TemplatesRendered(Message, frozen=True):
     container_id: ContainerId
     texts: tuple[str, ...] = ()
     error: str = ""
+
+
+# -- the port `checks`, which probes running tasks ------------------------------------------------------------------
+
+
+class StartCheck(Message, frozen=True):
+    """Tells the port to probe a container until StopChecks. A repeat changes nothing."""
+
+    launch: LaunchContainer
+    pid: int
+    """The container's main process."""
+    purpose: str
+    check: Check
+    """Its `delay_ms` counts from now."""
+
+
+class StopChecks(Message, frozen=True):
+    """Tells the port to end all checks of a container, and to abort their probes."""
+
+    container_id: ContainerId
+
+
+class ProbeResult(Message, frozen=True):
+    """The result of a probe. Not sent for a probe that passes with the same code as the probe before it."""
+
+    container_id: ContainerId
+    purpose: str
+    code: int | None
+    """As in CheckStatus."""
+    text: str
+    """The result in words."""

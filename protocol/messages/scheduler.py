@@ -18,6 +18,10 @@ from ..ids import (
 )
 from .base import Message
 from .bounds import Data, Few, Id, Many, Text
+from .questions import ASK_ELSEWHERE as ASK_ELSEWHERE
+from .questions import OTHER_TERM as OTHER_TERM
+from .questions import OperationResult as OperationResult
+from .questions import Refused as Refused
 from .values import Demand, Filters, FrameworkInfo, Launch, Offer, Status
 
 EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
@@ -260,42 +264,6 @@ class Instruction(Message, frozen=True):
     operation_id: Id[OperationId]
     reply_to: Id[Address]
     data: Data
-
-
-class OperationResult(Message, frozen=True):
-    """The answer to an operation that carried an id: `ok`, or a machine-readable `reason` with a text for people."""
-
-    operation_id: Id[OperationId]
-    ok: bool
-    reason: Text = ""
-    text: Text = ""
-    data: Data = b""
-
-
-ASK_ELSEWHERE = frozenset({"not-leading", "deposed"})
-"""Reasons of Refused after which another master should be asked."""
-OTHER_TERM = "other-term"
-"""The reason for refusing a RegisterAgent that was meant for another leader term."""
-
-
-class Refused(Message, frozen=True):
-    """A message was not acted on. `fatal`: the sender's session is over (removed, failed over, not authorized).
-
-    Reasons: `not-leading` (`leader` names the leader, if known), `not-subscribed`, `removed`, `failed-over`, `moved` (a
-    native driver uses another gateway now), `invalid`, `unauthorized`, `malformed`, `unknown-message`, `full`,
-    `other-term` (for a RegisterAgent). With two further reasons the message may still have taken effect: `unavailable`
-    (timeout) and `deposed` (this master lost leadership before it knew the result; `leader` as above). A retry with the
-    same operation id is always safe: it is applied once, under any leader."""
-
-    reason: Text
-    text: Text
-    fatal: bool = False
-    leader: Id[Address] = Address("")
-    operation_id: Id[OperationId] = OperationId("")
-    about: Id[str] = ""
-    """The class of the message that was refused."""
-    term: Term = Term(0)
-    """The term of `leader`; 0: unknown."""
 
 
 class Posted(Message, frozen=True):

@@ -8,10 +8,13 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
-from ..messages.values import Command, ContainerSpec, PortMapping, Status
-from ..resources.bundle import Resources
 from ..task_state import TaskState
+
+if TYPE_CHECKING:
+    from ..messages.values import Command, ContainerSpec, PortMapping, Status
+    from ..resources.bundle import Resources
 
 BRIDGE = "bridge"
 MAX_SEGMENT = 15

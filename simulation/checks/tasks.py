@@ -10,8 +10,13 @@ from ...actors.master_parts.tables.entries import TaskEntry
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
 from ...protocol.messages.agents import RegisterAgent, RunTasks
 from ...protocol.messages.base import Message
-from ...protocol.messages.checks import ProbeResult, StartCheck
-from ...protocol.messages.containers import ContainerExited, ContainersRecovered, LaunchContainer
+from ...protocol.messages.containers import (
+    ContainerExited,
+    ContainersRecovered,
+    LaunchContainer,
+    ProbeResult,
+    StartCheck,
+)
 from ...protocol.messages.executors import LaunchTasks
 from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
 from ...protocol.messages.values import GENERAL, HEALTH, Check, Status

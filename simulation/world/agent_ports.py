@@ -12,7 +12,6 @@ from ...isolation.disk.fullness import FULL_LOOK_S, Lacking, Space, lacking
 from ...isolation.pipeline.helper_process import FetchError
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
-from ...protocol.messages.checks import StartCheck
 from ...protocol.messages.containers import (
     DiskSpace,
     LookAtDisk,
@@ -20,6 +19,7 @@ from ...protocol.messages.containers import (
     RenderTemplates,
     SandboxSize,
     SandboxSizes,
+    StartCheck,
     TemplatesRendered,
 )
 from ...protocol.messages.exec_sessions import (

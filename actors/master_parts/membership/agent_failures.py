@@ -211,7 +211,7 @@ class AgentFailures(TermPart):
         for framework_id in message.frameworks:
             if framework_id not in self.cluster.frameworks and entry.connected:
                 ctx.send(entry.address, ShutdownFramework(self.term.number, framework_id))
-        stopping = self.cluster.stopping.pop(entry.agent_id, set()).intersection(message.frameworks)
+        stopping = self.cluster.take_stopping(entry.agent_id).intersection(message.frameworks)
         if stopping or message.leaving:
             self.cluster.stopping[entry.agent_id] = stopping.union(message.leaving)
         if entry.connected:

@@ -8,6 +8,7 @@ everything else at once. `consistency.py` checks both.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import TypeVar
 
 from ....protocol.access import Access
@@ -109,6 +110,8 @@ class ClusterState:
         self.removed: dict[FrameworkId, FrameworkRecord] = {}
         #: agent -> the removed frameworks whose tasks still use their grace periods there
         self.stopping: dict[AgentId, set[FrameworkId]] = {}
+        self.on_framework_state: Callable[[FrameworkId], None] = lambda _framework_id: None
+        """Is told of each framework that may have connected, left, ended, or stopped its last task."""
         #: agents that have not reported their tasks yet
         self.not_reregistered: dict[AgentId, None] = {}
         self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
@@ -216,7 +219,7 @@ class ClusterState:
         self._unbind_agent(entry)
         entry.connected = False
         del self.agents[entry.agent_id]
-        self.stopping.pop(entry.agent_id, None)
+        self.take_stopping(entry.agent_id)
         self.vacating.pop(entry.agent_id, None)
         self.not_reregistered.pop(entry.agent_id, None)
         if self.agent_with.get(entry.registration) is entry:
@@ -272,6 +275,14 @@ class ClusterState:
         _discard(self.frameworks_on, node_of(entry.address), entry)
         entry.address, entry.connected = Address(""), False
         self.changes.note(("framework", entry.framework_id))
+        self.on_framework_state(entry.framework_id)
+
+    def take_stopping(self, agent_id: AgentId) -> set[FrameworkId]:
+        """Remove and return an agent's entry in `stopping`."""
+        stopping = self.stopping.pop(agent_id, set())
+        for framework_id in sorted(stopping):
+            self.on_framework_state(framework_id)
+        return stopping
 
     def agents_of(self, entry: FrameworkEntry) -> list[AgentEntry]:
         """Return the agents with tasks or executors of the framework, oldest first, without visiting the others."""

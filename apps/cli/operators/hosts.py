@@ -23,7 +23,8 @@ from ....protocol.validation.hosts import check_maintenance, is_ip
 from ....runtime.connection import Connection, new_id
 from ...terminal.listing import listing
 from ...terminal.parameters import Argument, Option
-from ..events import agents_named, holder_text, local_time, poll
+from ..events import holder_text, local_time, poll
+from ..names import agents_named
 from ..options import CLUSTER, AsJson, Group, unix_time_s
 from ..output import Column, Row, fail, note, print_rows, printable
 

@@ -16,7 +16,7 @@ from ....runtime.connection import Connection, new_id
 from ....runtime.progress import activity
 from ....runtime.registry_client import describe
 from ...terminal.parameters import Argument
-from ..events import agents_named
+from ..names import agents_named
 from ..options import CLUSTER, AsJson
 from ..output import Column, Row, fail, note, print_rows
 

@@ -34,7 +34,7 @@ def obstacle(cluster: Connection, role: str, shapes: Iterable[GroupShape]) -> st
                     return str(row["text"])
         return ""
 
-    return cluster.call(ask)
+    return cluster.ask(ask)
 
 
 def unsent_file(shape: GroupShape, by_options: bool) -> str:

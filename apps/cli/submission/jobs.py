@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import json
 import time
@@ -11,9 +10,8 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ....protocol.access import qualified_name
 from ....protocol.errors import InvalidInput, Unanswered, Unavailable
-from ....protocol.ids import FrameworkId
+from ....protocol.ids import FrameworkId, qualified_name
 from ....protocol.messages.clients import Instruct
 from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
 from ....runtime import client
@@ -24,13 +22,13 @@ from ..output import note
 from ..views.tables import away_text
 
 if TYPE_CHECKING:
+    from ....actors.framework import Framework
     from ....features.jobs.hosting.submission import Submission
 
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
 OUTPUT_LABEL = "mesos-actor/output"
 """The label of a batch that holds its `output_files.Plan`, as JSON. A finished batch has no spec any more."""
-POLL_INTERVAL_S = 0.05
 START_TIMEOUT_S = 30.0
 """How long a command waits for a scheduler that the cluster is starting."""
 RETRY_INTERVAL_S = 0.2
@@ -50,15 +48,19 @@ def named(cluster: Connection, name: str) -> list[Row]:
     return rows or live(name)
 
 
-def submit(cluster: Connection, submission: Submission, operation_id: str = "") -> str:
+def submit(
+    cluster: Connection, submission: Submission, operation_id: str = "", scheduler: Framework | None = None
+) -> str:
     """Create a job and return its id (see Submission.message). If a service or cron job of this name exists, apply the
-    spec to that job instead. Raises InvalidInput, Unavailable."""
-    from ....features.jobs.hosting.runner import make_scheduler
-    from ....features.jobs.shell.cron_schedule import CronSchedule
+    spec to that job instead. Giving the submission's `scheduler` saves loading all kinds. Raises InvalidInput,
+    Unavailable."""
+    if scheduler is None:
+        from ....features.jobs.hosting.runner import make_scheduler
+        from ....features.jobs.shell.cron_schedule import CronSchedule
 
-    scheduler = make_scheduler(CronSchedule, submission)
+        scheduler = make_scheduler(CronSchedule, submission)
     message = submission.message(operation_id or client.new_id(), scheduler)
-    job, exists = cluster.call(lambda opened: _submit(opened, message))
+    job, exists = cluster.ask(lambda opened: _submit(opened, message))
     if exists and submission.kind != "batch":
         instruct(cluster, job, {"do": "apply", "spec": submission.spec})
     return job
@@ -67,21 +69,11 @@ def submit(cluster: Connection, submission: Submission, operation_id: str = "") 
 async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]:
     result = await opened.order(message)
     job = result.data.decode()
-    with contextlib.suppress(Unavailable):  # the job is stored, so the user needs its id in any case
-        if (row := await _started(opened, job)) and (text := away_text(row)):
+    # The job is stored, so the user needs its id in any case.
+    with contextlib.suppress(Unavailable), activity("waiting for the cluster to start the scheduler"):
+        if (row := await opened.wait_for(job, "started", START_TIMEOUT_S)) and (text := away_text(row)):
             note(f"mesos-actor: {text}")
     return job, result.reason == "exists"
-
-
-async def _started(opened: client.Client, framework_id: str) -> Row:
-    """Return the framework's row once the cluster is no longer starting its scheduler, or after START_TIMEOUT_S."""
-    deadline_s = time.monotonic() + START_TIMEOUT_S
-    with activity("waiting for the cluster to start the scheduler"):
-        while True:
-            rows = await opened.query("frameworks", {"framework_id": framework_id})
-            if not rows or not is_starting(rows[0]) or time.monotonic() > deadline_s:
-                return rows[0] if rows else {}
-            await asyncio.sleep(POLL_INTERVAL_S)
 
 
 def is_starting(framework: Mapping[str, Any]) -> bool:
@@ -93,7 +85,7 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
     """Send an instruction and return the answer, waiting for a scheduler that is being restarted. Raises InvalidInput
     if the instruction is refused, Unavailable if no scheduler answers."""
     with activity(f"waiting for the scheduler of {framework_id}"):
-        return cluster.call(lambda opened: _instruct(opened, framework_id, instruction))
+        return cluster.ask(lambda opened: _instruct(opened, framework_id, instruction))
 
 
 async def _instruct(opened: client.Client, framework_id: str, instruction: dict[str, Any]) -> Row:
@@ -104,7 +96,7 @@ async def _instruct(opened: client.Client, framework_id: str, instruction: dict[
             return _answer(framework_id, (await opened.order(message)).data)
         except Unavailable as error:
             _check_may_retry(error, await opened.query("frameworks", {"framework_id": framework_id}), deadline_s)
-            await asyncio.sleep(RETRY_INTERVAL_S)
+            await opened.sleep(RETRY_INTERVAL_S)
 
 
 def _answer(framework_id: str, data: bytes) -> Row:
@@ -129,6 +121,7 @@ def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> li
 
     No question waits for another's answer.
     """
+    import asyncio
 
     async def ask_all(opened: client.Client) -> list[Row]:
         asked: list[asyncio.Task[Row]] = []
@@ -164,4 +157,4 @@ def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, 
             log.replay(page.chunks)
         return log
 
-    return read_state(cluster.call(replay).state)
+    return read_state(cluster.ask(replay).state)

@@ -9,23 +9,24 @@ from __future__ import annotations
 import base64
 import codecs
 import contextlib
-import gzip
 import hashlib
 import io
 import os
 import stat
 import sys
-import tarfile
 from collections import Counter
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ....features.jobs.specs.fields import check_text
 from ....features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
 from .configuration import with_configuration
+
+if TYPE_CHECKING:
+    import tarfile
 
 
 def with_local_files(spec: Any, where: str = "") -> Any:
@@ -174,6 +175,9 @@ class _Archive(io.BytesIO):
     """Packs a directory, and aborts when the size limit is exceeded."""
 
     def __init__(self, path: str) -> None:
+        import gzip
+        import tarfile
+
         super().__init__()
         self._path = path
         #: Top-level entry of the directory -> bytes packed from it, before compression.
@@ -197,6 +201,8 @@ class _Archive(io.BytesIO):
     def _follow(self, info: tarfile.TarInfo) -> None:
         """Replace a symlink that points outside the directory with its target, like rsync's --copy-unsafe-links. The
         link would be broken on the agent."""
+        import tarfile
+
         top, link = Path(self._path).resolve(), Path(self._path, info.name)
         folder, target = link.parent.resolve(), Path(os.path.realpath(link))  # realpath tolerates symlink loops
         leaves = os.path.normpath(Path(info.name).parent / info.linkname).startswith(("/", ".."))

@@ -30,6 +30,7 @@ from ....features.jobs.batch.output_names import (
     pattern_error,
     split_pattern,
 )
+from ....features.jobs.batch.scheduler import Batch
 from ....features.jobs.hosting.submission import Submission
 from ....features.jobs.specs.jobs import BatchSpec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
@@ -121,7 +122,7 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
         if one.output_patterns()
     }
     if not groups:
-        return jobs.submit(cluster, submission, operation_id)
+        return jobs.submit(cluster, submission, operation_id, Batch(spec))
     fetched = {one.name: one.fetched_files() for one in spec.task if one.output_files}
     items = {
         one.name: one.each

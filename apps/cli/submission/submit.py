@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
@@ -25,7 +25,6 @@ from ..options import SLOWEST_CLUSTER, unix_time_s
 from ..output import note
 from . import advice, jobs, own_variables
 from . import local_files as spec_files
-from .job_file import JobFile
 from .jobs import AGAIN_LABEL
 from .local_files import with_local_files
 from .one_command import (
@@ -40,6 +39,9 @@ from .one_command import (
     without_spec_location,
 )
 from .output_files import submit_batch
+
+if TYPE_CHECKING:
+    from .job_file import JobFile
 
 NOTHING_LEFT = "every instance has finished; to run it anew, submit it"
 
@@ -219,6 +221,8 @@ def submit(
     elif by_options:
         data = with_local_files(given(words or []))
     else:
+        from .job_file import JobFile
+
         refuse_task_options(line, given)
         data, spec = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
     if after := [_with_id(cluster, text) for text in after or ()]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import sys
 import time
 from collections.abc import Sequence
@@ -85,6 +84,8 @@ async def with_history(client: Client, jobs: Sequence[Row]) -> list[Row]:
 
 async def describe(client: Client, target: Target) -> Row:
     """Return all that is known of the target: its `job`, its `tasks` with their measured use, and `addresses`."""
+    import asyncio
+
     from ....features.dns.shell.endpoints import read_endpoints
     from .top_view import read_usage
 

@@ -1,4 +1,4 @@
-"""The command `status` without its options: problems, the leader, counts, and a bar for each resource."""
+"""The command `status`: problems, the leader, counts, and a bar for each resource."""
 
 from __future__ import annotations
 
@@ -7,8 +7,10 @@ from collections.abc import Iterator, Sequence
 
 from ....runtime.connection import Connection
 from ...terminal.cells import age, printable, usage
+from ...terminal.listing import watchable
 from ...terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
 from ...terminal.table import Row
+from ..options import CLUSTER, AsJson
 from ..output import print_object
 from .tables import away_text, scalars
 
@@ -39,8 +41,9 @@ MAX_MISSING = 5
 """Maximum disconnected schedulers that `status` lists."""
 
 
-def print_status(cluster: Connection, as_json: bool) -> None:
-    """Ask the leader and print its answer. Raises MesosActorError."""
+@watchable
+def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used."""
 
     (row,) = cluster.query("status")
     missing = (

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import difflib
 import re
 from collections.abc import Iterable, Sequence
 from functools import lru_cache
@@ -86,6 +85,8 @@ def check_role(role: str) -> None:
 
 def nearest(word: str, known: list[str]) -> str:
     """A suffix for an error text that suggests the closest known word; empty if there is none."""
+    import difflib  # only for errors
+
     close = difflib.get_close_matches(word, known, n=1)
     return f"; did you mean {close[0]!r}?" if close else ""
 

@@ -17,8 +17,7 @@ from mesos_actor.features.mesos_api.agent.view import AgentView
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.checks import StartCheck
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.containers import LaunchContainer, StartCheck
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import SimCluster
 from tests.actors.agent_parts.test_tenants import SERVICE

@@ -9,8 +9,7 @@ import pytest
 from mesos_actor.actors.actor import Context
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
-from mesos_actor.protocol.messages.checks import StartCheck
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.containers import LaunchContainer, StartCheck
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import submit
 

@@ -31,6 +31,8 @@ def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float 
     """Every scheduler answers `data` after `delay_s`, except the framework `away`, which is being restarted."""
 
     class Cluster:
+        sleep = staticmethod(asyncio.sleep)
+
         async def order(self, message: Instruct) -> OperationResult:
             await asyncio.sleep(delay_s)
             if message.framework_id == "away":
@@ -42,7 +44,8 @@ def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float 
         async def query(self, what: str, match: object = None) -> list[dict[str, Any]]:
             return [row(job={"complete": True, "problem": ""})]
 
-    monkeypatch.setattr(Connection, "call", lambda *given: asyncio.run(given[-1](Cluster())))
+    for way in ("call", "ask"):
+        monkeypatch.setattr(Connection, way, lambda *given: asyncio.run(given[-1](Cluster())))
 
 
 def test_services_show_how_often_their_copies_have_failed(capsys: pytest.CaptureFixture[str]) -> None:

@@ -35,8 +35,7 @@ from mesos_actor.isolation.exec_sessions.target import Targets
 from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import ContainerId, Principal
-from mesos_actor.protocol.messages.checks import ProbeResult, StartCheck
-from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.containers import LaunchContainer, ProbeResult, StartCheck
 from mesos_actor.protocol.messages.values import HEALTH, Check, Command, ContainerSpec
 from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.real_cluster import until

@@ -1,0 +1,210 @@
+"""The channel of short commands: a plain socket to each master that is asked, without asyncio and the runtime, whose
+imports take longer than all the rest of a question.
+
+It handles only a master that is reached directly and takes our first key. At the first sign of anything else it hands
+over to the full transport for good, which knows relays, other keys and the causes of failures.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import sys
+import time
+from collections.abc import Coroutine
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import zmq
+
+from ...protocol.errors import InternalError, MesosActorError, PeerError
+from ...protocol.ids import Address, Node, OperationId, actor_of, node_of
+from ...protocol.known_masters import MAX_ADDRESSES, KnownMasters
+from ...protocol.messages.base import Message
+from ...protocol.messages.questions import Refused
+from ...protocol.messages.raft import MasterList, WatchMasters
+from ...transport.codec import MAX_FRAME_BYTES, Batch, read_frame
+from ...transport.key_ring import KeyRing
+from ...transport.security import Keys
+from . import Channel, Report
+
+if TYPE_CHECKING:
+    import asyncio
+
+T = TypeVar("T")
+
+CONNECT_S = 0.25
+"""How long a name may take to resolve, and a TCP connection to stand."""
+SILENT_S = 5.0
+"""After so long without an answer that was due, the network may have changed under a connection."""
+FRESH_KEYS_S = 1.0
+"""From this age on, the channel looks for changed keys before each request."""
+
+_troubled: set[Node] = set()
+"""The masters for which this process has needed the full transport. They get it at once the next time."""
+
+
+def complete(work: Coroutine[Any, Any, T]) -> T:
+    """Return the result of a coroutine that awaits only what blocks."""
+    with contextlib.closing(work):
+        try:
+            work.send(None)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+    raise InternalError("a blocking request has awaited asyncio; use Connection.call for it")
+
+
+class _Trouble(Exception):
+    """The full transport is needed."""
+
+
+class BlockingChannel:
+    """A `Channel` whose coroutines never suspend; run them with `complete`."""
+
+    def __init__(self, masters: KnownMasters, keys: Keys | None, report: Report) -> None:
+        self._masters, self._report = masters, report
+        self._ring: KeyRing | None = None
+        if keys is not None:
+            self._ring = KeyRing(keys, lambda error: report("keys_unusable", {"error": str(error)}))
+        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._links: dict[Node, _Link] = {}
+        self._list_changes, self._keys_due_s = 0, time.monotonic() + FRESH_KEYS_S
+        self._full: tuple[asyncio.Runner, Channel] | None = None
+
+    @property
+    def keys(self) -> Keys | None:
+        return self._full[1].keys if self._full else None if self._ring is None else self._ring.keys
+
+    async def open(self) -> None:
+        """Links are opened by their first request."""
+
+    async def close(self) -> None:
+        self._context.destroy(linger=0)
+        if self._full:
+            with self._full[0] as runner:
+                runner.run(self._full[1].close())
+
+    async def sleep(self, seconds: float) -> None:
+        if self._full:
+            self._full[0].run(self._full[1].sleep(seconds))
+        else:
+            time.sleep(seconds)
+
+    def is_absent(self, node: Node) -> bool:
+        return self._full is not None and self._full[1].is_absent(node)
+
+    async def ask(self, to: Address, message: Message, operation_id: OperationId, timeout_s: float) -> Message | None:
+        if self._full is None:
+            try:
+                return self._ask_directly(to, message, operation_id, time.monotonic() + timeout_s)
+            except (_Trouble, PeerError, zmq.ZMQError):
+                link = self._links.get(node_of(to))
+                self._full = self._hand_over(node_of(to))
+                if link is not None and link.is_up:
+                    return None  # as for any lost link: the caller decides whom to ask again
+        return self._full[0].run(self._full[1].ask(to, message, operation_id, timeout_s))
+
+    def _hand_over(self, node: Node) -> tuple[asyncio.Runner, Channel]:
+        import asyncio
+
+        from .looped import LoopedChannel
+
+        if len(_troubled) < MAX_ADDRESSES:
+            _troubled.add(node)
+        self._context.destroy(linger=0)
+        runner, channel = asyncio.Runner(), LoopedChannel(self._masters, self.keys, self._report)
+        runner.run(channel.open())
+        return runner, channel
+
+    def _ask_directly(self, to: Address, message: Message, asked: OperationId, deadline_s: float) -> Message | None:
+        node, batch = node_of(to), Batch()
+        is_rekeyed = self._ring and time.monotonic() > self._keys_due_s and self._ring.refresh()
+        if node in _troubled or actor_of(to) != "master" or is_rekeyed:
+            raise _Trouble
+        if (link := self._links.get(node)) is None:
+            link = self._links[node] = _Link(self._context, node, self._ring)
+            batch.add("masters", "masters", "", WatchMasters())
+        batch.add("master", "client", "", message)
+        link.send(batch)
+        while answers := link.receive(deadline_s):
+            for listed in answers:
+                if isinstance(listed, MasterList) and listed.changes > self._list_changes:
+                    self._list_changes = listed.changes
+                    with contextlib.suppress(MesosActorError):  # it cannot be stored, but serves this process
+                        self._masters.learn_names(listed.names, listed.removed)
+            for answer in answers:
+                # A peer that could not decode the request refuses without an operation id.
+                is_unread = isinstance(answer, Refused) and answer.about == type(message).__name__
+                if getattr(answer, "operation_id", None) in (asked, *[""] * is_unread):
+                    return answer
+        return None
+
+
+class _Link:
+    """One connection to a master. Its methods raise _Trouble, PeerError and ZMQError."""
+
+    def __init__(self, context: zmq.Context[zmq.Socket[bytes]], node: Node, ring: KeyRing | None) -> None:
+        host, _, port = node.removeprefix("tcp://").rpartition(":")
+        host = _numeric(host)
+        self.is_up = False
+        """Whether the handshake has succeeded, so that a request may have arrived."""
+        self._name, self._epoch, self._sequence = Node(f"peer:{os.urandom(8).hex()}"), time.time_ns() // 1_000, 0
+        self._is_connected, self._silent_s = False, 0.0
+        self._socket = context.socket(zmq.DEALER)
+        self._socket.maxmsgsize, self._socket.ipv6 = MAX_FRAME_BYTES, host.startswith("[")
+        self._socket.reconnect_ivl = 60_000  # it is closed before: a second connection would not begin with frame 1
+        if ring is not None:
+            way = ring.handshakes(node, may_be_agent=False)[0]
+            self._socket.curve_serverkey = way.server_public
+            self._socket.curve_publickey, self._socket.curve_secretkey = way.public, way.secret
+        self._events = self._socket.get_monitor_socket(zmq.EVENT_ALL & ~zmq.EVENT_CONNECT_DELAYED)
+        self._socket.connect(f"tcp://{host}:{port}")
+
+    def send(self, batch: Batch) -> None:
+        self._sequence += 1
+        self._socket.send(batch.frame(self._name, self._epoch, self._sequence), zmq.NOBLOCK)
+
+    def receive(self, deadline_s: float) -> list[Message]:
+        """Return the messages of the next frame that has any; none at the deadline."""
+        began_s = time.monotonic()
+        while (left_s := deadline_s - time.monotonic()) > 0:
+            wait_s = left_s if self._is_connected else min(left_s, CONNECT_S)
+            ready = zmq.select([self._socket, self._events], [], [], max(wait_s, 0.001))[0]
+            if self._socket in ready:
+                self.is_up, self._is_connected, self._silent_s = True, True, 0.0
+                frame, _unknown_to_us = read_frame(self._socket.recv())
+                if frame.notice:
+                    raise _Trouble
+                if frame.envelopes:
+                    return [envelope.message for envelope in frame.envelopes]
+            elif ready:
+                event = int.from_bytes(self._events.recv_multipart()[0][:2], sys.byteorder)
+                if event not in (zmq.EVENT_CONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED):
+                    raise _Trouble
+                self._is_connected, self.is_up = True, self.is_up or event == zmq.EVENT_HANDSHAKE_SUCCEEDED
+            elif not self._is_connected:
+                raise _Trouble
+        self._silent_s += time.monotonic() - began_s
+        if self._silent_s > SILENT_S:
+            raise _Trouble
+        return []
+
+
+def _numeric(host: str) -> str:
+    """Return an address for a host. ZeroMQ cannot be closed while it waits for a name server, so it gets no name."""
+    if host.startswith("[") or (host.count(".") == 3 and host.replace(".", "").isdigit()):
+        return host
+    import socket
+    import threading
+
+    found: list[str] = []
+
+    def look_up() -> None:
+        with contextlib.suppress(OSError, UnicodeError):
+            found.append(str(socket.getaddrinfo(host, 1, socket.AF_INET, socket.SOCK_STREAM)[0][4][0]))
+
+    (thread := threading.Thread(target=look_up, name="look-up", daemon=True)).start()
+    thread.join(CONNECT_S)
+    if not found:
+        raise _Trouble
+    return found[0]

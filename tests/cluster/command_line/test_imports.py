@@ -1,0 +1,43 @@
+"""A command's time is that of its imports, so everyday commands load only what they need."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+
+from tests.cluster.real_cluster import Cluster
+
+PROGRAM = (
+    "import atexit, sys; atexit.register(lambda: print('\\n', *sys.modules, file=sys.stderr));"
+    "from mesos_actor.apps.cli import main; main()"
+)
+NEVER = {"typer", "pydantic", "rich", "psutil", "tarfile", "tomllib", "mesos_actor.protocol.messages.registry"}
+ONLY_FOR_RUN = {"asyncio", "logging", "subprocess", "sqlite3", "mesos_actor.runtime.loop"}
+MOST_OF_OURS = {"status": 60, "jobs": 70, "tasks": 70, "wait": 85, "submit": 160, "run": 210}
+
+
+def run(cluster: Cluster, *words: str) -> tuple[str, set[str]]:
+    """Return a command's output, and the modules that it has loaded."""
+    command = [sys.executable, "-c", PROGRAM, *words]
+    env = {name: value for name, value in cluster.environment().items() if name != "MESOS_ACTOR_ISOLATION"}
+    done = subprocess.run(command, env=env, input="", capture_output=True, text=True, check=True)
+    return done.stdout, set(done.stderr.splitlines()[-1].split())
+
+
+def test_everyday_commands_load_few_modules(shared: Cluster) -> None:
+    job, of_submit = run(shared, "submit", "--", "true")
+    lines = (["wait", job.strip()], ["status"], ["jobs"], ["tasks"], ["run", "--", "true"])
+
+    for name, loaded in ({"submit": of_submit} | {line[0]: run(shared, *line)[1] for line in lines}).items():
+        assert loaded & (NEVER if name == "run" else NEVER | ONLY_FOR_RUN) == set(), name
+        assert sum(one.startswith("mesos_actor") for one in loaded) <= MOST_OF_OURS[name], name
+
+
+def test_a_name_needs_no_full_transport_and_a_dead_master_does(shared: Cluster) -> None:
+    named = shared.masters.replace("127.0.0.1", "localhost")
+    for masters, is_handed_over in ((named, False), (f"127.0.0.1:1,{shared.masters}", True)):
+        out, loaded = run(shared, "status", "--json", "--masters", masters)
+
+        assert json.loads(out)["agents"]["active"]
+        assert ("mesos_actor.transport.zmq" in loaded) == is_handed_over

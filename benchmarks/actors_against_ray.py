@@ -35,6 +35,7 @@ ROWS = {
     "round trip": ("one `ask` and its answer, ms", "round trip", "at most 0.5"),
     "pipelined": ("pipelined calls to one actor, a second", "pipelined", "at least 5"),
     "memory": (f"a node with {IDLE_ACTORS} idle actors, a process each, MiB", "memory", "at most 0.2"),
+    "added memory": ("of that, what the actors have added to the idle node", "added memory", "none"),
     "shared memory": ("the same with `shared=True`", "memory", "at most 0.2"),
     "durable round trip": ("one `ask` that persists, ms", "round trip", "none; Ray persists nothing"),
     "durable pipelined": ("pipelined calls that persist, a second", "pipelined", "none; Ray persists nothing"),
@@ -93,12 +94,14 @@ def ours(calls: int) -> Figures:
         node.start()
         node.wait_ready()
         with Cluster(node.address(), key_dir=processes.key_dir) as cluster:
+            idle_mib = memory_mib(processes.living())
             for row, shared in (("memory", False), ("shared memory", True)):
                 group = cluster.spawn_group(Counter, IDLE_ACTORS, shared=shared)
                 for answer in group.ask_all(Counter.add, 0):
                     answer.result()
                 figures[row] = memory_mib(processes.living())
                 cluster.stop(group)
+            figures["added memory"] = figures["memory"] - idle_mib
             counter = cluster.spawn(Counter)
 
             def runner(handler: Callable[[Counter, int], int]) -> Run:
@@ -123,9 +126,11 @@ def ray(calls: int) -> Figures:
             return self.count
 
     with module.init(address="local", num_cpus=2, include_dashboard=False):
+        idle_mib = memory_mib()
         counter, *others = (module.remote(Counter).remote() for _ in range(IDLE_ACTORS))
         module.get([one.add.remote(0) for one in (counter, *others)])
         figures = {"memory": memory_mib()}
+        figures["added memory"] = figures["memory"] - idle_mib
         for other in others:
             module.kill(other)
         time.sleep(1)

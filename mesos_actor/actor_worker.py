@@ -5,6 +5,8 @@ from mesos_actor.features.calls.shell.bootstrap import enter
 
 if __name__ == "__main__":
     enter("mesos_actor.actor_worker")
-    from mesos_actor.features.user_actors.shell.worker import main
 
+from mesos_actor.features.user_actors.shell.worker import main  # a zygote comes this far
+
+if __name__ == "__main__":
     main()

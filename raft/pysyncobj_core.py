@@ -12,7 +12,6 @@ program are not affected.
 from __future__ import annotations
 
 import hashlib
-import importlib.metadata
 import importlib.util
 import math
 import random
@@ -94,7 +93,7 @@ class Hooks(Protocol):
 
 def load(source: Path | None = None) -> ModuleType:
     """A private copy of pysyncobj.syncobj. Raises ConfigError unless it is exactly the pinned one."""
-    version = importlib.metadata.version("pysyncobj")
+    version = importlib.import_module("pysyncobj.version").VERSION
     found = importlib.util.find_spec("pysyncobj")
     assert found is not None and found.origin is not None
     path = source or Path(found.origin).with_name("syncobj.py")

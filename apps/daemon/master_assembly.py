@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import ctypes
 import random
+import socket
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
@@ -128,8 +129,8 @@ class MasterAssembly:
         if self._history is not None:
             self._history.retention = self._retention()
 
-    def add_to(self, runtime: Runtime, reserve: Reserve) -> None:
-        """Add the ports and the actor. Raises ConfigError."""
+    def add_to(self, runtime: Runtime, reserve: Reserve, zygote: socket.socket | None) -> None:
+        """Add the ports and the actor. `zygote` is for SchedulersPort. Raises ConfigError."""
         return_long_blocks()
         self._registry = self._registry_port(reserve)
         publisher = master_list.ListPublisher()
@@ -144,7 +145,7 @@ class MasterAssembly:
             self._transport, lambda: self._registry.member_names, self._registry.leader, self._part.role == "both"
         )
         runtime.add_port("relay", self.relay)
-        schedulers = SchedulersPort(f"{__package__}.schedulers", self._transport, self.config.log_json)
+        schedulers = SchedulersPort(f"{__package__}.schedulers", zygote, self._transport, self.config.log_json)
         runtime.add_port("schedulers", schedulers)
         runtime.spawn("master", partial(self._master, runtime))
 

@@ -41,7 +41,6 @@ from ...runtime.work_directory import (
     forget_copied_launcher,
 )
 from ...transport import descriptors, tunnels
-from ...transport.codec import build_frame_decoder
 from ...transport.invitations import has_joined
 from ...transport.routes import split
 from ...transport.security import Keys
@@ -79,11 +78,16 @@ START_AGAIN_S = 0.5
 
 class Daemon:
     """A cluster process. `run()` returns its exit status. Writes one JSON object to `ready_file` once it is ready.
-    `load` reads the settings again for a reload."""
+    `load` reads the settings again for a reload. `zygote` is the control socket of the schedulers' zygote."""
 
     def __init__(
-        self, config: StartConfig, ready_file: Path | None = None, load: Callable[[], StartConfig] | None = None
+        self,
+        config: StartConfig,
+        ready_file: Path | None = None,
+        load: Callable[[], StartConfig] | None = None,
+        zygote: socket.socket | None = None,
     ) -> None:
+        self._zygote = zygote
         self.config = config
         self.ready_file = ready_file
         self.part: ProcessRole = role_of(config, () if config.role_as == "agent" else own_hosts(config.masters))
@@ -206,7 +210,7 @@ class Daemon:
         from .master_assembly import MasterAssembly
 
         self.master = MasterAssembly(self.config, self.part, self.keys, self._transport)
-        self.master.add_to(runtime, self.reserve)
+        self.master.add_to(runtime, self.reserve, self._zygote)
 
     def _add_agent(self, runtime: Runtime, work_dir: Path) -> None:
         from .agent_assembly import AgentAssembly
@@ -296,7 +300,6 @@ class Daemon:
         ):
             try:
                 self._announce_ready()
-                build_frame_decoder()
                 # Imported objects are never freed and reference counting frees messages, so collect rarely.
                 gc.freeze()
                 gc.set_threshold(GC_AFTER)

@@ -1,11 +1,15 @@
-"""The program of a scheduler process, which a master's `schedulers` port starts."""
+"""The program of the scheduler processes that a master's `schedulers` port starts, and of their zygote."""
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
+import os
 import resource
+import select
 import signal
+import socket
 import sys
 import time
 from pathlib import Path
@@ -16,14 +20,19 @@ from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.jobs.shell.port import ProcessConfig
 from ...features.user_actors.supervisor import supervisor_of
+from ...isolation import zygote
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime, RuntimeSettings
 from ...runtime.session import dialling
 from ...runtime.supervisor import Supervisor
 from ...transport.security import Keys
 
+NICENESS = 5
+"""Added to the master's niceness. Three busy processes then weigh as much as their master."""
 MAX_DATA_BYTES = 2 << 30
 """The memory limit of a process (RLIMIT_DATA)."""
+GC_AFTER = 700
+"""Python's default, in place of the command line's."""
 OOM_SCORE_ADJ = 1_000
 """If the host runs out of memory, the kernel kills scheduler processes before their master."""
 WATCHDOG_S = 120
@@ -46,7 +55,7 @@ def _reset_watchdog() -> None:
     asyncio.get_running_loop().call_later(WATCHDOG_S / 4, _reset_watchdog)
 
 
-async def _run(config: ProcessConfig, log: Log) -> None:
+async def _run(config: ProcessConfig, connection: socket.socket, log: Log) -> None:
     published = Path(config.published) if config.published else None
     transport = dialling(None if config.keys is None else Keys(*config.keys, published=published), log)
 
@@ -59,31 +68,61 @@ async def _run(config: ProcessConfig, log: Log) -> None:
         restart="permanent",
     )
     async with runtime:
-        asyncio.get_running_loop().add_reader(sys.stdin, runtime.request_stop)
+        asyncio.get_running_loop().add_reader(connection, runtime.request_stop)
         _reset_watchdog()
         if config.kind == "cron":
             _follow_wall_clock(runtime, time.time() - time.monotonic())
         await runtime.wait()
 
 
-def main() -> None:
-    """Run schedulers until standard input closes."""
+def _fork_watched(connection: socket.socket) -> None:
+    """Return in a child. This process kills it when the master hangs up, and tells the master how it has ended."""
+    if not (pid := os.fork()):
+        return
+    waiting = select.poll()
+    waiting.register(connection, select.POLLRDHUP)
+    waiting.register(os.pidfd_open(pid), select.POLLIN)
+    waiting.poll()
+    os.kill(pid, signal.SIGKILL)
+    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+    with contextlib.suppress(ConnectionError):
+        connection.sendall(b"%d" % status)
+    os._exit(0)
+
+
+def _show_as(*words: str) -> None:
+    with contextlib.suppress(OSError):  # only for `ps`
+        zygote.show_as([sys.executable, "-m", *words])
+
+
+def main(control: socket.socket) -> None:
+    """Be the zygote of scheduler processes. Returns only in one of those, when it has stopped."""
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # Ctrl-C in the master's terminal is for the master
+    signal.signal(signal.SIGALRM, signal.SIG_DFL)  # the command line may have a handler
+    gc.set_threshold(GC_AFTER)
+    os.nice(NICENESS)
+    with open(os.devnull, "r+b") as nothing:
+        os.dup2(nothing.fileno(), 0)
+        os.dup2(nothing.fileno(), 1)
+    _show_as(f"{__package__}.zygote")
+    connection = zygote.serve(control)
+    _fork_watched(connection)
     soft_bytes, hard_bytes = resource.getrlimit(resource.RLIMIT_DATA)
     if not 0 <= soft_bytes <= MAX_DATA_BYTES:
         resource.setrlimit(resource.RLIMIT_DATA, (MAX_DATA_BYTES, hard_bytes))
-    config = msgspec.json.decode(sys.stdin.buffer.readline(), type=ProcessConfig)
+    with connection.makefile("rb") as lines:
+        config = msgspec.json.decode(lines.readline(), type=ProcessConfig)
+    _show_as(f"{__package__}.schedulers", config.kind, config.principal)
     log = Log(json=config.log_json, level="warning")
     try:
         Path("/proc/self/oom_score_adj").write_text(str(OOM_SCORE_ADJ), encoding="ascii")
     except OSError as error:
         log.event("warning", "oom_score_not_set", {"text": str(error)})
-    gc.freeze()
     try:
-        asyncio.run(_run(config, log))
+        asyncio.run(_run(config, connection, log))
     finally:
         log.close()
 
 
 if __name__ == "__main__":
-    main()
+    main(socket.socket(fileno=os.dup(0)))

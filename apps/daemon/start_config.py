@@ -296,6 +296,8 @@ def recorded_name(config: StartConfig) -> str:
 def own_hosts(masters: Collection[str]) -> frozenset[str]:
     """Return the hosts in `masters` (`host:port` each) that refer to this host by name, address or resolved address,
     such as Debian's 127.0.1.1. A name that does not resolve is not this host."""
+    if not masters:
+        return frozenset()  # a one-host cluster starts without psutil
     import psutil
 
     from .addresses import resolved

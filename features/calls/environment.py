@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ...protocol.environment import PYTHON
+from ...protocol.environment import FORKABLE, PYTHON
 from ...protocol.messages.values import Command, ContainerSpec, Uri
 
 BUILDING = b"%"
@@ -26,7 +26,9 @@ class Environment(NamedTuple):
         """Return the command that runs `module` here."""
         if self.image:
             return Command((self.description, "-m", module), container=ContainerSpec(self.image, entrypoint=()))
-        argv = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', "sh")
+        # With `packages=` or `python=` the worker executes another interpreter at once, so a zygote would be wasted.
+        name = FORKABLE + module if not self.description or '"files":' in self.description else "sh"
+        argv = ("/bin/sh", "-c", f'exec "${{{PYTHON}:-python3}}" -m {module} "$@"', name)
         files = (Uri(REQUIREMENTS_FILE, data=self.requirements),) if self.requirements else ()
         return Command((*argv, self.description) if self.description else argv, uris=files)
 

@@ -91,8 +91,9 @@ class Targets:
         with closed_after(
             os.pidfd_open(pid)
         ) as pidfd:  # before the checks, so that a pid that is reused after them is not followed
-            if (stat := stat_of(pid)) is not None and not stat.has_executed:  # its confinement may be incomplete
-                raise CommandError("the task's command has not started yet")
+            # A worker from a zygote never executes. It takes the marker when it is ready.
+            if (stat := stat_of(pid)) is not None and not stat.has_executed and marker_of(pid) != launch.container_id:
+                raise CommandError("the task's command has not started yet")  # its confinement may be incomplete
             yield Target(pid, pidfd, self._verified_cgroup(launch, pid), context)
 
     def has_joined_network(self, launch: LaunchContainer) -> bool:

@@ -33,7 +33,8 @@ import struct
 import sys
 import time
 from collections import OrderedDict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from itertools import islice
 from typing import Any
 
 import msgpack
@@ -262,19 +263,22 @@ class Launcher:
         return time.monotonic() - self._idle_since >= self._idle_s
 
     def _timeout_s(self) -> float | None:
-        if self._queue:
+        if any(self._launchable()):
             return 0
         times = [t for t in (self._watcher.next_time(), self._delay.until_s) if t is not None]
         if not self._watcher.running and self._agent is None:
             times.append(self._idle_since + self._idle_s)
         return min(max(0.0, min(times) - time.monotonic()) + 0.0005, MAX_WAIT_S) if times else None
 
+    def _launchable(self) -> Iterator[str]:
+        return (name for name, program in self._queue.items() if not self._watcher.zygotes.must_wait(program))
+
     def _launch_some(self) -> None:
         if not self._queue:
             return
         until = time.monotonic() + LAUNCHING_S_A_TURN
-        for _ in range(min(LAUNCHES_A_TURN, len(self._queue))):
-            self._watcher.launch(*self._queue.popitem(last=False))
+        for container_id in list(islice(self._launchable(), LAUNCHES_A_TURN)):
+            self._watcher.launch(container_id, self._queue.pop(container_id))
             if time.monotonic() >= until:
                 break  # the host is busy: a spawn blocks until the new process gets a processor
         os.fchdir(self._directory)  # do not hold a sandbox
@@ -454,6 +458,7 @@ class Launcher:
             self._stopping = True
             return
         self._stopping = False  # a new agent cancels the shutdown
+        self._watcher.zygotes.clear()  # it may be of another release
         self._greeting, self._greeted = True, False
         welcome = {"k": "welcome", "version": VERSION, "pid": os.getpid(), "damage": self._log.damage}
         self._unsent += pack(welcome)

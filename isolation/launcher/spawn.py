@@ -22,7 +22,7 @@ from .cgroup_members import write_file
 _RESET = [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGCHLD]
 """Signals that Python or our parent may have set to be ignored, which exec would preserve."""
 
-_OUTPUT_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
+OUTPUT_FLAGS = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW
 _FULL = (errno.ENOSPC, errno.EDQUOT)
 DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """Where programs are looked for when the container has no PATH."""
@@ -187,8 +187,8 @@ def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
         program.env,
         file_actions=(
             nothing if program.stdin < 0 else (os.POSIX_SPAWN_DUP2, program.stdin, 0),
-            (os.POSIX_SPAWN_OPEN, 1, program.out, _OUTPUT_FLAGS, 0o644),
-            (os.POSIX_SPAWN_OPEN, 2, program.err, _OUTPUT_FLAGS, 0o644),
+            (os.POSIX_SPAWN_OPEN, 1, program.out, OUTPUT_FLAGS, 0o644),
+            (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
         ),
         setsid=True,
         setsigmask=(),
@@ -201,7 +201,7 @@ def _vfork(file: str, argv: list[str], program: Program) -> int | None:
     from . import vfork
 
     source = ("/dev/null", os.O_RDONLY) if program.stdin < 0 else program.stdin
-    files = (source, (program.out, _OUTPUT_FLAGS), (program.err, _OUTPUT_FLAGS))
+    files = (source, (program.out, OUTPUT_FLAGS), (program.err, OUTPUT_FLAGS))
     try:
         return vfork.start(file, argv, program.env, program.cgroup_directory, files, program.limits, _RESET)
     except vfork.CgroupRefused as error:
@@ -389,7 +389,7 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
             if program.confine:  # opened with our rights and given away, so it must not be a link to another file
                 with contextlib.suppress(FileNotFoundError):
                     os.unlink(name)  # noqa: PTH108
-            os.dup2(os.open(name, _OUTPUT_FLAGS | (os.O_EXCL if program.confine else 0), 0o644), descriptor)
+            os.dup2(os.open(name, OUTPUT_FLAGS | (os.O_EXCL if program.confine else 0), 0o644), descriptor)
         os.seteuid(own)
         _limit(program)  # after opening the streams (nofile may be low), but while root may still raise limits
         if identity is not None and not program.confine:

@@ -34,9 +34,10 @@ from . import process_tree as tree
 from .adoption import Adoption
 from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
 from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
-from .spawn import Program, SpawnError, read_report, spawn
+from .spawn import Program, SpawnError, read_report
 from .stopping import helpers_and_command, receivers
 from .wire import MAX_CONTAINERS
+from .zygotes import Zygotes
 
 PATIENCE_S = 0.02
 """How long a launch waits for reports. Most children need less, so that few are starting at once."""
@@ -97,6 +98,7 @@ class Watcher:
         self._deadlines: list[tuple[float, str]] = []
         self._children = tree.OwnChildren()
         self.starts = Starts()
+        self.zygotes = Zygotes(say)
         self.adoption = Adoption(self._end, say)
         #: cgroup.events descriptor -> container waiting for its cgroup to empty. Poll for POLLPRI.
         self.emptying: dict[int, Container] = {}
@@ -181,18 +183,17 @@ class Watcher:
         self._log.add(["forget", container_id])
         self.events.append({"k": "failed", "id": container_id, "reason": error.reason, "text": error.text})
 
-    @staticmethod
-    def _spawn(program: Program) -> tuple[int, int, InputPipe | None]:
+    def _spawn(self, program: Program) -> tuple[int, int, InputPipe | None]:
         """Start the process. Returns what `spawn` does, and its input pipe, if any. Raises SpawnError."""
         if not program.input:
-            return *spawn(program), None
+            return *self.zygotes.spawn(program), None
         try:
             pipe = InputPipe(program.is_of_a_team)
         except OSError as error:
             raise SpawnError("spawn", f"cannot make a pipe for the standard input: {error.strerror}") from None
         program.stdin = pipe.reader
         try:
-            return *spawn(program), pipe
+            return *self.zygotes.spawn(program), pipe
         except SpawnError:
             pipe.close()
             raise
@@ -250,6 +251,7 @@ class Watcher:
                 container.main_gone = True
                 container.code = os.waitstatus_to_exitcode(status)
             else:
+                self.zygotes.pids.discard(pid)
                 container = self._strays.pop(pid, None)
                 if container is not None:
                     container.strays.discard(pid)
@@ -328,16 +330,16 @@ class Watcher:
     def _find_strays(self) -> None:
         """Find children that we did not start. Repeats until no new ones appear, because a process that exits during
         the scan leaves its children to us."""
-        dead: set[int] = set()
-        while self._children.count() != len(self._mains) + len(self._strays) + len(dead):
+        others = set(self.zygotes.pids)
+        while self._children.count() != len(self._mains) + len(self._strays) + len(others):
             listed = self._children.pids()
-            new = [p for p in listed if p not in self._mains and p not in self._strays and p not in dead]
+            new = [p for p in listed if p not in self._mains and p not in self._strays and p not in others]
             if not new:
                 return
             for pid in new:
                 stat = tree.stat_of(pid)
                 if stat is None or not stat.alive:
-                    dead.add(pid)  # the next reap collects it
+                    others.add(pid)  # the next reap collects it
                 else:
                     self._track_stray(pid, self._owner(pid, stat))
 
@@ -430,12 +432,14 @@ class Watcher:
                 looked = True
             self._signal_family(container, signal.SIGKILL)
         self.adoption.on_time()
+        self.zygotes.on_time(now, self._mains.keys())
         is_long = self._log.size_bytes > COMPACT_ABOVE_BYTES + 2 * _RECORDS_BYTES * len(self.containers)
         self.sync.on_time(now, self._live_records() if is_long else None)
 
     def next_time(self) -> float | None:
         """When `on_time` or `flush` is due, on the monotonic clock."""
-        times = [t for t in (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time()) if t is not None]
+        due = (self.adoption.look_again_at, self._log_retry_at, self.sync.next_time(), self.zygotes.next_time())
+        times = [t for t in due if t is not None]
         if self._deadlines:
             times.append(self._deadlines[0][0])
         return min(times, default=None)

@@ -38,6 +38,9 @@ def run_command(
     with contextlib.ExitStack() as stack:
         stack.enter_context(mock.patch.dict(os.environ, env, clear=True))
         stack.enter_context(mock.patch("os.execv", execute))
+        stack.enter_context(
+            mock.patch("mesos_actor.isolation.zygote.show_as", side_effect=OSError)
+        )  # so `start` executes
         stack.enter_context(contextlib.chdir(directory))
         for number, (name, path) in enumerate({"stdin": Path(os.devnull), "stdout": out, "stderr": err}.items()):
             stack.enter_context(_redirected(number, name, path))

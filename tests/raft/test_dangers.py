@@ -422,8 +422,8 @@ def test_another_source_than_the_pinned_one_is_refused(tmp_path: Path, change: t
 
 
 def test_another_version_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Its metadata says another version with the same module."""
-    monkeypatch.setattr("importlib.metadata.version", lambda _: "0.3.18")
+    """The package says another version with the same module."""
+    monkeypatch.setattr("pysyncobj.version.VERSION", "0.3.18")
     with pytest.raises(ConfigError, match=r"version 0\.3\.18"):
         engine_module.load()
 

@@ -6,12 +6,9 @@ import json
 import os
 import sys
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, NoReturn
 
 from ....runtime.progress import activity
-from ....runtime.work_directory import STORE_FILE, check_owner, daemon_in
-from ...daemon.config import load_config
-from ...daemon.start_config import KINDS, own_hosts, own_master, role_of
 from ...terminal.parameters import BadParameter, Option, Parameter, declare
 from ..output import fail
 
@@ -112,10 +109,12 @@ def start(**options: Any) -> None:
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --initialize
       mesos-actor start --masters 10.0.0.1,10.0.0.2,10.0.0.3 --resources 'cpus:8;mem:16GiB' --attributes rack:r1
     """
+    from ....runtime.work_directory import daemon_in
+    from ...daemon.config import load_config
+    from ...daemon.start_config import KINDS, own_hosts, own_master, role_of
+
     check, ready_file = options.pop("check"), options.pop("ready_file")
     given = {name: value for name, value in options.items() if value is not None and value is not False}
-    # Validate as much as possible here, where errors are printed as one line. Then exec the daemon, which frees the
-    # memory that the CLI uses.
     checked = load_config(dict(given))
     own = own_hosts(checked.masters)
     part = role_of(checked, own)
@@ -134,9 +133,23 @@ def start(**options: Any) -> None:
     if ready_file is not None:
         given["ready_file"] = str(Path(ready_file).absolute())
         Path(ready_file).unlink(missing_ok=True)
+    _become_daemon(given)
+
+
+def _become_daemon(options: dict[str, Any]) -> NoReturn:
+    """Run the daemon in this process, which has many of its imports already. `stop` knows it by its command line."""
+    from ....isolation.zygote import show_as
+
     sys.stdout.flush()
     sys.stderr.flush()
-    os.execv(sys.executable, [sys.executable, "-m", "mesos_actor.apps.daemon", json.dumps(given)])
+    command = [sys.executable, "-m", "mesos_actor.apps.daemon", json.dumps(options)]
+    try:
+        show_as(command)
+    except OSError:
+        os.execv(sys.executable, command)
+    from ...daemon.startup import run
+
+    sys.exit(run(options))
 
 
 declare(start, [parameter(option, *how) for option, how in START_OPTIONS.items()])
@@ -152,6 +165,9 @@ def stop(
     jobs and unfinished batches go on. Other hosts are not touched; to move a host's tasks away first, use `drain`.
     """
     from ....actors.problems.problem import counted, named
+    from ....runtime.work_directory import STORE_FILE, check_owner
+    from ...daemon.config import load_config
+    from ...daemon.start_config import KINDS
     from ...daemon.stopping import end_daemon, end_tasks
 
     settings = load_config({"work_dir": work_dir, "config": config})

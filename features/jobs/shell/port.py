@@ -1,13 +1,13 @@
 """The `schedulers` port of a master: starts and kills scheduler processes, each with a temporary key of its principal.
 
-A process reads its settings from standard input, a socket to the master, and exits when that socket closes.
+A process is forked from a zygote (isolation/zygote.py), and reads its settings from its connection to the master. It is
+killed when that closes, and its exit status arrives there.
 """
 
 from __future__ import annotations
 
 import asyncio
-import os
-import shutil
+import contextlib
 import socket
 import subprocess
 import sys
@@ -17,6 +17,7 @@ from typing import NamedTuple
 import msgspec
 import zmq
 
+from ....isolation.zygote import request_fork
 from ....protocol.ids import Address, Principal, address, local
 from ....protocol.messages.base import Message
 from ....protocol.messages.jobs import SchedulersExited, StartSchedulers, StopSchedulers
@@ -25,9 +26,6 @@ from ....protocol.senders import Sender, may_send
 from ....transport.zmq import ZmqTransport
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((StartSchedulers, StopSchedulers), Sender.PORT)
-REAP_INTERVAL_US = 50_000
-NICENESS = 5
-"""Added to the master's niceness. Three processes that start together then weigh as much as their master."""
 
 
 class ProcessConfig(msgspec.Struct, frozen=True):
@@ -36,6 +34,7 @@ class ProcessConfig(msgspec.Struct, frozen=True):
     master: Address
     token: str
     kind: str
+    principal: str
     keys: tuple[bytes, bytes, bytes] | None
     """The cluster's public key, and the process's public and secret keys; None in a cluster without keys."""
     log_json: bool
@@ -44,16 +43,20 @@ class ProcessConfig(msgspec.Struct, frozen=True):
 
 
 class _Child(NamedTuple):
-    process: subprocess.Popen[bytes]
     connection: socket.socket
     public_key: bytes
 
 
 class SchedulersPort:
-    """Runs scheduler processes with `python -m program`. `transport` returns the master's open transport."""
+    """Runs scheduler processes. `zygote` is the control socket of their zygote. Without one, or after its death,
+    `python -m program` becomes the next. `transport` returns the master's open transport."""
 
-    def __init__(self, program: str, transport: Callable[[], ZmqTransport], log_json: bool) -> None:
+    def __init__(
+        self, program: str, zygote: socket.socket | None, transport: Callable[[], ZmqTransport], log_json: bool
+    ) -> None:
         self._program = program
+        self._zygote = zygote
+        self._executed: subprocess.Popen[bytes] | None = None
         self._transport = transport
         self._log_json = log_json
         self._children: dict[str, _Child] = {}
@@ -70,48 +73,60 @@ class SchedulersPort:
             except OSError as error:
                 self._outlet.send(sender, SchedulersExited(message.token, f"could not be started: {error}"))
         elif isinstance(message, StopSchedulers) and message.token in self._children:
-            self._reap(self._kill(message.token), "")
+            self._kill(message.token)
 
     def close(self) -> None:
-        for process in [self._kill(token) for token in list(self._children)]:
-            process.wait()
+        for token in list(self._children):
+            self._kill(token)
+        if self._executed is not None:  # a forked one serves the next port too, if the master's start is repeated
+            self._end_zygote()
 
     def _spawn(self, message: StartSchedulers) -> None:
         public, secret = zmq.curve_keypair()
         own, master = self._transport().keys, address(self._outlet.node, "master")
         keys = None if own is None else (own.server_public, public, secret)
         published = str(own.directory / "cluster.pub") if own and own.directory else ""
-        config = ProcessConfig(master, message.token, message.kind, keys, self._log_json, published)
-        # The arguments are only for `ps`. -P keeps the working directory out of the module path.
-        command = [sys.executable, "-P", "-m", self._program, message.kind, message.principal]
-        # nice(1) also covers Python's own start. A `preexec_fn` would need a fork of the master and its threads.
-        command = [shutil.which("nice", path=os.defpath) or "nice", "-n", str(NICENESS), *command]
-        ours, theirs = socket.socketpair()
-        try:
-            with theirs:
-                ours.sendall(msgspec.json.encode(config) + b"\n")
-                process = subprocess.Popen(command, stdin=theirs.fileno(), stdout=subprocess.DEVNULL)
-        except OSError:
-            ours.close()
-            raise
+        config = ProcessConfig(master, message.token, message.kind, message.principal, keys, self._log_json, published)
+        connection = self._fork()
         self._transport().set_temporary_key(public, message.principal)
-        self._children[message.token] = _Child(process, ours, public)
-        asyncio.get_running_loop().add_reader(ours, lambda: self._reap(self._kill(message.token), message.token))
-        self._outlet.log("scheduler_process_started", pid=process.pid, principal=message.principal, kind=message.kind)
+        self._children[message.token] = _Child(connection, public)
+        asyncio.get_running_loop().add_reader(connection, self._on_exit, message.token)
+        with contextlib.suppress(ConnectionError):  # `_on_exit` follows
+            connection.sendall(msgspec.json.encode(config) + b"\n")
+        self._outlet.log("scheduler_process_started", principal=message.principal, kind=message.kind)
 
-    def _kill(self, token: str) -> subprocess.Popen[bytes]:
-        process, connection, public_key = self._children.pop(token)
+    def _fork(self) -> socket.socket:
+        if self._zygote is not None:
+            try:
+                return request_fork(self._zygote)
+            except (ConnectionError, BlockingIOError) as error:
+                self._outlet.log("scheduler_zygote_lost", "warning", text=f"{error}; starting another")
+                self._end_zygote()
+        self._zygote, theirs = socket.socketpair()
+        self._zygote.setblocking(False)
+        with theirs:
+            command = [sys.executable, "-P", "-m", self._program]  # -P keeps the working directory out of sys.path
+            self._executed = subprocess.Popen(command, stdin=theirs.fileno())
+        return request_fork(self._zygote)
+
+    def _end_zygote(self) -> None:
+        if self._zygote is not None:
+            self._zygote.close()
+        if self._executed is not None:
+            self._executed.kill()
+            self._executed.wait()
+        self._zygote = self._executed = None
+
+    def _kill(self, token: str) -> None:
+        connection, public_key = self._children.pop(token)
         self._transport().set_temporary_key(public_key, None)
         asyncio.get_running_loop().remove_reader(connection)
-        process.kill()
         connection.close()
-        return process
 
-    def _reap(self, process: subprocess.Popen[bytes], token: str) -> None:
-        """Collect the exit status without blocking the master, and report it if `token` is not empty."""
-        status = process.poll()
-        if status is None:
-            self._outlet.call_later(REAP_INTERVAL_US, lambda: self._reap(process, token))
-        elif token:
+    def _on_exit(self, token: str) -> None:
+        text = "ended without a status"
+        with contextlib.suppress(ConnectionError, ValueError):  # its zygote or its parent was killed
+            status = int(self._children[token].connection.recv(32))
             text = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
-            self._outlet.send(local("master"), SchedulersExited(token, text))
+        self._kill(token)
+        self._outlet.send(local("master"), SchedulersExited(token, text))

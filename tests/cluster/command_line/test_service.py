@@ -71,7 +71,8 @@ def test_a_killed_copy_and_a_killed_scheduler_are_replaced(shared: Cluster) -> N
     assert not is_alive(pid)
 
     (scheduler,) = shared.pids_with("apps.daemon.schedulers service")
-    os.kill(scheduler, signal.SIGKILL)
+    for pid in (*shared.pids_with("apps.daemon.zygote")[:1], scheduler):  # the next one needs a new zygote
+        os.kill(pid, signal.SIGKILL)
     shared.ok("service", "scale", "kept", "2")
     assert until_running(shared, framework_id, 2)["copies"][0]["task_id"] == copy["task_id"]
     shared.ok("service", "remove", "kept")

@@ -1,7 +1,5 @@
 """The access table, which gives principals their rights, the audit log, secrets, and invitations."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

@@ -5,6 +5,8 @@ unknown fields. Never rename a field or change its type or meaning; add a new me
 
 Python's cycle collector does not track them: immutable objects cannot become part of a cycle, and a master holds
 hundreds of thousands of them (restarting from a log of 100,000 entries took 1.8 s with tracking, 1.3 s without).
+
+The modules that short commands load do not postpone their annotations: evaluating them from text takes thrice as long.
 """
 
 from __future__ import annotations

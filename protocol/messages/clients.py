@@ -4,8 +4,6 @@ Replies are paged: no query makes the master serialise more than `MAX_PAGE` rows
 JSON text, because people and programs of other versions read them.
 """
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import msgspec

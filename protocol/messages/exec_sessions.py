@@ -4,8 +4,6 @@ A client sends requests to the agent, which checks them and forwards them to its
 by ExecResult or Refused, and can be repeated safely.
 """
 
-from __future__ import annotations
-
 from ..ids import ContainerId, OperationId
 from .base import Message, Value
 from .bounds import Data, Id, Text

@@ -10,8 +10,6 @@ Each row has one author and is merged by a rule that ignores order and repetitio
                      ◀──  HistoryConfirmed ◀──  HistoryReplicated           (a majority has the rows)
 """
 
-from __future__ import annotations
-
 from typing import Annotated, Literal
 
 from msgspec import Meta

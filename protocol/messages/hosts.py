@@ -1,7 +1,5 @@
 """Messages for taking hosts out of service: cordons, drains, maintenance schedules and inverse offers."""
 
-from __future__ import annotations
-
 from ..ids import Address, AgentId, FrameworkId, OperationId
 from .base import Message, Value
 from .bounds import Few, Id, Many, Text

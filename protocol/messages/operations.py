@@ -1,7 +1,5 @@
 """Messages about resource operations: reservations and persistent volumes. (Mesos: operation feedback)"""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from ..ids import AgentId, FrameworkId, OperationId, Principal, Term

@@ -3,8 +3,6 @@
 Each command loads this module, so it imports no other messages. `clients` and `scheduler` pass its names on.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any
 

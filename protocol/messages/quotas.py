@@ -1,7 +1,5 @@
 """Quotas of roles, and the operator's request that changes them."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from msgspec import Meta

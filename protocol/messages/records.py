@@ -1,7 +1,5 @@
 """Records that agents, frameworks and executors persist locally. The registry's are in `messages/registry.py`."""
 
-from __future__ import annotations
-
 from ..ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
 from ..task_state import TaskState
 from .base import Record, Value

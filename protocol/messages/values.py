@@ -3,8 +3,6 @@
 Names and meanings follow Mesos' include/mesos/v1/mesos.proto unless noted. A name ends with its unit.
 """
 
-from __future__ import annotations
-
 import hashlib
 from typing import Literal
 
@@ -296,7 +294,7 @@ class Template(Value, frozen=True):
     sha256: Id[str] = ""
     """Set by the agent: the digest of the file."""
 
-    def with_digest_of(self, rendered: str) -> Template:
+    def with_digest_of(self, rendered: str) -> "Template":
         """Return the template whose file has the text `rendered`."""
         return msgspec.structs.replace(self, sha256=hashlib.sha256(rendered.encode()).hexdigest())
 
@@ -742,7 +740,7 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
     unlisted_ports: tuple[int, ...] = ()
 
     @classmethod
-    def of(cls, task: Task | TaskReport) -> TaskSummary:
+    def of(cls, task: Task | TaskReport) -> "TaskSummary":
         return cls(task.name, task.labels, task.discovery, task.sidecar, task.mounts, task.unlisted_ports)
 
 

@@ -9,7 +9,7 @@ import time
 from functools import partial
 from pathlib import Path
 from types import FrameType
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from msgspec.structs import asdict, replace
 
@@ -43,9 +43,11 @@ from .one_command import (
     with_task_options,
     without_spec_location,
 )
-from .output_files import Part, declared_parts, fetch_declared
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
-from .task_terminal import TaskTerminal
+
+if TYPE_CHECKING:
+    from .output_files import Part
+    from .task_terminal import TaskTerminal
 
 NO_MASTER = "no-master"
 """Timer that aborts the run if no master registers the framework."""
@@ -164,6 +166,8 @@ class Foreground(InstanceScheduler):
             self._told_s = self.now_s
             _tell(self._progress()[0])
         if self.spec.output_files and result.ok and run.index is not None and run.attempt and run.attempt.status:
+            from .output_files import declared_parts
+
             task = asdict(run.attempt.status) | {
                 "framework_id": self.framework_id,
                 "hostname": run.attempt.location.hostname,
@@ -279,6 +283,8 @@ class Interactive(Foreground):
         super().on_output(index, attempt, stream, chunk)
 
     def _terminal_of(self, attempt: Attempt) -> TaskTerminal:
+        from .task_terminal import TaskTerminal
+
         if (task_id := attempt.location.task_id) not in self._terminals:
             for earlier in self._terminals.values():
                 earlier.detach()
@@ -334,6 +340,8 @@ def run_attended(
     if batch.unanswered:
         raise Unavailable(f"no master answered {within}; see: mesos-actor status")
     if batch.declared and not batch.left:
+        from .output_files import fetch_declared
+
         if batch.interrupted:  # the hint on how to run the rest leaves these instances out
             _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
         batch.output_lost |= not cluster.call(lambda client: fetch_declared(client, batch.declared))

@@ -112,7 +112,7 @@ async def fetch_declared(client: Client, parts: list[Part]) -> bool:
 
 
 def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
-    """Submit a batch and return its id. If it names output files, prepare their directories, and say how the files get
+    """Submit a batch that names output files, and return its id. Prepares their directories, and says how the files get
     there. Raises InvalidInput, Unavailable, and MesosActorError if a directory cannot be written."""
     waits = (*spec.after, *(text for group in spec.task for text in group.after))
     may_skip = any(text.endswith(":failed") for text in waits)
@@ -121,8 +121,6 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
         for one in spec.task
         if one.output_patterns()
     }
-    if not groups:
-        return jobs.submit(cluster, submission, operation_id, Batch(spec))
     fetched = {one.name: one.fetched_files() for one in spec.task if one.output_files}
     items = {
         one.name: one.each
@@ -146,7 +144,7 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
             undo.callback(shutil.rmtree, marker, ignore_errors=True)
             batch_files.append(opened.enter_context((marker / BATCH_FILE).open("xb")))
             marker.chmod(marker.parent.stat().st_mode)  # who may write a file may leave its receipt
-        framework_id = jobs.submit(cluster, marked, operation_id)
+        framework_id = jobs.submit(cluster, marked, operation_id, Batch(spec))
         undo.pop_all()
         for file in batch_files:
             file.write(framework_id.encode() + (b"\n" + encoded if plan.items is None else b""))

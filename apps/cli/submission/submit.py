@@ -38,7 +38,6 @@ from .one_command import (
     with_task_options,
     without_spec_location,
 )
-from .output_files import submit_batch
 
 if TYPE_CHECKING:
     from .job_file import JobFile
@@ -143,6 +142,14 @@ def _with_id(cluster: Connection, after: str) -> str:
     return f"{job_id(cluster, name, exact=True)}:{condition}"
 
 
+def _submit(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
+    if not any(group.output_patterns() for group in spec.task):
+        return jobs.submit(cluster, submission, operation_id, Batch(spec))
+    from .output_files import submit_batch
+
+    return submit_batch(cluster, spec, submission, operation_id)
+
+
 @with_task_options
 def submit(
     line: Typed,
@@ -244,7 +251,7 @@ def submit(
     data, labels = own_variables.store(cluster, data, passed)
     submission = Submission("batch", data, labels | ({AGAIN_LABEL: predecessor} if again else {}))
     # The cluster creates only one job for an operation id, so a batch gets only one successor.
-    print(submitted := submit_batch(cluster, spec, submission, again and f"again-{predecessor}"), flush=True)
+    print(submitted := _submit(cluster, spec, submission, again and f"again-{predecessor}"), flush=True)
     if sys.stdout.isatty():
         number = id_number(FrameworkId(submitted))
         note(f"{spec.name} is job {number}; follow it with: mesos-actor logs -f {number}")

@@ -33,6 +33,8 @@ ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
 class LoopedChannel:
     """A `Channel` on the running loop, for any number of requests at once, to masters and agents."""
 
+    _transport: ZmqTransport
+
     def __init__(self, masters: KnownMasters, keys: Keys | None, report: Report) -> None:
         def transport(deliver: Deliver, lost: LinkLost) -> Transport:
             self._transport = ZmqTransport(

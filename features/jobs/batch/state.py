@@ -12,7 +12,7 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from heapq import heappush
-from itertools import chain, groupby, product
+from itertools import groupby, product
 from typing import TypeVar
 
 import msgspec
@@ -73,7 +73,8 @@ class BatchState(BatchOrder):
             if group.spec.indexes is None:
                 continue
             indexes, start = group.spec.all_indexes(), 0
-            for end in chain((bisect_left(indexes, index) for index in sorted(group.spec.chosen())), [len(indexes)]):
+            for index in (*group.spec.chosen(), indexes[-1] + 1):
+                end = start if start == len(indexes) or indexes[start] == index else bisect_left(indexes, index)
                 if start < end and self.instances.get((name, indexes[start])) is None:
                     self.instances.put((name, indexes[start]), Kept("done", 0, 0), end - start)
                 start = end + 1

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from operator import ne
 from typing import Any, ClassVar, Literal
 
@@ -271,7 +271,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     def output_paths(self, where: str) -> Iterator[tuple[str, int, str]]:
         """Yield the key, the index and the path of each output file, with `%j` left in it. Raises InvalidInput."""
         patterns, fetched = self.output_patterns(), self.fetched_files()
-        for index in sorted(self.chosen()) if patterns else ():
+        for index in self.chosen() if patterns else ():
             values = self.name_values(index, "%j", f"{self.name}.{index}")
             for path in (file_name(source, values) for source, _ in fetched):
                 if path.startswith("/") or ".." in path.split("/"):
@@ -293,13 +293,14 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         """The indexes of its instances, ascending. Raises InvalidInput."""
         return parse_indexes(tuple(self.array.split(",")), f"{where}.array") if self.array else range(self.instances)
 
-    def chosen(self, where: str = "task") -> Collection[int]:
-        """The indexes that are to run. Raises InvalidInput."""
-        if self.indexes is None:
-            return self.all_indexes(where)
-        chosen = frozenset(parse_indexes(self.indexes, f"{where}.indexes"))
+    def chosen(self, where: str = "task") -> Sequence[int]:
+        """The indexes that are to run, ascending. Raises InvalidInput."""
         every = self.all_indexes(where)
-        if others := [one for one in chosen if one not in every] if isinstance(every, range) else chosen - set(every):
+        if self.indexes is None:
+            return every
+        chosen = parse_indexes(self.indexes, f"{where}.indexes")
+        is_within = not self.array and (not chosen or chosen[-1] < self.instances)
+        if not is_within and (others := set(chosen).difference(every)):
             known = f"{self.array or f'0-{self.instances - 1}'}, the indexes of {self.instances} instances"
             raise InvalidInput(f"{where}.indexes: {min(others)} is not within {known}")
         return chosen

@@ -49,7 +49,7 @@ def test_only_the_rest_runs_with_what_it_lacked(ended: dict[str, Any]) -> None:
     spec = again.unfinished(CLUSTER, {"x": ended}, "x", changes)
     (group,) = batch_spec(spec).task
 
-    assert (group.chosen(), group.mem, spec["after"]) == ({1}, "4GiB", [])
+    assert ([*group.chosen()], group.mem, spec["after"]) == ([1], "4GiB", [])
     assert [(file.name, file.data) for file in group.files] == [("old.py", b""), ("same.py", b"new"), ("new.py", b"")]
 
 

@@ -55,6 +55,8 @@ class Leadership:
         """The index of this term's first entry. Once it is applied, so is everything that earlier terms committed."""
         self.round = 0
         """The number of the latest broadcast."""
+        self._announced_index = 0
+        """The commit index in that broadcast."""
         self.progress: dict[str, Progress] = {}
         self._reads: list[_Read] = []
         self._transfer: _Transfer | None = None
@@ -82,13 +84,23 @@ class Leadership:
 
     # -- sending ------------------------------------------------------------------------------------------------------
 
-    def broadcast(self) -> None:
+    def send_heartbeat(self) -> None:
+        """Broadcast. The round is idle if every follower has answered the last one, and can learn nothing new."""
+        last_index = self._replica.journal.last_index
+        self.broadcast(
+            self._announced_index == last_index
+            and all((one.round, one.match_index) == (self.round, last_index) for one in self.progress.values())
+        )
+
+    def broadcast(self, is_idle: bool = False) -> None:
         """Start a new round: send each follower a heartbeat with the entries that it lacks."""
-        if self._term != self._replica.engine.term:
+        engine = self._replica.engine
+        if self._term != engine.term:
             self._begin()
-        self.round += 1
+        self.round, self._announced_index = self.round + 1, engine.commit_index
+        engine.plan_heartbeat(self._replica.now_s, is_idle)
         for peer in self.progress:
-            self._send(peer)
+            self._send(peer, is_idle)
 
     def _begin(self) -> None:
         replica = self._replica
@@ -129,16 +141,16 @@ class Leadership:
                 return
             self._replica.send(peer, message)
 
-    def _next_entries(self, progress: Progress) -> AppendEntries:
+    def _next_entries(self, progress: Progress, is_idle: bool = False) -> AppendEntries:
         replica = self._replica
         return progress.entries(
-            replica.journal, replica.origin, replica.engine.commit_index, self.round, replica.now_us
+            replica.journal, replica.origin, replica.engine.commit_index, self.round, replica.now_us, is_idle
         )
 
-    def _send(self, peer: str) -> None:
+    def _send(self, peer: str, is_idle: bool = False) -> None:
         replica, progress = self._replica, self.progress[peer]
         if not progress.needs_snapshot(replica.journal):
-            replica.send(peer, self._next_entries(progress))
+            replica.send(peer, self._next_entries(progress, is_idle))
         elif (blob := progress.blob or self._newest_blob()) is not None:
             replica.send(peer, progress.chunk(blob, replica.origin, self.round))
 

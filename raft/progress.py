@@ -104,7 +104,7 @@ class Progress(Struct, eq=False):
         return self.next_index - 1 < journal.first_index
 
     def entries(
-        self, journal: Journal, origin: Origin, commit_index: int, round_: int, now_us: int = 0
+        self, journal: Journal, origin: Origin, commit_index: int, round_: int, now_us: int = 0, is_idle: bool = False
     ) -> AppendEntries:
         """Build the next AppendEntries. It is empty if there are no new entries or too many are in flight."""
         previous = self.next_index - 1
@@ -117,7 +117,7 @@ class Progress(Struct, eq=False):
         previous_term = journal.term_at(previous)
         assert previous_term is not None
         return AppendEntries(
-            origin, previous, Term(previous_term), commit_index, round_, found, now_us, self.clock.apart_us
+            origin, previous, Term(previous_term), commit_index, round_, found, now_us, self.clock.apart_us, is_idle
         )
 
     def chunk(self, blob: EncodedSnapshot, origin: Origin, round_: int) -> InstallChunk:

@@ -50,6 +50,8 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     election_min_ms: int = 500
     election_max_ms: int = 1_000
     heartbeat_ms: int = 100
+    idle_factor: int = 3
+    """Heartbeats are this many times further apart while nothing is written or read, and all followers answer."""
     fallback_ms: int = 1_000
     """A leader steps down after this long without replies from a majority."""
     lost_link_ms: int = 100
@@ -228,7 +230,7 @@ class Engine:
         self.me = me
         self.others = others
         self.journal = journal
-        self._fallback_s = timing.fallback_ms / 1_000
+        self._timing = timing
         self._core = _Core(me, others, timing, hooks, rng)
         self._peers = {other: _Peer(other) for other in others}
         self._core._SyncObj__raftLog = journal
@@ -315,13 +317,33 @@ class Engine:
         answered for `fallback_ms` and `grace_s`."""
         assert not self.journal.dirty, "the commit rule counts our own copy, which must be safe"
         _CLOCK[0] = now_s
-        self._core.conf.leaderFallbackTimeout = self._fallback_s * self.slowdown + grace_s
+        self._core.conf.leaderFallbackTimeout = self._timing.fallback_ms / 1_000 * self.slowdown + grace_s
         if self.leads or now_s > self.election_deadline_s:  # otherwise pysyncobj has nothing to do
             self._core.doTick(0.0)
 
     def postpone_election(self, now_s: float) -> None:
         """Restart the random election timeout, because a leader exists or may exist."""
         self._core._SyncObj__raftElectionDeadline = now_s + self._core._SyncObj__generateRaftTimeout()
+
+    def postpone_idle_election(self, now_s: float, luck: float) -> None:
+        """Restart the election timeout after an idle heartbeat of the leader. `luck` is random, from 0 to 1.
+
+        Its lower bound rises by the longer pause, so a leader may stall for as long as otherwise. Its upper bound
+        stays, so a silent one is replaced as soon. Random times in that narrow range would split more votes, so the
+        followers, whose logs are equal, take turns in the order of their names.
+        """
+        timing, followers = self._timing, [other for other in self.others if other != self.leader]
+        least_ms = timing.election_min_ms + (timing.idle_factor - 1) * timing.heartbeat_ms
+        turn_ms = max(0, timing.election_max_ms - least_ms) / (len(followers) + 1)
+        turns = sum(other < self.me for other in followers) + luck / 2
+        self.election_deadline_s = now_s + self.slowdown * (least_ms + turns * turn_ms) / 1_000
+
+    def plan_heartbeat(self, now_s: float, is_idle: bool) -> None:
+        """Put off the next heartbeat after an idle one. Otherwise, end such a pause."""
+        pause_s = self._timing.heartbeat_ms / 1_000
+        self._core._SyncObj__newAppendEntriesTime = (
+            now_s + self._timing.idle_factor * pause_s if is_idle else min(self.next_heartbeat_s, now_s + pause_s)
+        )
 
     # -- terms and votes ----------------------------------------------------------------------------------------------
 

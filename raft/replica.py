@@ -347,6 +347,8 @@ class Replica:
         if not self._follow(peer, message.origin.term):
             self._refuse(peer, message, 0)
             return
+        if message.is_idle and not self._taking_over:
+            self.engine.postpone_idle_election(self.now_s + self.grace_s, self._rng.random())
         self.ahead_us = message.ahead_us
         journal, previous, entries = self.journal, message.prev_index, message.entries
         if entries and any(entry.index != previous + 1 + at for at, entry in enumerate(entries)):
@@ -444,12 +446,13 @@ class Replica:
 
     def send_entries(self) -> None:
         """Engine hook: a heartbeat is due, or we have just been elected."""
-        self.leadership.broadcast()
+        self.leadership.send_heartbeat()
 
     def submit(self, data: bytes) -> int:
         """Append a command as leader and return its index. It is committed when `apply_some` returns that index in this
         term."""
         index = self.engine.append(data)
+        self.engine.plan_heartbeat(self.now_s, is_idle=False)
         self.members.appended(index, data)
         return index
 

@@ -231,6 +231,8 @@ class PullHistory(Message, frozen=True):
     number: int
     problem: Id[str] = ""
     """Why the sender cannot write its store. If that is not even open, `own_store` is empty and there is no answer."""
+    is_settled: bool = False
+    """The receiver has confirmed all of the sender's changes, so it need not pull soon."""
 
 
 class PulledHistory(Message, frozen=True):

@@ -78,6 +78,8 @@ class AppendEntries(Message, frozen=True):
     """When it was sent, by the leader's clock."""
     ahead_us: int = 0
     """How far the receiver's clock is ahead of the leader's, where they differ by more than a second."""
+    is_idle: bool = False
+    """Every follower has everything, so the next heartbeat comes later than usual."""
 
 
 class Appended(Message, frozen=True):

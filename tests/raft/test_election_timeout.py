@@ -7,10 +7,10 @@ import pytest
 from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.raft import RequestVote, TakeOver, TransferLeadership
-from mesos_actor.raft.pysyncobj_core import Timing
+from mesos_actor.raft.pysyncobj_core import NO_OP, Timing
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.testing import NodeSettings, SimCluster, cluster
-from tests.raft.group import Lone, entry
+from tests.raft.group import Group, Lone, entry
 
 ELECTION_S = 0.7
 """The random part of the timeout, a heartbeat's interval and the votes."""
@@ -64,6 +64,41 @@ def test_a_leader_without_a_majority_steps_down(teams: int, setting_ms: int, tim
         if master is not leader:
             master.host.hang()
     sim.until(lambda: not leader.leads, within_s=timeout_s + ELECTION_S)
+
+
+@pytest.mark.parametrize("size", [3, 5])
+def test_an_idle_leader_may_stall_as_long_as_a_busy_one_and_is_replaced_as_soon(size: int) -> None:
+    took_s = []
+    for seed in range(15):
+        group = Group(size, seed)
+        term = group.elect("a").engine.term
+        group.run(2 + seed * 0.02)  # at each point between two heartbeats
+        group.isolate("a")
+        began_s = group.now_s
+        group.until(lambda: any(one.engine.term > term for one in group.up.values()))  # noqa: B023
+        took_s.append(group.now_s - began_s)
+        group.run(0.1)
+        assert group.leader.engine.term == term + 1, "the votes were split"
+    assert min(took_s) > 0.4 and max(took_s) < 0.85
+    assert sum(took_s) / len(took_s) < 0.64  # two timeouts of 0.5 to 1 s, half a heartbeat later, and the pre-vote
+
+
+def test_heartbeats_are_rare_only_while_nothing_is_written_and_all_answer() -> None:
+    group = Group()
+    leader = group.elect("a")
+
+    def rounds(seconds: float) -> int:
+        before = leader.leadership.round
+        group.run(seconds)
+        return leader.leadership.round - before
+
+    group.run(1)
+    assert rounds(3) <= 10
+    group.until(lambda: rounds(0.001) > 0)
+    index = leader.submit(NO_OP)
+    group.until(lambda: all(one.engine.commit_index == index for one in group.up.values()), within_s=0.15)
+    group.isolate("c")
+    assert rounds(3) >= 22
 
 
 def test_a_follower_that_has_lost_its_own_link_does_not_depose_a_busy_leader() -> None:

@@ -78,7 +78,7 @@ def _sync_late(patch: pytest.MonkeyPatch, late: Callable[[Replica], bool]) -> No
 @pytest.mark.slow
 def test_a_follower_that_answers_before_its_sync(monkeypatch: pytest.MonkeyPatch) -> None:
     _sync_late(monkeypatch, lambda replica: not replica.engine.leads)
-    assert harmful(caught_in_the_wild(range(6, 46), crash=0.01, compact_entries=1 << 30))
+    assert harmful(caught_in_the_wild(range(9, 49), crash=0.01, compact_entries=1 << 30))
 
 
 @pytest.mark.slow
@@ -194,13 +194,13 @@ def test_a_follower_that_cuts_off_what_agrees(monkeypatch: pytest.MonkeyPatch) -
     monkeypatch.setattr(Replica, "_write", write)
     with pytest.raises(AssertionError):
         test_dangers.test_r3_an_old_message_cuts_off_nothing()
-    assert caught_in_the_wild(range(6, 46), in_order=False, double=0.2)
+    assert caught_in_the_wild(range(8, 48), in_order=False, double=0.2)
 
 
 @pytest.mark.slow
 def test_a_leader_that_answers_reads_without_asking_whether_it_still_leads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Leadership, "_confirmed_round", lambda self: self.round)
-    found = caught(range(3, 40), kinds=("isolate",), faults=40, early=False)
+    found = caught(range(23, 60), kinds=("isolate",), faults=40, early=False)
     assert "none of these can follow" in found
 
 

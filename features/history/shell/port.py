@@ -3,6 +3,8 @@
 A write is confirmed when a majority has pulled it. A query waits until this store has caught up with a majority, so it
 sees every confirmed row, whichever master confirmed it. A failure of the store never stops the master: it is reported
 as a condition, and agents keep their rows until they are confirmed.
+
+Idle masters pull rarely. One that has news says so in its own pulls, and the others then pull at each tick again.
 """
 
 from __future__ import annotations
@@ -45,6 +47,8 @@ ACCEPTS: dict[type[Message], Sender] = {
 MASTER = local("master")
 TICK_US = 1_000_000
 PRUNE_US = 60 * TICK_US
+BUSY_TICKS, IDLE_TICKS = 3, 10
+"""After BUSY_TICKS without news or questions, the other masters are pulled from only every IDLE_TICKS."""
 CATCH_UP_US = 4 * TICK_US
 """How long a query waits for the other masters."""
 MAX_QUEUED_ROWS = 50_000
@@ -130,7 +134,7 @@ class HistoryPort:
         self._queries: dict[tuple[Address, OperationId], _Query] = {}
         self._running: _Query | None = None
         self._is_opening = self._is_writing = self._is_pruning = self._is_closed = False
-        self._pulls = self._prune_at_us = 0
+        self._pulls = self._prune_at_us = self._quiet_ticks = 0
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -205,7 +209,9 @@ class HistoryPort:
         now_us = self._outlet.now_us()
         if self.problem:
             self._report_problem(self._own, self.problem)  # again: a new term begins without conditions
-        self._pull_all()
+        self._quiet_ticks = 0 if self.problem or self.unreplicated or self._queries else self._quiet_ticks + 1
+        if self._quiet_ticks < BUSY_TICKS or not self._quiet_ticks % IDLE_TICKS:
+            self._pull_all()
         if self.store is not None and now_us >= self._prune_at_us:
             self._prune(self.store)
         elif self.store is None and not self._is_opening:
@@ -244,6 +250,9 @@ class HistoryPort:
                 self.unreplicated |= {request.author: (position, request.number) for request in requests}
                 self._confirm()
                 self._after_merge(store)
+                if self._quiet_ticks >= BUSY_TICKS:
+                    self._pull_all()
+                self._quiet_ticks = 0
             self._write()
 
         self._run(work, written)
@@ -291,6 +300,7 @@ class HistoryPort:
 
         def is_copied(names: Sequence[str]) -> bool:
             nonlocal position
+            self._quiet_ticks = 0
             self._follow_members()
             if position < 0 and self.store is not None and self._has_caught_up(number):
                 position = self.store.position
@@ -320,11 +330,15 @@ class HistoryPort:
         if (self.store is not None or self.problem) and not peer.is_merging:
             self._pulls += 1
             own_store = "" if self.store is None else self.store.id
-            self._outlet.send(peer.address, PullHistory(self._own, own_store, *peer.cursor, self._pulls, self.problem))
+            is_settled = self.store is None or peer.has == self.store.position
+            pull = PullHistory(self._own, own_store, *peer.cursor, self._pulls, self.problem, is_settled)
+            self._outlet.send(peer.address, pull)
 
     def _on_pull(self, store: HistoryStore, peer: _Peer, message: PullHistory) -> None:
         peer.has = after = message.after if message.store == store.id else 0
         self._confirm()
+        if not message.is_settled:
+            self._quiet_ticks = 0
         if message.problem or peer.problem:
             peer.problem = message.problem
             self._report_problem(peer.name, peer.problem)

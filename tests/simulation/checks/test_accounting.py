@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import create_autospec
 
 import pytest
 from msgspec.structs import replace
@@ -200,3 +201,17 @@ def test_a_follower_that_cannot_write_is_a_condition_until_it_has_caught_up(monk
 
     sim.run(3)
     assert (sim.leader.led.operators.conditions.all, len(follower.read_history("SELECT * FROM tasks"))) == ((), 2)
+
+
+def test_idle_masters_pull_rarely_and_still_confirm_news_within_a_tick(monkeypatch: Any) -> None:
+    on_pull = create_autospec(HistoryPort._on_pull, side_effect=HistoryPort._on_pull)
+    monkeypatch.setattr(HistoryPort, "_on_pull", on_pull)
+    sim = cluster(agents=1, masters=3, master=KEEP)
+    for idle_s in (10, 13):
+        sim.run(idle_s)
+        on_pull.reset_mock()
+        sim.run(10)
+        assert on_pull.call_count == 6
+        submit(sim, 1, 1_000)
+        sim.until(lambda: not sim.agents[0].accountant.is_settled)
+        sim.until(lambda: sim.agents[0].accountant.is_settled, within_s=1.3)

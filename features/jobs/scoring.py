@@ -37,8 +37,6 @@ class Sites:
         }
         self._changed: list[AgentId] = []
         self._prune_above = MIN_PRUNED
-        self.revision = 0
-        """Grows whenever a site is new or has changed."""
 
     def __getitem__(self, agent_id: AgentId) -> Site:
         return self._sites.get(agent_id) or {"agent": agent_id}
@@ -48,7 +46,6 @@ class Sites:
         if (site := site_of(offer)) != self._sites.get(offer.agent_id):
             self._sites[offer.agent_id] = site
             self._changed.append(offer.agent_id)
-            self.revision += 1
 
     def save(
         self, persist: Callable[[str, bytes | None], None], launched: Callable[[], Sequence[tuple[TaskId, AgentId]]]

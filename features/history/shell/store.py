@@ -108,7 +108,8 @@ class HistoryStore:
             db.execute("INSERT OR IGNORE INTO cursors VALUES ('', ?, 0)", (new_id,))
             for table in TABLES:
                 self._create(table)
-            db.execute("CREATE INDEX IF NOT EXISTS tasks_of_framework ON tasks (framework_id)")
+            db.execute("DROP INDEX IF EXISTS tasks_of_framework")  # of older files
+            db.execute("CREATE INDEX IF NOT EXISTS tasks_by_framework ON tasks (framework_id, launched_us)")
             # A file that was restored from a backup must not reuse positions that others have already passed.
             db.execute("UPDATE cursors SET position = max(position, ?) WHERE member = ''", (now_us,))
         self.cursors = {member: Cursor(*rest) for member, *rest in db.execute("SELECT * FROM cursors")}
@@ -265,6 +266,8 @@ def answer(db: sqlite3.Connection, request: ReadHistory, now_us: int) -> tuple[t
         following = [values["offset"] + limit]
     else:
         values["time_us"], values["key"] = _cursor(query.after or f'[{MAX_INTEGER}, ""]', tuple[int, str])
+        if query.table == "tasks":  # SQLite seeks by this bound, not by the cursor, and would skip all earlier pages
+            values["until_us"] = min(values["until_us"], values["time_us"] + 1)
         may_read = _is_own(request.command_roles, "command_roles", values)
         rows = _objects(db, *(_tasks(where, may_read) if query.table == "tasks" else _frameworks(where)), values)
         following = _position(json.loads(rows[-1])) if rows else []
@@ -316,9 +319,9 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
         if (count := wanted.count(",") + 1) > MAX_FILTER_VALUES:
             raise InvalidInput(f"{name}: {count} values are too many; ask for at most {MAX_FILTER_VALUES} at once")
         values[parameter] = json.dumps([wanted, *wanted.split(",")])  # an id may contain commas
-        found.append(
-            _has_role(parameter) if name == "role" else f"{column} IN (SELECT value FROM json_each(:{parameter}))"
-        )
+        # Only with `=` does SQLite take the order from an index, instead of sorting all matches for each page.
+        matches = f"{column} {'IN' if count > 1 else '='} (SELECT value FROM json_each(:{parameter}))"
+        found.append(_has_role(parameter) if name == "role" else matches)
     return found
 
 
@@ -334,7 +337,8 @@ def _frameworks(where: str) -> tuple[dict[str, str], str]:
     for name, total in TASK_SUMS.items():
         columns[name] = f"(SELECT {total} FROM tasks WHERE tasks.framework_id = frameworks.framework_id)"
     order = f"ORDER BY {FRAMEWORKS.age} DESC, framework_id DESC LIMIT :limit"
-    page = f"SELECT * FROM frameworks WHERE {where} AND ({FRAMEWORKS.age}, framework_id) < (:time_us, :key) {order}"
+    after = f"{FRAMEWORKS.age} <= :time_us AND ({FRAMEWORKS.age}, framework_id) < (:time_us, :key)"  # the first seeks
+    page = f"SELECT * FROM frameworks WHERE {where} AND {after} {order}"
     return columns, f"FROM ({page}) AS frameworks {order}"
 
 

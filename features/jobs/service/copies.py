@@ -102,6 +102,10 @@ def is_ready(copy: Copy) -> bool:
     return bool(copy.running_since_us) and not copy.ending
 
 
+def _serves(copy: Copy) -> bool:
+    return is_ready(copy) or any(one and one.running_since_us for one in (copy.successor, copy.predecessor))
+
+
 class Desired(msgspec.Struct, array_like=True, frozen=True):
     """The desired state, persisted under `desired`."""
 
@@ -187,6 +191,10 @@ class ServiceCopies:
         self.members: set[int] = set()
         self.behind: set[int] = set()
         self.surplus: set[int] = set()
+        #: The members and surplus slots that have a ready task.
+        self._serving: set[int] = set()
+        #: No outdated slot has a lower index.
+        self._first_behind = 0
         #: Includes every member that has a successor, recent failures or no healthy task.
         self._watched: set[int] = set()
         #: The slots that have changed since placement last counted them.
@@ -220,16 +228,29 @@ class ServiceCopies:
         self.members = set(wanted)
         for copy in self.copies.values():
             self._file(copy)
+        for index in sorted(self.surplus):
+            self._drop_successor(self.copies[index])
 
     def _file(self, copy: Copy) -> None:
         is_member = copy.index in self.members
+        is_surplus = not is_member and bool(copy.task_id or copy.successor)
         for indexes, belongs in (
             (self._watched, is_member),
             (self.behind, is_member and self.is_behind(copy)),
-            (self.surplus, not is_member and bool(copy.task_id or copy.successor)),
+            (self.surplus, is_surplus),
+            (self._serving, (is_member or is_surplus) and _serves(copy)),
         ):
             (indexes.add if belongs else indexes.discard)(copy.index)
         self.uncounted.add(copy.index)
+        if copy.index in self.behind:
+            self._first_behind = min(self._first_behind, copy.index)
+
+    def outdated(self) -> Iterator[Copy]:
+        """The slots in `behind`, in order. Taking the first few does not cost more if there are many."""
+        while self.behind and self._first_behind not in self.behind:
+            self._first_behind += 1
+        indexes = filter(self.behind.__contains__, range(self._first_behind, len(self.copies)))
+        return map(self.copies.__getitem__, islice(indexes, len(self.behind)))
 
     def watched(self) -> list[Copy]:
         """The wanted slots that may need attention. Each of the others has a healthy task and no successor."""
@@ -285,19 +306,13 @@ class ServiceCopies:
     @property
     def running(self) -> int:
         """How many copies run now, ready or not."""
-        waiting = (copy for copy in self._in_doubt() if not self._serves(copy) and not copy.ending)
-        return self.ready + sum(copy.task_id in self.unready for copy in waiting)
+        waiting = (copy for task in self.unready if (copy := self.by_task.get(task)) and copy.task_id == task)
+        return self.ready + sum(not _serves(copy) and not copy.ending for copy in waiting)
 
     @property
     def ready(self) -> int:
         """How many copies run and pass their checks, and those of their sidecars."""
-        return len(self.members) - len(self._watched) + sum(map(self._serves, self._in_doubt()))
-
-    def _serves(self, copy: Copy) -> bool:
-        return is_ready(copy) or any(one and one.running_since_us for one in (copy.successor, copy.predecessor))
-
-    def _in_doubt(self) -> list[Copy]:
-        return [self.copies[index] for index in (*self._watched, *self.surplus)]
+        return len(self._serving)
 
     # -- ending -----------------------------------------------------------------------------------------------------
 

@@ -17,7 +17,7 @@ from typing import Any
 
 import msgspec
 
-from ....actors.constraints import Constraint, parse_constraint, site_of, with_constraints
+from ....actors.constraints import Constraint, Site, parse_constraint, site_of, with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....actors.reservations.plans import creation
 from ....protocol.durations import duration_ms
@@ -76,12 +76,21 @@ class CopyCounts:
         self._homes = homes
         self._placements: dict[tuple[Constraint, ...], Placement] = {}
         self._basis: object = None
+        #: The sites at which copies were counted.
+        self._counted: dict[AgentId, Site] = {}
+
+    def note(self, offer: Offer) -> None:
+        """Remember the site of an offer. If copies were counted at another for that agent, all are counted again."""
+        self.state.sites.note(offer)
+        site = self.state.sites[offer.agent_id]
+        if self._counted.get(offer.agent_id, site) != site:
+            self._basis = None
 
     def refresh(self) -> None:
         """Bring the counts up to date."""
         state = self.state
-        if self._basis != (basis := (state.wanted, state.former, state.sites.revision)):
-            self._basis, self._placements = basis, {}
+        if self._basis != (basis := (state.wanted, state.former)):
+            self._basis, self._placements, self._counted = basis, {}, {}
         for constraints, placement in self._placements.items():
             self._count(placement, constraints, state.uncounted)
         state.uncounted = set()
@@ -99,11 +108,12 @@ class CopyCounts:
         for copy in map(state.copies.__getitem__, indexes):
             own = copy.agent_id or (self._homes.get(copy.index) if copy.index in state.members else None)
             tasks = ((copy.version, own), (state.version, copy.successor and copy.successor.agent_id))
-            agents = dict.fromkeys(agent for number, agent in tasks if agent and number not in others)
-            sites = (state.sites[agent] for agent in agents)
+            sites = {agent: state.sites[agent] for number, agent in tasks if agent and number not in others}
+            self._counted |= sites
             placement.remove(f"{copy.index}.0")
             placement.remove(f"{copy.index}.1")
-            for nth, site in enumerate(site for site in sites if all(one.name in site for one in placement.relations)):
+            known = (site for site in sites.values() if all(one.name in site for one in placement.relations))
+            for nth, site in enumerate(known):
                 placement.add(f"{copy.index}.{nth}", site)
 
 
@@ -119,7 +129,7 @@ class ServicePlan:
         self.shares: list[list[Missing]] = [[] for _ in offers]
         self.refusals = [""] * len(offers)
         self._offers = offers
-        self._sites = counts.state.sites
+        self._counts = counts
         self._free = [offer.resources for offer in offers]
         counts.refresh()
         for one in missing:
@@ -172,7 +182,7 @@ class ServicePlan:
             if at in chosen:
                 self.shares[at].append(missing._replace(copies=chosen[at]))
                 if placement.relations or has_zone(offer):
-                    self._sites.note(offer)
+                    self._counts.note(offer)
 
 
 _WAKE = "wake"
@@ -256,7 +266,7 @@ class Service(Framework):
         at_home, new = self.volumes.split(missing, offers) if has_volume else ([], missing)
         homes = set(self.volumes.homes.values())
         for offer in (one for one in offers if one.agent_id in homes):
-            self.state.sites.note(offer)  # no plan chose the agent of an adopted volume, but constraints count it
+            self.counts.note(offer)  # no plan chose the agent of an adopted volume, but constraints count it
         for seeker in () if missing else self.state.seeking_room():
             if any(ServicePlan(self.counts, offers, 0, [seeker]).shares):
                 self.state.has_room = seeker.copies[0].task_id

@@ -176,10 +176,11 @@ class ServiceState(DesiredService):
         is_free = stop_first and (self.is_proven or self._healthy_updated(now_us) > 0)
         # A task of the new version counts towards the minimum only once it is healthy.
         untried = sum(bool(one.running_since_us) for one in self._unhealthy(now_us))
-        spare = self.ready - untried - sum(is_ready(self.copies[at]) for at in self.surplus) - self.spec.minimum
-        up = sorted(self.behind) if room > 0 and self._may_stop_ready(now_us) else []
+        leaving = sum(is_ready(self.copies[index]) for index in self.surplus) if stop_first else 0
+        spare = self.ready - untried - leaving - self.spec.minimum
+        up = self.outdated() if room > 0 and self._may_stop_ready(now_us) else ()
         down.sort(key=lambda copy: bool(copy.task_id))
-        for copy in chain(down, filter(is_ready, (self.copies[index] for index in up))):
+        for copy in chain(down, filter(is_ready, up)):
             if copy.successor is not None or (self.spec.volume is not None and copy.agent_id in self.draining):
                 continue  # with its volume there, it could not start again
             takes_room = stop_first or bool(copy.task_id)
@@ -196,14 +197,13 @@ class ServiceState(DesiredService):
     def _end_surplus(self, now_us: int) -> None:
         """Kill the copies beyond the desired number. During an update they stay until it is done. One healthy surplus
         copy also stays for each slot without a healthy task, so that scaling down does not lose the working copies."""
-        if not self.surplus:
+        kept = self.kept_instances - len(self.members) if self._replaces_first() and self.is_updating else 0
+        if len(self.surplus) <= max(0, kept):
             return
         # With stop-first, a replacement may need the resources of the surplus copies.
         has_room = self._replaces_first() or not self.behind
         short = sum(not self._works(copy, now_us) for copy in self.watched()) if has_room else 0
-        kept = self.kept_instances - len(self.members) if self._replaces_first() and self.is_updating else 0
         for copy in [self.copies[index] for index in sorted(self.surplus)]:
-            self._drop_successor(copy)
             if kept > 0:
                 kept -= 1
             elif short and self._works(copy, now_us):

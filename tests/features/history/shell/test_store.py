@@ -170,3 +170,22 @@ def test_a_command_is_shown_only_to_those_who_may_read_its_job(
 
     found = sorted(json.loads(row)["command"] for row in answer(db, request, 9 * DAY_US)[0])
     assert (len(found), "".join(found)) == (3, seen)
+
+
+@pytest.mark.parametrize(
+    ("table", "match"), [("tasks", {}), ("tasks", {"framework_id": "f"}), ("tasks", {"role": "r"}), ("frameworks", {})]
+)
+def test_a_row_costs_no_more_to_write_and_to_page_through_among_many(table: str, match: dict[str, str]) -> None:
+    def steps_a_row(count: int) -> float:
+        steps: list[None] = []
+        with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+            store = HistoryStore(db, "s", 0)
+            db.set_progress_handler(lambda: steps.append(None), 100)
+            for first in range(1, count, 50):
+                tasks = tuple(task(n, launched_us=n, framework_id="f") for n in range(first, first + 50))
+                frameworks = tuple(FrameworkHistory(row.run_id, submitted_us=row.launched_us) for row in tasks)
+                store.merge([HistoryRows(tasks, frameworks=frameworks)])
+            assert len(read(db, table, match=match, limit=10)) == count
+        return len(steps) / count
+
+    assert steps_a_row(800) < 1.1 * steps_a_row(100)

@@ -2,9 +2,9 @@
 
     python benchmarks/actors_against_ray.py [--calls 20000] [--rounds 3]
 
-Installs the Ray of against_peers.py. In each round both systems run in turn on this host, each with one node and its
-default settings. Memory is the proportional set size of all processes: the program, the cluster and the actors. Prints
-the medians, and the median of the rounds' ratios beside its target.
+Installs the Ray of calls_against_peers.py. In each round both systems run in turn on this host, each with one node and
+its default settings. Memory is the proportional set size of all processes: the program, the cluster and the actors.
+Prints the medians, and the median of the rounds' ratios beside its target.
 """
 
 from __future__ import annotations
@@ -158,7 +158,7 @@ def main() -> None:
     if options.only:
         Path("figures.json").write_text(json.dumps((ours if options.only == "ours" else ray)(options.calls)))
         return
-    peers = import_module("against_peers")  # needs mesos_actor, which Ray's environment lacks
+    peers = import_module("calls_against_peers")  # needs mesos_actor, which Ray's environment lacks
     pythons = {"ours": sys.executable, "ray": peers.interpreter("ray")}
     print(peers.quiet(), flush=True)
     rounds: list[dict[str, Figures]] = [{} for _ in range(options.rounds)]

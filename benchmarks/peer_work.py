@@ -1,4 +1,4 @@
-"""Times the work of against_peers.py on one system, in that system's own environment.
+"""Times the work of calls_against_peers.py on one system, in that system's own environment.
 
     python benchmarks/peer_work.py SYSTEM CALLS COMMANDS OUTPUT
 

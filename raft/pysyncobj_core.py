@@ -50,7 +50,7 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     election_min_ms: int = 500
     election_max_ms: int = 1_000
     heartbeat_ms: int = 100
-    idle_factor: int = 3
+    idle_factor: float = 3.5
     """Heartbeats are this many times further apart while nothing is written or read, and all followers answer."""
     fallback_ms: int = 1_000
     """A leader steps down after this long without replies from a majority."""

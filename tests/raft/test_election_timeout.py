@@ -93,7 +93,7 @@ def test_heartbeats_are_rare_only_while_nothing_is_written_and_all_answer() -> N
         return leader.leadership.round - before
 
     group.run(1)
-    assert rounds(3) <= 10
+    assert rounds(3) <= 9
     group.until(lambda: rounds(0.001) > 0)
     index = leader.submit(NO_OP)
     group.until(lambda: all(one.engine.commit_index == index for one in group.up.values()), within_s=0.15)

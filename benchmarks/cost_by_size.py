@@ -9,23 +9,34 @@ from __future__ import annotations
 
 import argparse
 import json
+import sqlite3
 import time
 from collections import deque
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from typing import Any, NamedTuple
 
+from msgspec.structs import replace
+
+from mesos_actor.features.history.shell.store import HistoryStore, answer
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.hosting.log import JobLog
-from mesos_actor.features.jobs.specs.jobs import batch_spec
-from mesos_actor.protocol.ids import AgentId, OfferId, Role
+from mesos_actor.features.jobs.service.drain import MovableService
+from mesos_actor.features.jobs.service.scheduler import CopyCounts, ServicePlan
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
+from mesos_actor.protocol.ids import Address, AgentId, OfferId, OperationId, Role
+from mesos_actor.protocol.messages.clients import MAX_PAGE
+from mesos_actor.protocol.messages.history import HistoryRows, QueryHistory, ReadHistory, TaskHistory
 from mesos_actor.protocol.messages.values import Offer, Status, Task
+from mesos_actor.protocol.resources.attributes import Attributes
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState
 
 AGENT = AgentId("a05b104aa6ab3ec7-S0-2050c9ff2d")
 SLOT = Offer(OfferId("o"), AGENT, "host", Role("*"), Resources.parse("cpus:1;mem:4096"))
 SLOTS = 2
+ZONE = Attributes.parse("zone:east")
 
 
 def run_batch(groups: list[dict[str, Any]]) -> tuple[float, int]:
@@ -66,6 +77,41 @@ def array(instances: int) -> list[dict[str, Any]]:
     return [{"name": "true", "command": ["true"], "instances": instances}]
 
 
+def update_service(copies: int) -> float:
+    """Replace the copies of a service one by one, each on a new host. Returns the CPU seconds."""
+    spec = {"name": "web", "command": ["first"], "instances": copies, "cpus": 1, "mem": 1}
+    state, now_us = MovableService(service_spec(spec)), 0
+    counts, room = CopyCounts(state, {}), Resources.of(cpus=copies, mem=copies)
+    for version in ("first", "second"):  # only the second is timed
+        began_s = time.process_time()
+        state.apply(service_spec(spec | {"command": [version]}))
+        while state.is_updating:
+            now_us += 10_000_000
+            host = replace(SLOT, agent_id=AgentId(f"a{now_us}"), resources=room, attributes=ZONE)
+            for task_id, _ in state.advance(now_us):
+                state.note(Status(task_id, TaskState.KILLED, Source.AGENT), now_us)
+            for task in state.place(host, now_us, ServicePlan(counts, [host], 0, state.missing(now_us)).shares[0]):
+                state.note(Status(task.task_id, TaskState.RUNNING, Source.AGENT), now_us)
+            state.progress(now_us)
+            state.next_wake_us(now_us)
+            state.take_changes()
+    return time.process_time() - began_s
+
+
+def use_history(tasks: int) -> float:
+    """Write the rows of a batch's tasks, and read them page by page. Returns the CPU seconds."""
+    began_s = time.process_time()
+    with closing(sqlite3.connect(":memory:", isolation_level=None)) as db:
+        store = HistoryStore(db, "store", 0)
+        for first in range(1, tasks, 500):
+            rows = (TaskHistory(f"r{at}", AGENT, framework_id="f", launched_us=at) for at in range(first, first + 500))
+            store.merge([HistoryRows(tuple(rows))])
+        query = QueryHistory(OperationId("q"), "tasks", {"framework_id": "f"}, limit=MAX_PAGE)
+        while after := answer(db, ReadHistory(Address(""), query, "", None, ()), 0)[1]:
+            query = replace(query, after=after)
+    return time.process_time() - began_s
+
+
 class Curve(NamedTuple):
     title: str
     unit: str
@@ -80,6 +126,8 @@ CURVES = (
     Curve("a graph with one fan-in: CPU a task", "µs", GRAPHS, lambda size: 1e6 * run_batch(fan_in(size))[0]),
     Curve("a graph in layers: log a task", "bytes", GRAPHS, lambda size: run_batch(layers(size))[1]),
     Curve("an array: log an instance", "bytes", ARRAYS, lambda size: run_batch(array(size))[1]),
+    Curve("a service's update: CPU a copy", "µs", (100, 1_000, 10_000), lambda size: 1e6 * update_service(size)),
+    Curve("the history: CPU a task, written and read", "µs", ARRAYS, lambda size: 1e6 * use_history(size)),
 )
 
 

@@ -11,8 +11,8 @@ from ..protocol.messages.containers import ReportCondition
 from ..protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION, AppendEntries, InstallChunk, LogEntry, Origin
 from .log import Journal
 
-WINDOW = 50
-"""After this many replies a slower one is accepted too, because clocks drift."""
+WINDOW = 14
+"""After this many replies, which take five seconds when idle, a slower one is accepted too, because clocks drift."""
 APART_US = 1_000_000
 """Larger offsets are reported to operators."""
 

@@ -69,7 +69,7 @@ def test_a_leader_without_a_majority_steps_down(teams: int, setting_ms: int, tim
 @pytest.mark.parametrize("size", [3, 5])
 def test_an_idle_leader_may_stall_as_long_as_a_busy_one_and_is_replaced_as_soon(size: int) -> None:
     took_s = []
-    for seed in range(15):
+    for seed in range(18):
         group = Group(size, seed)
         term = group.elect("a").engine.term
         group.run(2 + seed * 0.02)  # at each point between two heartbeats
@@ -94,7 +94,8 @@ def test_heartbeats_are_rare_only_while_nothing_is_written_and_all_answer() -> N
 
     group.run(1)
     assert rounds(3) <= 9
-    group.until(lambda: rounds(0.001) > 0)
+    last = leader.leadership.round
+    group.until(lambda: leader.leadership.round > last)
     index = leader.submit(NO_OP)
     group.until(lambda: all(one.engine.commit_index == index for one in group.up.values()), within_s=0.15)
     group.isolate("c")

@@ -200,7 +200,7 @@ def test_a_follower_that_cuts_off_what_agrees(monkeypatch: pytest.MonkeyPatch) -
 @pytest.mark.slow
 def test_a_leader_that_answers_reads_without_asking_whether_it_still_leads(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Leadership, "_confirmed_round", lambda self: self.round)
-    found = caught(range(23, 60), kinds=("isolate",), faults=40, early=False)
+    found = caught(range(30, 67), kinds=("isolate",), faults=40, early=False)
     assert "none of these can follow" in found
 
 

@@ -39,9 +39,11 @@ from ..protocol.messages.values import AgentInfo
 from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender
 from ..protocol.task_state import Reason
+from ..protocol.validation.task_queue import array_error
 from .access.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
 from .access.exec_audit import ExecAudit
 from .actor import Actor, Context, anybody, handles
+from .agent_parts.arrays import delete_ended
 from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
 from .agent_parts.configuration import Configuration
@@ -178,7 +180,7 @@ class Agent(Actor):
         self.oversubscription.begin(ctx)
         if records:
             self.resources.load(ctx, records.get(RESOURCES_KEY))
-            self.recovery.load(ctx, records)
+            self.recovery.load(ctx, records, self.registration.agent_id)
         else:
             ctx.send(CONTAINERIZER, RecoverContainers(()))
             self.registration.find_leader(ctx, at_once=True)
@@ -222,6 +224,7 @@ class Agent(Actor):
     def _register_message(self, ctx: Context, registration: Registration) -> RegisterAgent:
         """Build the registration message: the agent's identity and its whole workload."""
         self.queues.drop_all(ctx)
+        self.reports.send_batch(ctx)
         settings = self.settings
         mailbox = address(ctx.node, ctx.name)
         identity = registration.identity
@@ -346,7 +349,9 @@ class Agent(Actor):
     @handles(RunTasks, sender=Sender.KEY_HOLDER)
     def on_run_tasks(self, ctx: Context, sender: Address, message: RunTasks) -> None:
         """Launch the tasks. If they come from an older leader, or from one that we have left, send a rejection."""
-        if self.registration.is_stale(ctx, message.term):
+        if message.queued_indexes and (problem := array_error(message)):
+            ctx.warn("invalid_order", sender=sender, order="RunTasks", text=problem)
+        elif self.registration.is_stale(ctx, message.term):
             ctx.warn("stale_term", sender=sender, order="RunTasks", term=message.term)
             self.tasks.refuse(ctx, sender, message, Reason.AGENT_STALE_TERM)
         elif (
@@ -393,8 +398,7 @@ class Agent(Actor):
         counters.path_removals_pending = message.pending
         counters.executor_directory_max_allowed_age_secs = age_ms / 1_000
         if message.removed:
-            for key in self.workload.ended.forget(message.removed):
-                ctx.persist(key, None)
+            delete_ended(ctx, self.workload.ended.forget(message.removed))
             ctx.log("garbage_collected", removed=len(message.removed), free_permille=message.free_fraction_permille)
 
     @timer(GC_TIMER)
@@ -405,4 +409,5 @@ class Agent(Actor):
 
     def on_stop(self, ctx: Context) -> None:
         """Leave the tasks running. The agent stays a member of the cluster and is expected to return."""
+        self.reports.send_batch(ctx)
         self.reports.on_save_timer(ctx)

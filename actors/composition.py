@@ -21,7 +21,16 @@ from .actor import Context, Guard
 M = TypeVar("M", bound=Callable[..., object])
 P = TypeVar("P")
 
-Event = Literal["term_began", "term_ended", "agent_started", "recovered", "registered", "task_launched", "task_updated"]
+Event = Literal[
+    "term_began",
+    "term_ended",
+    "agent_started",
+    "recovered",
+    "registered",
+    "task_launched",
+    "task_updated",
+    "array_finished",
+]
 """What an extension can listen to. The arguments after `ctx`:
 
     term_began      the registry's records, after `@recovers` has seen them
@@ -31,6 +40,7 @@ Event = Literal["term_began", "term_ended", "agent_started", "recovered", "regis
     registered      the master's `Registered`
     task_launched   the `TaskRun` and its `RunTasks`, before the task is persisted
     task_updated    the `TaskRun` and its new `Status` or `TaskOutcome`, in the handler that persists it
+    array_finished  pairs of `TaskRun` and `Status`, likewise: it replaces `task_updated` for instances that were quick
 """
 
 

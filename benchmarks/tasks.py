@@ -23,7 +23,7 @@ from itertools import product
 from local_cluster import LocalCluster, cpu_s, local_cluster, quiet
 
 from mesos_actor import Command, Framework, Offer, Resources, Status, Task, TaskState
-from mesos_actor.features.jobs.batch.order import QueueSizer
+from mesos_actor.features.jobs.batch.queue_sizer import QueueSizer
 from mesos_actor.features.jobs.placement import fill
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.runtime.session import running
@@ -84,14 +84,14 @@ class Trues(Framework):
                 self.number += 1
                 tasks.append(Task(TaskId(f"t{self.number}"), bundle, TRUE, queued=place > 0))
             if self.queues:
-                self.queues.launched(tasks, self.now_s)
+                self.queues.launched(tasks)
             self.waiting -= len(tasks)
             self.accept(offer, tasks, refuse_s=0)
 
     def on_update(self, status: Status) -> None:
         was_queued = self.queues is not None and status.task_id in self.queues.queued
         if self.queues:
-            self.queues.note(status, self.now_s)
+            self.queues.note(status)
         if status.state is TaskState.RUNNING:
             return
         if was_queued and status.state is TaskState.DROPPED:

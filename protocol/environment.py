@@ -24,6 +24,9 @@ AGENT_ID = "MESOS_AGENT_ID"
 TASK_ID = "MESOS_TASK_ID"
 """The task this process runs. Command tasks only."""
 
+INDEX = "MESOS_ACTOR_INDEX"
+"""The index of an instance of a batch or a command, or of a service's copy."""
+
 SANDBOX = "MESOS_SANDBOX"
 """The absolute path of the sandbox, which is also the working directory at start."""
 

@@ -137,6 +137,16 @@ def plain_name(text: str, otherwise: str) -> str:
     return text if _PLAIN_NAME(text) else _NOT_PLAIN.sub("-", text).strip(".:@%+=,-") or otherwise
 
 
+CONTAINER_NAME_BYTES = 8
+"""Limit on the task or executor name within a container id, which names the sandbox. The path of a Unix socket
+in there may have only 107 bytes."""
+
+
+def run_id(name: str, bits: int) -> ContainerId:
+    """`<sanitized name, cut to 8 bytes>.<12 hex digits>` from 48 random bits."""
+    return ContainerId(f"{plain_name(name[:CONTAINER_NAME_BYTES], 'task')}.{bits:012x}")
+
+
 def role_error(role: str) -> str | None:
     """Why `role` cannot be a role's name, or None when it can. Source: Mesos docs/roles.md, src/common/roles.cpp."""
     if role == "*":

@@ -20,6 +20,7 @@ from ...protocol.ids import (
     address,
     host_of,
     node_of,
+    run_id,
 )
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_LABELS_BYTES, MAX_STATUS_BYTES, MAX_STATUS_CHARS
@@ -52,7 +53,6 @@ from .launches import (
     executor_container,
     exit_text,
     limitation_reason,
-    run_id,
     with_access,
     with_mesos_environment,
 )

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from ...protocol import environment
 from ...protocol.access import Access
-from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local, plain_name
+from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, Principal, id_error, local
 from ...protocol.job_keys import SECRET_PREFIX
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
@@ -35,10 +35,6 @@ def volume_refusal(task: Task, principal: Principal, grants: Collection[str]) ->
 
 
 CONTAINERIZER = local("containerizer")
-
-CONTAINER_NAME_BYTES = 8
-"""Limit on the task or executor name within a container id, which names the sandbox. The path of a Unix socket
-in there may have only 107 bytes."""
 
 BATCH_TASKS = 100
 BATCH_BYTES = 1 << 20
@@ -96,11 +92,6 @@ class TaskOutcome(msgspec.Struct, frozen=True, gc=False):
     signal: int | None = None
     statistics: Statistics | None = None
     """The container's total resource usage, if it was measured."""
-
-
-def run_id(name: str, bits: int) -> ContainerId:
-    """`<sanitized name, cut to 8 bytes>.<12 hex digits>` from 48 random bits."""
-    return ContainerId(f"{plain_name(name[:CONTAINER_NAME_BYTES], 'task')}.{bits:012x}")
 
 
 def task_error(task: Task) -> str | None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from ...protocol.ids import ContainerId
+from ...protocol.ids import AgentId, ContainerId
 from ...protocol.messages.base import Record
 from ...protocol.messages.containers import (
     ContainerExited,
@@ -21,10 +21,11 @@ from ...protocol.messages.containers import (
     RecoveredContainer,
 )
 from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
-from ...protocol.messages.values import OutputLimit
+from ...protocol.messages.values import OutputLimit, TaskReport
 from ...protocol.task_state import Reason, TaskState
 from ..actor import SECOND_US, Context
 from ..settings import AgentSettings
+from .arrays import Array, Keeper, delete_ended, with_stand_ins
 from .executors import Executors
 from .launches import CONTAINERIZER, TaskOutcome, absent_outcome
 from .status_updates import StatusUpdates
@@ -70,10 +71,11 @@ class Recovery:
         because a new leader would count the resources of each."""
         return self.running and run.task.queued and not _has_started(run.stream)
 
-    def load(self, ctx: Context, records: Mapping[str, Record]) -> None:
+    def load(self, ctx: Context, records: Mapping[str, Record], agent_id: AgentId) -> None:
         """Rebuild frameworks, executors, tasks and streams from their records, then ask for their containers."""
         self._began_us = ctx.now_us
         self._workload.owners.restore(records)
+        records, arrays = with_stand_ins(records, agent_id)
         ended = acknowledged_streams(records)
         for key, record in records.items():
             if isinstance(record, AgentFrameworkRecord) and not key.startswith(OWNER_PREFIX):
@@ -90,9 +92,11 @@ class Recovery:
                 self._load_task(ctx, record)
         for framework in list(self._workload.frameworks.values()):
             self._reports.forget_if_empty(ctx, framework)
-        known = [(key, record.ended) for key, record in ended.items() if record.ended is not None]
-        for key in self._workload.ended.restore(known):
-            ctx.persist(key, None)
+        known: list[tuple[Keeper, TaskReport]] = [(key, one.ended) for key, one in ended.items() if one.ended]
+        for array in arrays:
+            self._join_array(array)
+            known += [(array, array.report(index)) for index in sorted(array.ends.keys() - array.open)]
+        delete_ended(ctx, self._workload.ended.restore(known))
         self._reports.extensions.emit("recovered", ctx, records)
         self.running = True
         self._ask(ctx)
@@ -131,6 +135,11 @@ class Recovery:
                 self._workload.containers[run.container_id] = run
         elif not stream.terminal:
             self._join_executor(framework, run)
+
+    def _join_array(self, array: Array) -> None:
+        for index in array.open:
+            if (run := self._workload.run(array.framework_id, array.task_id(index))) is not None:
+                run.array, run.index = array, index
 
     def _join_executor(self, framework: HostedFramework, run: TaskRun) -> None:
         """Attach a task to its executor. If that was removed at the crash, the task ends after container recovery."""

@@ -156,7 +156,7 @@ class Registration:
 
     def confirmed_launches(self, sender: Address, message: Registered) -> list[RunTasks]:
         """Return the queued launches that the registration reply confirms, and discard the rest: the master may have
-        dropped tasks that the registration did not list."""
+        dropped tasks that the registration did not list. What an array has queued is then reported as missing."""
         held, self._queued_launches = self._queued_launches, []
         launched = frozenset(message.launched)
         orders = []
@@ -165,7 +165,7 @@ class Registration:
             if tasks and tasks[0].group and len(tasks) < len(order.tasks):
                 continue  # a task group starts whole or not at all
             if tasks and (who, order.term) == (sender, message.term):
-                orders.append(msgspec.structs.replace(order, tasks=tasks))
+                orders.append(msgspec.structs.replace(order, tasks=tasks, queued_indexes=()))
         return orders
 
     def is_stale(self, ctx: Context, term: Term) -> bool:

@@ -2,6 +2,7 @@
 
 Every update is persisted and then sent: the runtime holds the message until the record is on disk. The updates of a
 task queue are sent in batches, so that its tasks share their syncs and the wakes of the master and their framework.
+The instances of an array that start and finish between two batches share one record and one message.
 """
 
 from __future__ import annotations
@@ -11,20 +12,23 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, local
+from ...protocol import arrays
+from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskId, UpdateId, local, run_id
 from ...protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
 from ...protocol.messages.bounds import MAX_REASON_CHARS
 from ...protocol.messages.containers import ForgetContainer, StopChecks
-from ...protocol.messages.scheduler import ExecutorLost, Update
-from ...protocol.messages.values import CheckState, Status, TaskReport
+from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
+from ...protocol.messages.values import CheckState, InstanceEnd, Status, TaskReport
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
+from ...protocol.validation.task_queue import indexes_error
 from ..actor import Context, handles
 from ..composition import Extensions, timer
 from ..settings import AgentSettings
 from ..task_history import with_killer
+from .arrays import Array, delete_ended, history_of
 from .check_results import is_healthy, with_checks
-from .launches import CONTAINERIZER, TaskOutcome, run_id
+from .launches import CONTAINERIZER, TaskOutcome
 from .registration import Registration
 from .update_streams import Stream, TaskKey, UpdateStreams
 from .workload import HostedFramework, TaskRun, Workload
@@ -45,8 +49,8 @@ SHRINK_AFTER_US = 1_000_000
 SAVE_AFTER_US = 500_000
 """Maximum delay before the acknowledgement of a non-terminal update is persisted."""
 
-BATCH_US = 25_000
-"""Maximum delay of RUNNING and FINISHED of a task that has others queued behind it."""
+BATCH_US = 100_000
+"""Maximum delay of RUNNING and FINISHED of a task in a queue. Meanwhile, the launcher's log keeps the exit safe."""
 
 MAX_UNREPORTED_ENDS = 1_000
 """Limit on ended tasks of removed frameworks that wait for a master. The next master gets older ones on request."""
@@ -55,6 +59,7 @@ MAX_STREAMS_PER_TASK = 2
 """Limit on streams, as a multiple of `max_tasks`: dropped tasks have one too. Beyond it, a drop is sent only once."""
 
 _BATCHED = (TaskState.RUNNING, TaskState.FINISHED)
+_SUCCESS = (TaskState.FINISHED, arrays.SUCCESS)
 
 
 class StatusUpdates:
@@ -78,6 +83,10 @@ class StatusUpdates:
         self._is_save_scheduled = False
         #: updates that wait for the batch timer; any other update is sent after them
         self._batch: list[tuple[Stream, Update]] = []
+        self._batch_due_us = 0
+        #: instances whose RUNNING waits for the batch, and those that have finished before it
+        self._started: dict[TaskRun, None] = {}
+        self._finished: dict[Array, list[tuple[TaskRun, InstanceEnd]]] = {}
         self._to_forget: list[ContainerId] = []
         #: ended tasks of removed frameworks, not yet reported to any master
         self._unreported_ends: deque[TaskReport] = deque(maxlen=MAX_UNREPORTED_ENDS)
@@ -98,6 +107,20 @@ class StatusUpdates:
         """Send a reliable, non-terminal update, unless the task's framework was removed."""
         if not self._workload.frameworks[run.framework_id].leaving:
             self._send_outcome(ctx, run, TaskOutcome(state, reason, message))
+
+    def note_start(self, ctx: Context, run: TaskRun) -> None:
+        """Send RUNNING. For an instance of an array, do so only if it has not finished by the next batch."""
+        if run.array is None or run.task.has_checks:
+            self.send_state(ctx, run, TaskState.RUNNING)
+        elif run not in self._started:
+            run.stream.running_since_us, self._started[run] = ctx.now_us, None
+            self.send_batch_within(ctx, BATCH_US)
+
+    def send_start(self, ctx: Context, run: TaskRun) -> None:
+        """Send the RUNNING that `note_start` has held back, if any."""
+        if run in self._started:
+            del self._started[run]
+            self.send_state(ctx, run, TaskState.RUNNING)
 
     def send_check_result(self, ctx: Context, run: TaskRun, purpose: str, message: str) -> None:
         """Send a reliable RUNNING update, because the check with this purpose has a new result."""
@@ -121,6 +144,7 @@ class StatusUpdates:
     def _send_outcome(
         self, ctx: Context, run: TaskRun, outcome: TaskOutcome, changed_check: str = "", outdated: bool = False
     ) -> None:
+        self.send_start(ctx, run)
         stream = run.stream
         status = Status(
             stream.task_id,
@@ -164,8 +188,7 @@ class StatusUpdates:
             return
         ctx.persist(stream.record_key, self.streams.save(stream))
         if update is not None:
-            if self._batch:
-                self.on_batch_timer(ctx)
+            self._send_waiting(ctx)
             ctx.send(self._registration.master, update)
             self._set_retry_timer(ctx)
 
@@ -175,41 +198,82 @@ class StatusUpdates:
             ctx.persist(stream.record_key, self.streams.save(stream))
         else:
             self.streams.unsaved[stream.key] = stream
-        if not self._batch:
-            ctx.set_timer(BATCH_TIMER, BATCH_US)
         self._batch.append((stream, update))
+        self.send_batch_within(ctx, BATCH_US)
+
+    def send_batch_within(self, ctx: Context, delay_us: int) -> None:
+        """Schedule the batch, unless it is due earlier."""
+        if not 0 < self._batch_due_us <= ctx.now_us + delay_us:
+            self._batch_due_us = ctx.now_us + delay_us
+            ctx.set_timer(BATCH_TIMER, delay_us)
 
     def forget_container(self, ctx: Context, run: TaskRun) -> None:
         """Let the containerizer delete its record of an end. This needs a sync, so it waits for the batch, if any."""
-        if self._batch:
+        if self._batch or self._finished:
             self._to_forget.append(run.container_id)
         else:
             ctx.send(CONTAINERIZER, ForgetContainer(run.container_id))
 
     @timer(BATCH_TIMER)
-    def on_batch_timer(self, ctx: Context, _rest: str = "") -> None:
-        """Persist and send the batch. Without a master, `resume` sends its updates later."""
+    def send_batch(self, ctx: Context, _rest: str = "") -> None:
+        """Persist and send all that is held back. Without a master, `resume` sends the updates later."""
+        for run in list(self._started):
+            self.send_start(ctx, run)
+        self._batch_due_us = 0
+        self._send_waiting(ctx)
+
+    def _send_waiting(self, ctx: Context) -> None:
+        if not (self._batch or self._finished):
+            return
         batch, self._batch = self._batch, []
         for stream, update in batch:
             if self.streams.unsaved.get(stream.key) is stream:
                 ctx.persist(stream.record_key, self.streams.save(stream))
             if self.streams.connected and stream.pending:
                 ctx.send(self._registration.master, update)
+        finished, self._finished = self._finished, {}
+        for array, ends in finished.items():
+            self._send_finished(ctx, array, sorted(ends, key=lambda pair: pair[0].index))
         for container_id in self._to_forget:
             ctx.send(CONTAINERIZER, ForgetContainer(container_id))
         self._to_forget.clear()
         self._set_retry_timer(ctx)
+
+    def _send_finished(self, ctx: Context, array: Array, finished: list[tuple[TaskRun, InstanceEnd]]) -> None:
+        """Give each instance its update, as `record` would, but persist and send them as one."""
+        agent_id, ended = self._registration.agent_id, []
+        for run, end in finished:
+            status = arrays.finished_status(array.name, run.index, end, agent_id)
+            self.streams.add(run.stream, status, ctx.now_us)
+            run.stream.history, array.ends[run.index] = history_of(end), end
+            run.stream.ended = run.report(whole=True)
+            ended.append((run, status))
+        self.counts.update(dict.fromkeys(_BATCHED, len(finished)))
+        array.save(ctx)
+        self.extensions.emit("array_finished", ctx, ended)
+        if self.streams.connected:
+            indexes, ends = arrays.ranges_of(run.index for run, _ in finished), tuple([end for _, end in finished])
+            number = self.streams.task_number
+            told = ArrayFinished(array.framework_id, agent_id, array.name, indexes, ends, task_number=number)
+            ctx.send(self._registration.master, told)
 
     def end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Record that a task has fully terminated, and notify its framework unless that was removed."""
         self._release(ctx, run)
         framework = self._workload.frameworks[run.framework_id]
         if framework.leaving:
+            self._started.pop(run, None)
             left_us = framework.left_us or ctx.now_us
             text = "Framework has been removed"
             self.streams.end_without_update(run.stream, TaskState.KILLED, left_us, Reason.FRAMEWORK_REMOVED, text)
             self.extensions.emit("task_updated", ctx, run, outcome)
             self._forget_and_report(ctx, framework, run)
+        elif run.array and run in self._started and (outcome.state, outcome.message) == _SUCCESS:
+            del self._started[run]
+            stream = run.stream
+            stream.state = outcome.state
+            end = InstanceEnd(stream.history[0][0], stream.running_since_us, ctx.now_us, outcome.statistics)
+            self._finished.setdefault(run.array, []).append((run, end))
         else:
             self._send_outcome(ctx, run, outcome)
 
@@ -245,8 +309,10 @@ class StatusUpdates:
         self.streams.drop(stream)
         if is_outdated:
             ctx.persist(stream.record_key, self.streams.save(stream))
-        for gone in self._workload.ended.add(stream.record_key, stream.ended):
-            ctx.persist(gone, None)
+        if run.array is not None:
+            run.array.close(ctx, (run.index,))
+        keeper = run.array if run.array is not None and run.index in run.array.ends else stream.record_key
+        delete_ended(ctx, self._workload.ended.add(keeper, stream.ended))
         self.forget_if_empty(ctx, framework)
 
     def _forget_and_report(self, ctx: Context, framework: HostedFramework, run: TaskRun) -> None:
@@ -281,6 +347,7 @@ class StatusUpdates:
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the updates of a removed framework, and forget its ended tasks at once."""
+        self._send_waiting(ctx)
         framework = self._workload.frameworks.get(framework_id)
         for stream in [s for s in self.streams.streams.values() if s.framework_id == framework_id]:
             run = framework.runs.get(stream.task_id) if framework is not None else None
@@ -316,19 +383,31 @@ class StatusUpdates:
     def on_acknowledge(self, ctx: Context, _sender: Address, message: AcknowledgeUpdate) -> None:
         """Ignored during registration, when the reported state must not change. The update is retried later."""
         if self._registration.connected:
-            self._acknowledge(ctx, message)
+            self._acknowledge(ctx, message.framework_id, message.task_id, message.update_id)
 
-    def _acknowledge(self, ctx: Context, message: AcknowledgeUpdate) -> None:
+    @handles(AcknowledgeArray, sender=Sender.LEADER)
+    def on_acknowledge_array(self, ctx: Context, _sender: Address, message: AcknowledgeArray) -> None:
+        if not self._registration.connected or indexes_error(message.indexes):
+            return
+        updates = arrays.acknowledged_updates(message)
+        runs = (self._workload.run(message.framework_id, task_id) for task_id, _ in updates)
+        array = next((run.array for run in runs if run and run.array and run.array.name == message.array), None)
+        if array is not None:  # one write, instead of one for each
+            array.close(ctx, array.ends.keys() & arrays.indexes_in(message.indexes))
+        for task_id, update_id in updates:
+            self._acknowledge(ctx, message.framework_id, task_id, update_id)
+
+    def _acknowledge(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId, update_id: UpdateId) -> None:
         """Apply a framework's acknowledgement. After that of the terminal update, forget the task."""
-        stream = self.streams.streams.get((message.framework_id, message.task_id))
+        stream = self.streams.streams.get((framework_id, task_id))
         if stream is None:
             return
-        updates = self.streams.acknowledge(stream, message.update_id, ctx.now_us)
+        updates = self.streams.acknowledge(stream, update_id, ctx.now_us)
         if updates is None:
             return
         if stream.closed:
-            framework = self._workload.frameworks.get(message.framework_id)
-            run = framework.runs.get(message.task_id) if framework is not None else None
+            framework = self._workload.frameworks.get(framework_id)
+            run = framework.runs.get(task_id) if framework is not None else None
             if framework is not None and run is not None:
                 self.forget(ctx, framework, run)
                 if run.task.group_executor:
@@ -372,8 +451,7 @@ class StatusUpdates:
         )
 
     def _send(self, ctx: Context, updates: list[Update]) -> None:
-        if self._batch:
-            self.on_batch_timer(ctx)
+        self._send_waiting(ctx)
         for update in updates:
             ctx.send(self._registration.master, update)
             if ctx.sometimes("update-sent-twice"):

@@ -91,6 +91,7 @@ class TaskKills:
 
     def kill(self, ctx: Context, run: TaskRun, grace_ms: int) -> None:
         """Kill a command task. KILLING is reported once, and only after RUNNING was reported."""
+        self._reports.send_start(ctx, run)
         earlier_ms = run.stream.kill_grace_ms
         run.kill_grace_ms = grace_ms
         run.stream.kill_grace_ms = grace_ms if earlier_ms is None else min(grace_ms, earlier_ms)

@@ -7,39 +7,67 @@ that starts later is known to the leader.
 
 from __future__ import annotations
 
-from collections import deque
+from collections.abc import Callable, Iterable, Mapping
 
 import msgspec
 from msgspec.structs import replace
 
-from ...protocol.ids import ContainerId, FrameworkId, TaskId
+from ...protocol.arrays import prefix_of
+from ...protocol.ids import ContainerId, FrameworkId, TaskId, run_id
 from ...protocol.messages.agents import KillTask, RunTasks
-from ...protocol.messages.records import TaskRecord
-from ...protocol.messages.values import Task
+from ...protocol.messages.records import ArrayRecord, TaskRecord, task_key
+from ...protocol.messages.values import ArrayName, Task
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
 from ...protocol.validation.task_queue import DROP_REASON, QUEUE_TIMEOUT_US
 from ..actor import Context
 from ..composition import timer
 from ..conditions import Conditions
-from .launches import run_id
+from .arrays import Array
 from .registration import Registration
 from .status_updates import StatusUpdates
-from .workload import TaskRun, Workload, task_key
+from .update_streams import TaskKey
+from .workload import TaskRun, Workload
 
 TIMER = "queue:"
 """Timer prefix, followed by the queue's name."""
 NOT_STARTED = "the task before it was not started"
+LAST_ENDS_US = 25_000
+"""How long the first free slot of an array waits for the others, so that they are offered together."""
+
+Launcher = Callable[[Context, RunTasks, ContainerId], None]
+"""Checks the order's only task, and launches it in this container."""
 
 
 class Queue(msgspec.Struct, eq=False):
-    """The tasks of `order` that wait for the end of the task `running`."""
+    """The tasks of `order` that wait for the end of one of the tasks `running`. Only an array has several of those."""
 
     name: str
     order: RunTasks
-    running: TaskId
-    tasks: deque[TaskRecord] = msgspec.field(default_factory=deque)
-    """Their records, which name their containers."""
+    running: dict[TaskId, None]
+    array: Array | None = None
+    tasks: dict[TaskId, TaskRecord | int] = {}
+    """In order, each with its record or its index in the array."""
+
+    def record_of(self, waiting: TaskRecord | int) -> TaskRecord:
+        if isinstance(waiting, TaskRecord):
+            return waiting
+        assert self.array is not None
+        return self.array.task_record(waiting)
+
+    def save_array(self, ctx: Context) -> None:
+        """Persist the instances that were appended."""
+        if self.array is not None:
+            self.array.open.update(one for one in self.tasks.values() if isinstance(one, int))
+            self.array.save(ctx)
+
+    def delete(self, ctx: Context, tasks: Mapping[TaskId, TaskRecord | int]) -> None:
+        """Delete the records of tasks that will not start."""
+        if self.array is not None:
+            self.array.close(ctx, (one for one in tasks.values() if isinstance(one, int)))
+        else:
+            for task_id in tasks:
+                ctx.persist(task_key(self.order.framework_id, task_id), None)
 
 
 class TaskQueues:
@@ -53,54 +81,84 @@ class TaskQueues:
         self._workload = workload
         self._conditions = conditions
         self._named: dict[str, Queue] = {}
-        #: Each queue by its running task, and by each of its waiting tasks.
+        #: Each queue by each of its running tasks, and by each of its waiting tasks.
         self.behind: dict[tuple[FrameworkId, TaskId], Queue] = {}
         self.waiting: dict[tuple[FrameworkId, TaskId], Queue] = {}
+
+    def open(self, ctx: Context, order: RunTasks, slots: Iterable[TaskId]) -> Queue | None:
+        """Make an empty queue behind those of `slots` that run; None if none does."""
+        framework_id, template = order.framework_id, order.tasks[-1]
+        runs = [run for task_id in slots if (run := self._live_run(framework_id, task_id)) is not None]
+        if not runs:
+            return None
+        queue = Queue(runs[0].container_id, order, dict.fromkeys(run.task.task_id for run in runs))
+        if order.queued_indexes:
+            name = ArrayName(prefix_of(template), ctx.rng.getrandbits(48))
+            queue.array = Array(ArrayRecord(framework_id, order.role, template, name, order.origin))
+        for run in runs:
+            run.has_queue, self.behind[framework_id, run.task.task_id] = True, queue
+        self._named[queue.name] = queue
+        ctx.set_timer(TIMER + queue.name, QUEUE_TIMEOUT_US)
+        return queue
+
+    def append(self, queue: Queue, task_id: TaskId, waiting: TaskRecord | int, size_bytes: int) -> None:
+        """Put a task at the end of the queue. The caller persists it."""
+        queue.tasks[task_id] = waiting
+        self.waiting[queue.order.framework_id, task_id] = queue
+        self._workload.count_task(queue.order.framework_id, task_id, size_bytes)
 
     def add(self, ctx: Context, order: RunTasks, first: TaskId, task: Task) -> None:
         """Queue a task behind `first`, or drop it if that does not run."""
         framework_id = order.framework_id
-        queue = self.behind.get((framework_id, first))
+        queue = self.behind.get((framework_id, first)) or self.open(ctx, order, (first,))
         if queue is None:
-            run = self._live_run(framework_id, first)
-            if run is None:
-                self._report(ctx, framework_id, task.task_id, NOT_STARTED)
-                return
-            run.has_queue = True
-            queue = Queue(run.container_id, order, first)
-            self.behind[framework_id, first] = self._named[queue.name] = queue
-            ctx.set_timer(TIMER + queue.name, QUEUE_TIMEOUT_US)
+            self.report(ctx, (framework_id, task.task_id), NOT_STARTED)
+            return
         name = run_id(task.task_id, ctx.rng.getrandbits(48))
         record = TaskRecord(framework_id, order.role, task, name, name, origin=order.origin)
         ctx.persist(task_key(framework_id, task.task_id), record)
-        queue.tasks.append(record)
-        self.waiting[framework_id, task.task_id] = queue
-        self._workload.count_task(framework_id, task)
+        self.append(queue, task.task_id, record, self._workload.size_bytes(task))
 
     def _live_run(self, framework_id: FrameworkId, task_id: TaskId) -> TaskRun | None:
         run = self._workload.run(framework_id, task_id)
         return None if run is None or run.stream.terminal or run.executor is not None else run
 
-    def next_order(self, ctx: Context, ended: TaskRun) -> tuple[RunTasks, ContainerId] | None:
-        """Return the order for the task that follows `ended`, and its container; call `check_started` after it. Returns
-        None if no task waits, or if the queue cannot go on and is dropped."""
-        framework_id = ended.framework_id
-        queue = self.behind.get((framework_id, ended.task.task_id))
-        if queue is None:
-            return None
-        if problem := self._problem(ended):
+    def start_next(self, ctx: Context, ended: TaskRun, launch: Launcher) -> None:
+        """Give the resources of `ended` to the next task of its queue. If none follows, the master must hear soon that
+        they are free."""
+        queue = self.behind.pop((ended.framework_id, ended.task.task_id), None)
+        if queue is not None:
+            del queue.running[ended.task.task_id]
+            problem = self._problem(ended)
+            if queue.tasks and not problem:
+                if self._start_first(ctx, queue, launch):
+                    return
+                problem = NOT_STARTED
+            if not problem and queue.running:
+                self._reports.send_batch_within(ctx, LAST_ENDS_US)
+                return
             self._drop(ctx, queue, problem)
-            return None
-        record = queue.tasks.popleft()
-        task = record.task
-        del self.behind[framework_id, queue.running], self.waiting[framework_id, task.task_id]
-        self._workload.uncount_task(framework_id, task.task_id)
-        queue.running = task.task_id
-        self.behind[framework_id, task.task_id] = queue
-        if not queue.tasks:
-            self._remove(ctx, queue)
+        self._reports.send_batch(ctx)
+
+    def _start_first(self, ctx: Context, queue: Queue, launch: Launcher) -> bool:
+        """Returns False, and deletes the task's record, if the agent refuses it."""
+        framework_id, task_id = queue.order.framework_id, next(iter(queue.tasks))
+        waiting = self._take(queue, task_id)
+        record = queue.record_of(waiting)
         info = self._workload.frameworks[framework_id].info  # a later order may have changed it
-        return replace(queue.order, framework=info, tasks=(task,)), record.container_id
+        launch(ctx, replace(queue.order, framework=info, tasks=(record.task,), queued_indexes=()), record.container_id)
+        if (run := self._live_run(framework_id, task_id)) is None:
+            queue.delete(ctx, {task_id: waiting})
+            return False
+        if isinstance(waiting, int):
+            run.array, run.index = queue.array, waiting
+        run.has_queue, queue.running[task_id], self.behind[framework_id, task_id] = True, None, queue
+        return True
+
+    def _take(self, queue: Queue, task_id: TaskId) -> TaskRecord | int:
+        del self.waiting[queue.order.framework_id, task_id]
+        self._workload.uncount_task(queue.order.framework_id, task_id)
+        return queue.tasks.pop(task_id)
 
     def _problem(self, ended: TaskRun) -> str:
         """Why no task may follow. A kill may be a preemption or a drain, which needs the resources."""
@@ -113,38 +171,25 @@ class TaskQueues:
         condition = self._conditions.blocking
         return "" if condition is None else f"the agent launches nothing now: {condition.text}"
 
-    def check_started(self, ctx: Context, order: RunTasks) -> None:
-        """If the agent has refused the result of `next_order`, delete its record and drop the rest of its queue."""
-        key = (order.framework_id, order.tasks[0].task_id)
-        if (run := self._live_run(*key)) is not None:
-            run.has_queue = key in self.behind
-            return
-        ctx.persist(task_key(*key), None)
-        if key in self.behind:
-            self._drop(ctx, self.behind[key], NOT_STARTED)
-
     def kill(self, ctx: Context, order: KillTask) -> bool:
         """End one queued task as KILLED, or as DROPPED in a preemption or a drain. False if the task is not queued."""
-        framework_id, task_id = order.framework_id, order.task_id
-        queue = self.waiting.pop((framework_id, task_id), None)
+        key = (order.framework_id, order.task_id)
+        queue = self.waiting.get(key)
         if queue is None:
             return False
-        self._workload.uncount_task(framework_id, task_id)
-        queue.tasks = deque(one for one in queue.tasks if one.task.task_id != task_id)
-        ctx.persist(task_key(framework_id, task_id), None)
-        if not queue.tasks:
-            self._remove(ctx, queue)
         if order.killed_by in EVICTORS:
-            self._report(ctx, framework_id, task_id, "its resources are needed")
-            return True
-        text = "Killed while it was queued"
-        self._reports.drop(ctx, (framework_id, task_id), Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
+            self._drop(ctx, queue, "its resources are needed")
+        else:
+            queue.delete(ctx, {order.task_id: self._take(queue, order.task_id)})
+            text = "Killed while it was queued"
+            self._reports.drop(ctx, key, Reason.TASK_KILLED_DURING_LAUNCH, text, TaskState.KILLED)
         return True
 
     @timer(TIMER)
     def on_timer(self, ctx: Context, name: str) -> None:
         if (queue := self._named.get(name)) is not None:
-            self._drop(ctx, queue, f"it has waited for {QUEUE_TIMEOUT_US / 1e6:g} s, and {queue.running} still runs")
+            running = next(iter(queue.running))
+            self._drop(ctx, queue, f"it has waited for {QUEUE_TIMEOUT_US / 1e6:g} s, and {running} still runs")
 
     def drop_all(self, ctx: Context) -> None:
         """Drop every queued task, because the agent registers again."""
@@ -157,19 +202,19 @@ class TaskQueues:
             self._remove(ctx, queue)
 
     def _drop(self, ctx: Context, queue: Queue, why: str) -> None:
-        self._remove(ctx, queue)
-        for one in queue.tasks:
-            self._report(ctx, one.framework_id, one.task.task_id, why)
+        for task_id in self._remove(ctx, queue):
+            self.report(ctx, (queue.order.framework_id, task_id), why)
 
-    def _report(self, ctx: Context, framework_id: FrameworkId, task_id: TaskId, why: str) -> None:
-        text = f"The queued task was not started, because {why}; launch it again"
-        self._reports.drop(ctx, (framework_id, task_id), DROP_REASON, text)
+    def report(self, ctx: Context, key: TaskKey, why: str) -> None:
+        """Report that a queued task is dropped."""
+        self._reports.drop(ctx, key, DROP_REASON, f"The queued task was not started, because {why}; launch it again")
 
-    def _remove(self, ctx: Context, queue: Queue) -> None:
-        framework_id = queue.order.framework_id
-        del self._named[queue.name], self.behind[framework_id, queue.running]
-        for one in queue.tasks:
-            del self.waiting[framework_id, one.task.task_id]
-            self._workload.uncount_task(framework_id, one.task.task_id)
-            ctx.persist(task_key(framework_id, one.task.task_id), None)
+    def _remove(self, ctx: Context, queue: Queue) -> Iterable[TaskId]:
+        """Returns the tasks that still waited."""
+        del self._named[queue.name]
+        for task_id in queue.running:
+            del self.behind[queue.order.framework_id, task_id]
+        left = {task_id: self._take(queue, task_id) for task_id in list(queue.tasks)}
+        queue.delete(ctx, left)
         ctx.cancel_timer(TIMER + queue.name)
+        return left

@@ -10,7 +10,8 @@ from typing import Protocol
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error
+from ...protocol.arrays import indexes_in, queued_ids, task_ids
+from ...protocol.ids import Address, ContainerId, FrameworkId, TaskId, id_error, run_id
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.containers import (
     ContainerExited,
@@ -39,7 +40,6 @@ from .launches import (
     command_container,
     exit_outcome,
     failure_outcome,
-    run_id,
     task_error,
     volume_refusal,
     with_access,
@@ -49,7 +49,7 @@ from .registration import Registration
 from .shares import choose_gpus, with_share
 from .status_updates import COMPLETION_TIMER, StatusUpdates
 from .task_kills import TaskKills, sidecar_failure
-from .task_queues import TaskQueues
+from .task_queues import NOT_STARTED, TaskQueues
 from .workload import Executor, HostedFramework, TaskRun, Workload, size_of, with_size
 
 NO_LIMITS_HERE = (
@@ -124,6 +124,7 @@ class Tasks:
         version = message.resource_version
         has_operations = bool(version or self._resources.record.version)
         first: TaskId | None = None
+        slots = [one.task_id for one in message.tasks if message.queued_indexes and one.task_id not in framework.runs]
         for task in message.tasks:
             first = first if task.queued and first is not None else task.task_id
             key = (framework_id, task.task_id)
@@ -154,6 +155,8 @@ class Tasks:
                 self._launch(ctx, framework, message, task, recorded)
             elif executor := self._add_to_executor(ctx, framework, message, task):
                 for_executors.setdefault(executor, []).append(task)
+        if message.queued_indexes:
+            self._queue_array(ctx, framework, message, slots)
         if framework.groups:
             for task in message.tasks:
                 if task.group and task.task_id not in framework.runs:
@@ -162,6 +165,22 @@ class Tasks:
             self._executors.resize(ctx, executor)
             self._executors.deliver(ctx, executor, tasks)
         self._reports.forget_if_empty(ctx, framework)
+
+    def _queue_array(self, ctx: Context, framework: HostedFramework, order: RunTasks, slots: list[TaskId]) -> None:
+        """Queue the order's `queued_indexes` behind those of `slots` that have been launched."""
+        queue, size_bytes = self._queues.open(ctx, order, slots), self._workload.size_bytes(order.tasks[-1])
+        for index, task_id in zip(indexes_in(order.queued_indexes), queued_ids(order), strict=True):
+            key = (framework.framework_id, task_id)
+            if key in self._reports.streams.streams or task_id in framework.runs or key in self._queues.waiting:
+                continue
+            if queue is None:
+                self._queues.report(ctx, key, NOT_STARTED)
+            elif why := self._capacity_error(framework):
+                self._reports.drop(ctx, key, Reason.AGENT_FULL, why)
+            else:
+                self._queues.append(queue, task_id, index, size_bytes)
+        if queue is not None:
+            queue.save_array(ctx)
 
     def _capacity_error(self, framework: HostedFramework) -> str:
         """Why the agent cannot keep another task of this framework; empty if it can."""
@@ -264,8 +283,8 @@ class Tasks:
     def refuse(self, ctx: Context, sender: Address, message: RunTasks, reason: Reason, text: str = "") -> None:
         """Reject a master's tasks, because it is not our current master or for the reason in `text`."""
         text = text or REFUSALS[reason]
-        for task in message.tasks:
-            key = (message.framework_id, task.task_id)
+        for task_id in task_ids(message):
+            key = (message.framework_id, task_id)
             if key not in self._reports.streams.streams and key not in self._queues.waiting:
                 self._reports.drop_once(ctx, sender, key, reason, text)
 
@@ -293,7 +312,7 @@ class Tasks:
         if run.stream.state is TaskState.STAGING and run.kill_grace_ms is None:
             if run.task.has_checks:
                 run.stream.checks = CheckState()
-            self._reports.send_state(ctx, run, TaskState.RUNNING)
+            self._reports.note_start(ctx, run)
             self.start_time_limit(ctx, run)
         if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
             for listener in self.check_listeners:
@@ -374,7 +393,7 @@ class Tasks:
             limit_us = entry.task.max_completion_ms * 1_000
             past = 0 < limit_us <= ctx.now_us - stream.running_since_us if stream.running_since_us else False
             overdue = entry.overdue or (message.killed and not asked and past)
-            started = stream.state is not TaskState.STAGING
+            started = stream.state is not TaskState.STAGING or stream.running_since_us > 0
             self._end(ctx, entry, exit_outcome(message, killed, started, overdue))
 
     def _end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
@@ -389,10 +408,8 @@ class Tasks:
         if run.task.group:
             has_failed = outcome.state is not TaskState.FINISHED
             self.kills.kill_group(ctx, run.framework_id, run.task.group, has_failed, sidecar_failure(run, outcome))
-        elif self._queues.behind and (following := self._queues.next_order(ctx, run)):
-            order, container_id = following
-            self.run(ctx, order, container_id)
-            self._queues.check_started(ctx, order)
+        elif run.has_queue:
+            self._queues.start_next(ctx, run, self.run)
 
     def on_missing(self, ctx: Context, missing: tuple[tuple[FrameworkId, TaskId], ...]) -> None:
         """Report reliably the tasks that the master expects here but that do not exist."""

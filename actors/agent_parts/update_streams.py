@@ -32,7 +32,7 @@ from msgspec.structs import replace
 
 from ...protocol.backoff import Backoff
 from ...protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
-from ...protocol.messages.records import StreamRecord
+from ...protocol.messages.records import StreamRecord, stream_key
 from ...protocol.messages.scheduler import Update
 from ...protocol.messages.values import CheckState, Status, TaskReport
 from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
@@ -105,7 +105,7 @@ class Stream(msgspec.Struct, eq=False):
 
     def __post_init__(self) -> None:
         self.key = (self.framework_id, self.task_id)
-        self.record_key = f"stream/{self.framework_id}/{self.run_id}"
+        self.record_key = stream_key(self.framework_id, self.run_id)
 
     @property
     def terminal(self) -> bool:

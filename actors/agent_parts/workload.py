@@ -34,7 +34,7 @@ from ...protocol.ids import (
 from ...protocol.messages.base import Message, Record
 from ...protocol.messages.containers import LaunchContainer, UpdateContainer
 from ...protocol.messages.history import LaunchOrigin
-from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord
+from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord, task_key
 from ...protocol.messages.values import ExecutorInfo, ExecutorReport, FrameworkInfo, Task, TaskReport, TaskSummary
 from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.resources.bundle import Resources
@@ -45,6 +45,7 @@ from ..access.agent_access import ports_of, with_team_defaults
 from ..actor import Context
 from ..settings import AgentSettings
 from ..task_history import brief
+from .arrays import Array, Keeper
 from .launches import TaskOutcome
 from .update_streams import Stream
 
@@ -64,14 +65,14 @@ def acknowledged_streams(records: Mapping[str, Record]) -> dict[str, StreamRecor
 
 
 class EndedTasks:
-    """At most `limit` tasks, each with the key of its record. The oldest are evicted in batches of a tenth of the
+    """At most `limit` tasks, each with the keeper of its record. The oldest are evicted in batches of a tenth of the
     limit: deleting one per ended task would make up a quarter of the agent's writes. The top-level role
     with most tasks loses them."""
 
     def __init__(self, limit: int) -> None:
         self.limit = limit
-        #: sequence number, in order of end time -> (key, task), oldest first
-        self._tasks: dict[int, tuple[str, TaskReport]] = {}
+        #: sequence number, in order of end time -> (keeper, task), oldest first
+        self._tasks: dict[int, tuple[Keeper, TaskReport]] = {}
         self._newest = 0
 
     def __len__(self) -> int:
@@ -84,8 +85,8 @@ class EndedTasks:
     def __reversed__(self) -> Iterator[TaskReport]:
         return (task for _, task in reversed(self._tasks.values()))
 
-    def add(self, key: str, task: TaskReport) -> list[str]:
-        """Add an ended task. Returns the keys of the evicted records, usually none."""
+    def add(self, key: Keeper, task: TaskReport) -> list[Keeper]:
+        """Add an ended task. Returns the keepers of the evicted records, usually none."""
         ended_us = task.history[-1][0] if task.history else 0
         self._newest = max(self._newest + 1, ended_us)
         self._tasks[self._newest] = (key, task)
@@ -95,13 +96,13 @@ class EndedTasks:
         count = len(self._tasks) - self.limit + self.limit // 10
         return [self._tasks.pop(numbers[at])[0] for at in sorted(evicted(teams, count))]
 
-    def restore(self, records: Iterable[tuple[str, TaskReport]]) -> list[str]:
-        """Load the persisted tasks. Returns the keys of the records beyond the limit."""
+    def restore(self, records: Iterable[tuple[Keeper, TaskReport]]) -> list[Keeper]:
+        """Load the persisted tasks. Returns the keepers of the records beyond the limit."""
         by_end = sorted(records, key=lambda pair: pair[1].history[-1:])
         return [gone for key, task in by_end for gone in self.add(key, task)]
 
-    def forget(self, containers: Collection[ContainerId]) -> list[str]:
-        """Remove the tasks whose sandboxes were deleted. Returns the keys of their records."""
+    def forget(self, containers: Collection[ContainerId]) -> list[Keeper]:
+        """Remove the tasks whose sandboxes were deleted. Returns the keepers of their records."""
         gone = set(containers)
         numbers = [number for number, (_, task) in self._tasks.items() if task.container_id in gone]
         return [self._tasks.pop(number)[0] for number in numbers]
@@ -202,11 +203,6 @@ MAX_LISTED_CONTAINERS = 10
 """Limit on containers listed in the agent's exit message."""
 
 
-def task_key(framework_id: FrameworkId, task_id: TaskId) -> str:
-    """The key of a task's record."""
-    return f"task/{framework_id}/{task_id}"
-
-
 class TaskRun(msgspec.Struct, eq=False):
     """One launch of one task, from RunTasks to the acknowledgement of its end. Its stream holds its state."""
 
@@ -226,7 +222,10 @@ class TaskRun(msgspec.Struct, eq=False):
     killed_by: Principal = Principal("")
     """The principal that requested the kill, unless the framework did."""
     has_queue: bool = False
-    """Tasks are queued behind it, so its updates may wait for theirs."""
+    """It belongs to a queue, so its updates may wait for those of the others."""
+    array: Array | None = None
+    index: int = 0
+    """Its index in `array`, whose record stands for its own."""
     overdue: bool = False
     """Its `max_completion_ms` has passed."""
     is_warned: bool = False
@@ -484,10 +483,14 @@ class Workload:
         owners = (one.info.principal for one in self.frameworks.values() for _ in one.executors)
         return self.access.is_full_for(principal, self.executor_count, limit, owners)
 
-    def count_task(self, framework_id: FrameworkId, task: Task) -> None:
-        """Add a run or a queued task to `task_bytes`, if the access table is enforced."""
-        if self.access.enforced:
-            self._sizes_bytes[framework_id, task.task_id] = size_bytes = decoded_bytes(task)
+    def size_bytes(self, task: Task) -> int:
+        """What the task adds to `task_bytes`: nothing unless the access table is enforced."""
+        return decoded_bytes(task) if self.access.enforced else 0
+
+    def count_task(self, framework_id: FrameworkId, task_id: TaskId, size_bytes: int) -> None:
+        """Add a run or a queued task to `task_bytes`."""
+        if size_bytes:
+            self._sizes_bytes[framework_id, task_id] = size_bytes
             self.task_bytes += size_bytes
 
     def uncount_task(self, framework_id: FrameworkId, task_id: TaskId) -> None:
@@ -496,7 +499,7 @@ class Workload:
     def add_run(self, framework: HostedFramework, run: TaskRun) -> None:
         framework.runs[run.task.task_id] = run
         self.run_count += 1
-        self.count_task(framework.framework_id, run.task)
+        self.count_task(framework.framework_id, run.task.task_id, self.size_bytes(run.task))
         if run.task.group:
             framework.groups.setdefault(run.task.group, {})[run.task.task_id] = run
             if run.task.group_executor:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from ...protocol import arrays
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, AgentId, OfferId
 from ...protocol.message_sizes import MAX_ACCEPT_BYTES, encoded
@@ -39,7 +40,7 @@ class OfferBook:
 
     def accept(self, offers: Sequence[Offer | OfferId], operations: Sequence[Launch], refuse_ms: int) -> None:
         self.link.check_running()
-        if not any(operation.tasks or operation.preceded_by for operation in operations):
+        if not any(one.tasks or one.preceded_by or one.queued_indexes for one in operations):
             return self.decline(offers, refuse_ms, "")
         ids = tuple(_offer_id(offer) for offer in offers)
         if not ids:
@@ -68,6 +69,8 @@ class OfferBook:
         task_ids = [task.task_id for _, launches in parts for launch in launches for task in launch.tasks]
         if len({offer.agent_id for offer, _ in parts}) < len(parts):
             raise LocalError("accept_gang: two offers are of one agent; use one, and decline the other")
+        if any(launch.queued_indexes for _, launches in parts for launch in launches):
+            raise LocalError("accept_gang: the tasks of a gang start together; unset 'queued_indexes'")
         if not 0 < max(len(task_ids), len(parts)) <= MAX_GANG_TASKS:
             raise LocalError(f"accept_gang: {len(task_ids)} tasks; a gang has from 1 to {MAX_GANG_TASKS}")
         framework_id, filters = self.link.framework_id, Filters(refuse_ms)
@@ -88,9 +91,9 @@ class OfferBook:
         """Drop the launches locally: without a master the offers are invalid, and no update would ever arrive."""
         text = "Task launched with invalid offers: no master is connected"
         for operation in operations:
-            for task in operation.tasks:
+            for task_id in arrays.task_ids(operation):
                 status = Status(
-                    task.task_id,
+                    task_id,
                     TaskState.DROPPED,
                     Source.MASTER,
                     Reason.INVALID_OFFERS,

@@ -7,14 +7,24 @@ from itertools import takewhile
 
 import msgspec
 
+from ...protocol import arrays
 from ...protocol.backoff import Backoff, Repeats
 from ...protocol.errors import LocalError
 from ...protocol.ids import Address, AgentId, ContainerId, OperationId, TaskId
 from ...protocol.message_sizes import encoded
-from ...protocol.messages.scheduler import Acknowledge, Kill, Reconcile, SetTimeLimits, Update
-from ...protocol.messages.values import Launch, Status, Task
+from ...protocol.messages.scheduler import (
+    Acknowledge,
+    AcknowledgeArray,
+    ArrayFinished,
+    Kill,
+    Reconcile,
+    SetTimeLimits,
+    Update,
+)
+from ...protocol.messages.values import Launch, Status
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, Reason, TaskState
+from ...protocol.validation.task_queue import array_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
 from ..framework import KnownTask
@@ -203,23 +213,38 @@ class TrackedTasks:
 
     @handles(Update, sender=Sender.LEADER)
     def on_update(self, ctx: Context, sender: Address, message: Update) -> None:
-        """Deliver an update. A duplicate is not delivered, but is acknowledged again if the original was."""
-        status = message.status
-        self.requests.note_agent(status.agent_id, message.agent_address)
+        self.requests.note_agent(message.status.agent_id, message.agent_address)
+        if self._deliver(ctx, message.status):
+            self._acknowledge(ctx, message.status)
+
+    @handles(ArrayFinished, sender=Sender.LEADER)
+    def on_array_finished(self, ctx: Context, sender: Address, message: ArrayFinished) -> None:
+        self.requests.note_agent(message.agent_id, message.agent_address)
+        delivered = []
+        for index, status in zip(arrays.indexes_in(message.indexes), arrays.finished_statuses(message), strict=False):
+            if self._deliver(ctx, status):
+                self.deliveries.acknowledge(status.update_id)
+                delivered.append(index)
+        if delivered and self.link.leader:
+            answer = AcknowledgeArray(
+                message.framework_id, message.agent_id, message.array, arrays.ranges_of(delivered)
+            )
+            ctx.send(self.link.leader, answer)
+
+    def _deliver(self, ctx: Context, status: Status) -> bool:
+        """Deliver an update, and return whether to acknowledge it now. A duplicate is not delivered, but is
+        acknowledged again if the original was."""
         if not self.deliveries.follows(status.after_update_id):
-            return
+            return False
         if status.update_id and not self.deliveries.is_new(status.update_id):
-            if self.deliveries.is_acknowledged(status.update_id):
-                self._acknowledge(ctx, status)
-            return
-        if self._is_stale(status):
-            self._acknowledge_once(ctx, status)
-            return
-        self.note_status(status)
-        if self.gangs.of_task:
-            self.gangs.note(ctx, status)
-        if self.link.call(ctx, "on_update", status) and not self.link.author.manual_acknowledge:
-            self._acknowledge_once(ctx, status)
+            return self.deliveries.is_acknowledged(status.update_id)
+        if not self._is_stale(status):
+            self.note_status(status)
+            if self.gangs.of_task:
+                self.gangs.note(ctx, status)
+            if not self.link.call(ctx, "on_update", status) or self.link.author.manual_acknowledge:
+                return False
+        return bool(status.update_id) and not self.deliveries.is_acknowledged(status.update_id)
 
     def _is_stale(self, status: Status) -> bool:
         """Whether the update is stale: a repeated reconciliation reply about a task that has since ended, or an update
@@ -233,10 +258,6 @@ class TrackedTasks:
             and status.task_id not in self.reconciling
             and (status.state in TERMINAL or status.state is TaskState.UNKNOWN)
         )
-
-    def _acknowledge_once(self, ctx: Context, status: Status) -> None:
-        if status.update_id and not self.deliveries.is_acknowledged(status.update_id):
-            self._acknowledge(ctx, status)
 
     def note_status(self, status: Status) -> None:
         self.reconciling.pop(status.task_id, None)
@@ -266,13 +287,15 @@ class TrackedTasks:
         self._reconcile(ctx, {task_id: known.agent_id for task_id, known in self.tasks.items()})
         ctx.set_timer("reconcile-all", SECOND_US if ctx.sometimes("framework-reconciles-soon") else RECONCILE_EVERY_US)
 
-    def check_launch(self, operations: Sequence[Launch]) -> list[Task]:
+    def check_launch(self, operations: Sequence[Launch]) -> list[TaskId]:
         """Return the tasks of the operations. Raises LocalError if they cannot be tracked."""
-        tasks = [task for operation in operations for task in operation.tasks]
-        wanted = {task.task_id for task in tasks}
+        if problem := next(filter(None, (array_error(one) for one in operations if one.queued_indexes)), None):
+            raise LocalError(f"accept: {problem}")
+        tasks = [task_id for operation in operations for task_id in arrays.task_ids(operation)]
+        wanted = set(tasks)
         if len(wanted) < len(tasks):
             raise LocalError("accept: two of the tasks have the same id; every task needs its own")
-        taken = next((task.task_id for task in tasks if task.task_id in self.tasks), None)
+        taken = next((task_id for task_id in tasks if task_id in self.tasks), None)
         if taken is not None:
             raise LocalError(f"accept: a task {taken!r} has not ended yet; give the new one another id")
         if len(self.tasks) + len(wanted) > MAX_TASKS:
@@ -283,8 +306,7 @@ class TrackedTasks:
         tasks = self.check_launch(operations)
         changes = (OperationId(one.preceded_by.operation_id) for one in operations if one.preceded_by is not None)
         self.requests.expect(*(operation.operation_id for operation in operations), *changes)
-        for task in tasks:
-            self.tasks[task.task_id] = KnownTask(agent, TaskState.STAGING)
-            self.silent[task.task_id] = self.link.ctx.now_us
-            if self.over:
-                self.over.pop(task.task_id, None)
+        self.tasks.update(dict.fromkeys(tasks, KnownTask(agent, TaskState.STAGING)))
+        self.silent.update(dict.fromkeys(tasks, self.link.ctx.now_us))
+        for task_id in tasks if self.over else ():
+            self.over.pop(task_id, None)

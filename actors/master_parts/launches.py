@@ -8,26 +8,29 @@ Source: Mesos src/master/master.cpp `accept`, `_accept`.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
 
 from ...protocol.access import command_of
-from ...protocol.ids import AgentId, ExecutorId, Role
+from ...protocol.arrays import indexes_in, instance, queued_ids
+from ...protocol.ids import AgentId, ExecutorId, Role, id_error
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
 from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
+from ...protocol.resources import ranges
 from ...protocol.resources.bundle import Remainder, Resources, total
 from ...protocol.resources.operations import ResourceOperation
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation import rules as validation
 from ...protocol.validation.task_group import MAX_GROUP_TASKS, MIXED, TOO_LARGE, group_error
-from ...protocol.validation.task_queue import queue_error, whole_queues
+from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_error, whole_queues
 from ..access.job_keys import JobKeys
 from ..actor import Context, Send, handles
 from ..allocator.interface import Allocation
@@ -63,6 +66,10 @@ class _Grant(msgspec.Struct, eq=False):
     offered: Resources
     rest: Resources
     origin: LaunchOrigin | None = None
+    array: Launch | None = None
+    """The present launch, if it has `queued_indexes`."""
+    queued_indexes: ranges.Ranges = ()
+    """Those of them that were sent to the agent."""
 
 
 class _Rejection(msgspec.Struct, eq=False):
@@ -90,8 +97,12 @@ class Launches(TermPart):
     @handles(Accept, sender=Sender.FRAMEWORK)
     def on_accept(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> None:
         room, team_of = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN, self.cluster.access.team_of
+        if problem := next(filter(None, (array_error(one) for one in message.operations if one.queued_indexes)), None):
+            self.offers.release(ctx, framework, message.offer_ids)
+            self.replies.refuse(ctx, framework.address, message, "invalid", problem)
+            return
         if (
-            sum([len(one.tasks) + (OPERATION_COST if one.preceded_by else 0) for one in message.operations]) > room
+            sum(map(_cost, message.operations)) > room
             and self.sessions.catching_up != framework.framework_id
             and not self.sessions.postponed.has_room(framework.framework_id, team_of(framework.info.principal))
         ):
@@ -195,16 +206,13 @@ class Launches(TermPart):
                 self._apply_resource_operation(ctx, framework, place, launch.preceded_by)
                 room = max(0, room - OPERATION_COST)
             tasks = launch.tasks
-            if len(tasks) > room and not (room and tasks[0].group and len(tasks) <= MAX_GROUP_TASKS):
+            if launch.queued_indexes and not room:
+                return (replace(launch, preceded_by=None), *operations[at + 1 :])
+            is_whole = launch.queued_indexes or (room and tasks and tasks[0].group and len(tasks) <= MAX_GROUP_TASKS)
+            if len(tasks) > room and not is_whole:
                 tasks = tasks[: whole_queues(tasks, room)]
-            room = max(0, room - len(tasks))
-            if isinstance(place, _Grant):
-                problem = self._group_error(framework, place, launch) if tasks and tasks[0].group else None
-                is_limited = framework.usage is not None or self.cluster.access.enforced
-                launch_tasks = self._launch_within_limit if is_limited else self._launch
-                refused, text = launch_tasks(ctx, framework, place, tasks, problem)
-            else:
-                refused, text = self._drop(ctx, framework, place, tasks)
+            room = max(0, room - len(tasks) - ranges.size(launch.queued_indexes))
+            refused, text = self._launch_or_drop(ctx, framework, place, launch, tasks)
             if len(tasks) < len(launch.tasks):
                 return (PartialLaunch.of(launch, len(tasks), refused, text), *operations[at + 1 :])
             if launch.operation_id:
@@ -213,6 +221,44 @@ class Launches(TermPart):
                 result = OperationResult(launch.operation_id, not text, "invalid" if text else "", text)
                 ctx.send(framework.address, result)
         return ()
+
+    def _launch_or_drop(
+        self, ctx: Context, framework: FrameworkEntry, place: _Grant | _Rejection, launch: Launch, tasks: Sequence[Task]
+    ) -> tuple[int, str]:
+        """Carry out the launch's `tasks` and its `queued_indexes`. Returns the number refused, and the first error."""
+        if isinstance(place, _Rejection):
+            self._drop_array(ctx, framework, place, launch, launch.queued_indexes)
+            return self._drop(ctx, framework, place, tasks)
+        problem = self._group_error(framework, place, launch) if tasks and tasks[0].group else None
+        is_limited = framework.usage is not None or self.cluster.access.enforced
+        place.array, place.queued_indexes = launch if launch.queued_indexes else None, ()
+        result = (self._launch_within_limit if is_limited else self._launch)(ctx, framework, place, tasks, problem)
+        if left := ranges.subtract(launch.queued_indexes, place.queued_indexes):
+            text = "The task was not queued: another of its launch was refused, or its id or its owner's share is taken"
+            self._drop_array(ctx, framework, _Rejection(place.agent.agent_id, DROP_REASON, text), launch, left)
+        return result
+
+    def _drop_array(
+        self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, launch: Launch, indexes: ranges.Ranges
+    ) -> None:
+        bare = [replace(task, command=None) for task in launch.tasks[-1:]]
+        self._drop(ctx, framework, rejection, [instance(bare[0], index) for index in indexes_in(indexes)])
+
+    def _queue_array(self, framework: FrameworkEntry, grant: _Grant, launch: Launch) -> ranges.Ranges:
+        """Enter as many of the launch's queued tasks as the limits allow, behind its others. Returns their indexes."""
+        task_ids = queued_ids(launch)
+        if id_error(task_ids[-1]) or any(one in framework.tasks or one in framework.unreachable for one in task_ids):
+            return ()
+        room = min(len(task_ids), self.settings.max_tasks_per_framework - len(framework.tasks))
+        if framework.usage is not None or self.cluster.access.enforced:
+            room = min(room, self.limits.task_room(framework.info.principal))
+        template, queue = framework.tasks[launch.tasks[-1].task_id], deque[TaskEntry]()
+        for task_id in task_ids[:room]:
+            queue.append(template.copy(self.cluster.next_number(), task_id))
+            self.cluster.add_task(framework, grant.agent, queue[-1])
+        for task in launch.tasks:
+            framework.tasks[task.task_id].queue = queue
+        return ranges.lowest(launch.queued_indexes, room) or ()
 
     def _apply_resource_operation(
         self, ctx: Context, framework: FrameworkEntry, place: _Grant | _Rejection, operation: ResourceOperation
@@ -352,10 +398,12 @@ class Launches(TermPart):
             secrets += self.job_keys.issue(ctx, framework)
         agent.send_access(ctx, term, self.cluster.access)
         agent.send_keys(ctx, term, self.cluster.keys)
+        if grant.array is not None and len(tasks) == len(grant.array.tasks):
+            grant.queued_indexes = self._queue_array(framework, grant, grant.array)
         version = "" if agent.ledger is None else agent.ledger.version
         info, number = framework.info, self.cluster.last_number
         order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)
-        ctx.send(agent.address, order)
+        ctx.send(agent.address, replace(order, queued_indexes=grant.queued_indexes))
 
     def _authorization_error(self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch `tasks`, which are one task or one group."""
@@ -381,7 +429,8 @@ class Launches(TermPart):
             entry.held = True
         else:
             entry.resources = _NOTHING
-            behind.queue += (entry,)
+            behind.queue = behind.queue or deque()
+            behind.queue.append(entry)
         if executor is not None:
             known_here = agent.executors.get(framework.framework_id, {})
             if executor.executor_id not in known_here:
@@ -408,6 +457,11 @@ class Launches(TermPart):
             task.task_id, state, Source.MASTER, reason, text, agent_id, task.executor_id, timestamp_us=ctx.now_us
         )
         ctx.send(framework.address, Update(framework.framework_id, status))
+
+
+def _cost(launch: Launch) -> int:
+    """The work of an operation, in tasks."""
+    return len(launch.tasks) + ranges.size(launch.queued_indexes) + (OPERATION_COST if launch.preceded_by else 0)
 
 
 def _launch_origin(ctx: Context, framework: FrameworkEntry, offer_id: str, offered_us: int) -> LaunchOrigin:

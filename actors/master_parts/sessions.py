@@ -72,7 +72,7 @@ class PartialLaunch(Launch, frozen=True):
             done = asked - launch.asked
         else:
             done = asked
-        return cls(launch.tasks[done:], launch.operation_id, None, asked, refused, problem)
+        return cls(launch.tasks[done:], launch.operation_id, asked=asked, refused=refused, problem=problem)
 
     @property
     def text(self) -> str:

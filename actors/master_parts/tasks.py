@@ -2,12 +2,26 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
+from ...protocol import arrays
+from ...protocol.ids import AgentId, TaskId, UpdateId
 from ...protocol.messages.agents import AcknowledgeUpdate, ShutdownExecutor, ShutdownFramework
-from ...protocol.messages.scheduler import Acknowledge, ExecutorLost, FromExecutor, StopExecutor, ToExecutor, Update
+from ...protocol.messages.scheduler import (
+    Acknowledge,
+    AcknowledgeArray,
+    ArrayFinished,
+    ExecutorLost,
+    FromExecutor,
+    StopExecutor,
+    ToExecutor,
+    Update,
+)
 from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
+from ...protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
 from ...protocol.validation import rules as validation
+from ...protocol.validation.task_queue import indexes_error
 from ..actor import Context, handles
 from ..problems.quarantine import Quarantine
 from ..task_history import brief, complete, covers_update, note
@@ -39,36 +53,63 @@ class Tasks(TermPart):
     @handles(Update, sender=Sender.AGENT)
     def on_update(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
         """Record and forward an agent's update. If it cannot be forwarded now, the agent retries."""
+        if (status := self._record(ctx, agent, message)) is not None:
+            self._forward(ctx, agent, Update(message.framework_id, status))
+
+    @handles(ArrayFinished, sender=Sender.AGENT)
+    def on_array_finished(self, ctx: Context, agent: AgentEntry, message: ArrayFinished) -> None:
+        """Like `on_update` for each instance. The framework gets them as one, unless any is held back."""
+        statuses = arrays.finished_statuses(message)
+        passed = []
+        for status, end in zip(statuses, message.ends, strict=False):
+            update = Update(message.framework_id, status, task_number=message.task_number)
+            if self._record(ctx, agent, update, ran_us=end.ended_us - end.started_us) is not None:
+                passed.append(status)
+        if len(passed) == len(statuses):
+            self._forward(ctx, agent, replace(message, task_number=0))
+        else:
+            for status in passed:
+                self._forward(ctx, agent, Update(message.framework_id, status))
+
+    def _forward(self, ctx: Context, agent: AgentEntry, message: Update | ArrayFinished) -> None:
+        framework = self.cluster.frameworks.get(message.framework_id)
+        if framework is not None and framework.connected:
+            ctx.send(framework.address, replace(message, agent_address=agent.info.address))
+
+    def _record(self, ctx: Context, agent: AgentEntry, message: Update, ran_us: int | None = None) -> Status | None:
+        """Apply an agent's update, and return what to forward. `ran_us`: how long the task has run without a report."""
         status = message.status
         if agent.unconfirmed_missing:
             agent.unconfirmed_missing.pop((message.framework_id, status.task_id), None)
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is None:
             ctx.send(agent.address, ShutdownFramework(self.term.number, message.framework_id))
-            return
+            return None
         if status.state not in validation.REPORTED_STATES or status.agent_id not in (agent.agent_id, ""):
             ctx.warn("invalid_update", agent=agent.agent_id, task=status.task_id, state=status.state)
-            return
+            return None
         task = framework.tasks.get(status.task_id)
         if task is not None:
             if task.agent_id != agent.agent_id:
                 self._acknowledge_stale(ctx, agent, message)
-                return
+                return None
             if 0 < message.task_number < task.number and task.state is TaskState.STAGING:
                 # Otherwise the end of an earlier task would free the resources of this one, which then runs uncounted.
                 ctx.log("update_before_launch", agent=agent.agent_id, task=status.task_id, state=status.state)
-                return
+                return None
             self.valid[Update] += 1
+            if ran_us is not None and task.state is TaskState.STAGING:
+                since_us = max(task.history[-1][0], ctx.now_us - max(0, ran_us))
+                note(task.history, since_us, TaskState.RUNNING, Reason.NONE, "")
             status = task.with_killer(status)
             if not self._apply_update(ctx, agent, framework, task, status, message):
                 if covers_update(task.acknowledged, status.update_id):  # the agent has missed the acknowledgement
                     ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, task.task_id, task.acknowledged))
-                return  # otherwise it is not cached: forward nothing until the agent resends it
+                return None  # otherwise it is not cached: forward nothing until the agent resends it
             # An update without an id is sent once: a disconnected framework learns of it by reconciliation.
             if (framework.connected or not status.update_id) and task.forwarded not in TERMINAL:
                 task.forwarded = status.state
-        if framework.connected:
-            ctx.send(framework.address, Update(message.framework_id, status, agent_address=agent.info.address))
+        return status
 
     def _apply_update(
         self, ctx: Context, agent: AgentEntry, framework: FrameworkEntry, task: TaskEntry, status: Status, told: Update
@@ -172,17 +213,30 @@ class Tasks(TermPart):
         agent = self.cluster.agents.get(message.agent_id)
         if agent is None or not agent.connected:
             return  # the agent repeats the update when it is back
-        self.valid[Acknowledge] += 1
         ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, message.task_id, message.update_id))
-        task = framework.tasks.get(message.task_id)
-        if task is None or task.agent_id != message.agent_id:
+        self._acknowledge(framework, message.agent_id, message.task_id, message.update_id)
+
+    @handles(AcknowledgeArray, sender=Sender.FRAMEWORK)
+    def on_acknowledge_array(self, ctx: Context, framework: FrameworkEntry, message: AcknowledgeArray) -> None:
+        agent = self.cluster.agents.get(message.agent_id)
+        if problem := indexes_error(message.indexes):
+            self.replies.refuse(ctx, framework.address, message, "invalid", problem)
+        elif agent is not None and agent.connected:
+            ctx.send(agent.address, message)
+            for task_id, update_id in arrays.acknowledged_updates(message):
+                self._acknowledge(framework, message.agent_id, task_id, update_id)
+
+    def _acknowledge(self, framework: FrameworkEntry, agent_id: AgentId, task_id: TaskId, update_id: UpdateId) -> None:
+        self.valid[Acknowledge] += 1
+        task = framework.tasks.get(task_id)
+        if task is None or task.agent_id != agent_id:
             return
         for at, status in enumerate(task.waiting, 1):
-            if status.update_id == message.update_id:
+            if status.update_id == update_id:
                 if framework.usage is not None:
                     framework.usage.update_bytes -= sum(map(update_bytes, task.waiting[:at]))
                 del task.waiting[:at]
-                task.acknowledged = message.update_id
+                task.acknowledged = update_id
                 if status.state in TERMINAL:
                     self.cluster.forget_task(task)
                 return

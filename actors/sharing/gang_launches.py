@@ -92,6 +92,10 @@ class GangLaunches(TermPart):
             text = f"A gang has at most {MAX_GANG_TASKS} tasks and offers: split it"
             self.replies.refuse(ctx, framework.address, message, "invalid", text)
             return
+        if any(launch.queued_indexes for launch in launches):
+            text = "The tasks of a gang start together; unset 'queued_indexes'"
+            self.replies.refuse(ctx, framework.address, message, "invalid", text)
+            return
         ranked = with_ranks(message.accepts, [self._host_of(accept) for accept in message.accepts])
         if ranked is not None:
             message = replace(message, accepts=tuple(ranked))

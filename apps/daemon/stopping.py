@@ -14,13 +14,14 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TypeVar
 
+from ...actors.agent_parts.arrays import with_stand_ins
 from ...actors.agent_parts.registration import IDENTITY_KEY
 from ...isolation.composing import find
 from ...isolation.containerizer import ContainerizerConfig
 from ...isolation.launcher.process_tree import signal_if_same, stat_of
 from ...isolation.launcher.wire import LOCK_NAME
 from ...protocol.errors import ConfigError, MesosActorError
-from ...protocol.ids import Address, ContainerId, Principal, local
+from ...protocol.ids import Address, AgentId, ContainerId, Principal, local
 from ...protocol.location import copied
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
@@ -79,7 +80,7 @@ def end_tasks(directory: Path) -> list[str]:
         if isinstance(identity, AgentIdentityRecord) and (why := copied(identity.location, location_of(directory))):
             raise ConfigError(f"{directory} is a copy ({why}), so its tasks may be another agent's; name the original")
         known: dict[ContainerId, tuple[str, int]] = {}
-        for one in records.values():
+        for one in with_stand_ins(records, AgentId(""))[0].values():
             if isinstance(one, ExecutorRecord):
                 known[one.container_id] = one.executor.executor_id, one.executor.shutdown_grace_ms
             elif isinstance(one, TaskRecord) and one.task.executor is None:

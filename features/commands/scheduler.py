@@ -246,7 +246,7 @@ class CommandScheduler(Framework):
             if some:
                 first = self._launched[some[0].task_id]
                 if first.index is not None and (sizer := first.group.queues):
-                    sizer.launched(some, self.now_s)
+                    sizer.launched(some)
                 self.accept(offer, some, refuse_s=0 if left_over else DEFAULT_REFUSE_S)
             else:
                 self.decline(offer, why=self._queues.refusal(offer))
@@ -289,7 +289,7 @@ class CommandScheduler(Framework):
         if sizer := run.group.queues:
             if status.state is TaskState.DROPPED and status.task_id in sizer.queued:
                 run.drops -= 1  # it only stood behind another task
-            sizer.note(status, self.now_s)
+            sizer.note(status)
         if status.container_id:
             if attempt.status is None and run.killed and must_be_killed(status.state):
                 self.kill(status.task_id, status.agent_id, run.grace_s)  # the first kill may have overtaken the launch

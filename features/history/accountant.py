@@ -7,7 +7,7 @@ totals, and only after they are on disk.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -34,9 +34,9 @@ from ...protocol.messages.history import (
 from ...protocol.messages.records import UserRecord
 from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
-from .usage import MAX_DAYS, UsageCounters, UsageKey, task_row
+from .usage import MAX_DAYS, UsageCounters, UsageKey, instance_row, task_row
 
-KEY, TASK_PREFIX, USAGE_PREFIX = "accounting", "accounting/task/", "accounting/usage/"
+KEY, TASK_PREFIX, USAGE_PREFIX = "accounting", "accounting/tasks/", "accounting/usage/"
 REPORT_TIMER, ACCRUE_TIMER = "accounting-report", "accounting-accrue"
 COLLECT_US = 100_000
 """The least time for which changes are collected before a report."""
@@ -63,11 +63,14 @@ class Accountant:
         self._settings = agent.settings
         self._registration = agent.registration
         self._workload = agent.workload
+        self._reports = agent.reports
         self._state = AccountingState()
         self.enabled = False
         self.usage = UsageCounters()
         #: The unconfirmed ended tasks by number, oldest first.
         self.ended: dict[int, TaskHistory] = {}
+        #: The numbers that have a record. It holds the rows since the number before.
+        self._stored: set[int] = set()
         self.dropped = 0
         """Rows dropped since the agent started."""
         self._newest = 0
@@ -88,7 +91,9 @@ class Accountant:
         for key, record in sorted(pair for pair in records.items() if pair[0].startswith(KEY)):
             assert isinstance(record, UserRecord)
             if key.startswith(TASK_PREFIX):
-                self.ended[int(key.removeprefix(TASK_PREFIX))] = msgpack.decode(record.data, type=TaskHistory)
+                last, rows = int(key.removeprefix(TASK_PREFIX)), msgpack.decode(record.data, type=list[TaskHistory])
+                self.ended.update(enumerate(rows, last + 1 - len(rows)))
+                self._stored.add(last)
             elif key.startswith(USAGE_PREFIX):
                 row = msgpack.decode(record.data, type=UsageHistory)
                 self.usage.rows[row.day, row.principal, row.role] = row
@@ -131,14 +136,27 @@ class Accountant:
         if not self.enabled:
             return
         if run.stream.terminal:
-            self._unreported_runs.pop(run, None)
-            self._newest += 1
-            self.ended[self._newest] = row = self._row(ctx, run, status)
-            _persist(ctx, _task_key(self._newest), row)
-            ctx.debug("task_ended", task=row.task_id, framework=row.framework_id, state=row.state, launch=row.cause)
+            self._add_ends(ctx, [(run, self._row(ctx, run, status))])
         else:
             self._unreported_runs[run] = None
             self._accrue_later(ctx)
+            self._report_later(ctx)
+
+    @on_event("array_finished")
+    def note_array(self, ctx: Context, ended: Sequence[tuple[TaskRun, Status]]) -> None:
+        """Like `note`, with one record for all."""
+        if self.enabled:
+            first = self._row(ctx, *ended[0])
+            self._add_ends(ctx, [(run, instance_row(first, run, status)) for run, status in ended])
+
+    def _add_ends(self, ctx: Context, ended: Sequence[tuple[TaskRun, TaskHistory]]) -> None:
+        for run, row in ended:
+            self._unreported_runs.pop(run, None)
+            self._newest += 1
+            self.ended[self._newest] = row
+            ctx.debug("task_ended", task=row.task_id, framework=row.framework_id, state=row.state, launch=row.cause)
+        self._stored.add(self._newest)
+        _persist(ctx, _task_key(self._newest), [row for _, row in ended])
         self._report_later(ctx)
 
     def _row(self, ctx: Context, run: TaskRun, status: Status | TaskOutcome | None = None) -> TaskHistory:
@@ -156,6 +174,7 @@ class Accountant:
     def on_accrue_timer(self, ctx: Context, _rest: str) -> None:
         """Charge the live tasks, so that a service counts on each day on which it runs."""
         self._accrual_is_due = False
+        self._reports.send_batch(ctx)  # so that every task is either live or has its row
         live = [run for run in self._workload.runs() if not run.stream.terminal]
         if live and self.enabled:
             for run in live:
@@ -208,7 +227,8 @@ class Accountant:
         tasks = [self.ended[number] for number in ended]
         for run in list(islice(self._unreported_runs, MAX_ROWS - len(ended))):
             del self._unreported_runs[run]
-            tasks.append(self._row(ctx, run))
+            if not run.stream.terminal:  # otherwise its end is not on disk yet
+                tasks.append(self._row(ctx, run))
         rows = HistoryRows(tuple(tasks), tuple(self.usage.rows[key] for key in usage))
         return _Sent(ReportHistory(ctx.rng.getrandbits(62), rows), ended, usage)
 
@@ -234,11 +254,13 @@ class Accountant:
 
     def _forget(self, ctx: Context, numbers: list[int]) -> None:
         for number in numbers:
-            if self.ended.pop(number, None) is not None:
+            self.ended.pop(number, None)
+            if number in self._stored:
+                self._stored.remove(number)
                 ctx.persist(_task_key(number), None)
 
 
-def _persist(ctx: Context, key: str, value: AccountingState | TaskHistory | UsageHistory) -> None:
+def _persist(ctx: Context, key: str, value: AccountingState | list[TaskHistory] | UsageHistory) -> None:
     """Persist opaque data: a release without a history ignores it, but would refuse to start on an unknown class."""
     ctx.persist(key, UserRecord(msgpack.encode(value)))
 

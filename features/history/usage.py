@@ -72,6 +72,21 @@ def task_row(
     )
 
 
+def instance_row(other: TaskHistory, run: TaskRun, status: Status) -> TaskHistory:
+    """Return the row of an instance that has finished, given that of another of its array."""
+    statistics = status.statistics
+    return replace(
+        other,
+        run_id=run.container_id,
+        task_id=status.task_id,
+        cpu_time_ms=None if statistics is None else statistics.cpu_time_ms,
+        memory_peak_bytes=None if statistics is None else statistics.memory_peak_bytes or None,
+        launched_us=run.stream.history[0][0],
+        started_us=run.stream.running_since_us,
+        ended_us=status.timestamp_us,
+    )
+
+
 def _line(command: Command) -> str:
     words = (word[:MAX_MESSAGE_CHARS] for word in command.argv[:MAX_MESSAGE_CHARS])
     return " ".join(words) if command.shell else shlex.join(words)
@@ -97,7 +112,7 @@ class UsageCounters:
     def charge(self, task: TaskHistory, accrued_us: int) -> None:
         """Count the task's resources from its launch, or `accrued_us` if that is later, until the time of its row.
         Count its end, if it has ended."""
-        for day, duration_us in days_of(max(task.launched_us, accrued_us), task.seen_us):
+        for day, duration_us in days_of(max(task.launched_us, accrued_us), task.ended_us or task.seen_us):
             key, row = self._changing(task, day)
             self.rows[key] = replace(
                 row,

@@ -20,7 +20,7 @@ from ..ids import (
 from ..resources.bundle import Resources
 from .access import AccessTable, PublishedKeys, SecretValue
 from .base import Message
-from .bounds import All, Data, Few, Id, Many, Text
+from .bounds import All, Data, Few, Id, Indexes, Many, Text
 from .history import LaunchOrigin
 from .operations import ResourceState
 from .values import AgentInfo, Condition, ExecutorReport, FrameworkInfo, Task, TaskReport
@@ -189,6 +189,8 @@ class RunTasks(Message, frozen=True):
     """The secrets that the tasks name."""
     task_number: int = 0
     """The leader numbers its tasks in order, and has given none a higher number yet: see `Update.task_number`."""
+    queued_indexes: Indexes = ()
+    """As in Launch."""
 
 
 class ReconcileTasks(Message, frozen=True):

@@ -1,13 +1,16 @@
 """Records that agents, frameworks and executors persist locally. The registry's are in `messages/registry.py`."""
 
 from ..ids import AgentId, ClusterId, ContainerId, FrameworkId, OperationId, Role, TaskId, Term
+from ..resources.ranges import Ranges
 from ..task_state import TaskState
 from .base import Record, Value
 from .history import LaunchOrigin
 from .values import (
+    ArrayName,
     CheckState,
     ExecutorInfo,
     FrameworkInfo,
+    InstanceEnd,
     Status,
     Task,
     TaskReport,
@@ -74,6 +77,16 @@ class AgentFrameworkRecord(Record, frozen=True):
     """Roles that the framework has given up, and in which it may have sandboxes here."""
 
 
+def task_key(framework_id: FrameworkId, task_id: TaskId) -> str:
+    """The key of a TaskRecord."""
+    return f"task/{framework_id}/{task_id}"
+
+
+def stream_key(framework_id: FrameworkId, run_id: ContainerId) -> str:
+    """The key of a StreamRecord."""
+    return f"stream/{framework_id}/{run_id}"
+
+
 class TaskRecord(Record, frozen=True):
     """An agent's key `task/<framework>/<task>`: a task that was accepted; kept until its end is acknowledged."""
 
@@ -89,6 +102,23 @@ class TaskRecord(Record, frozen=True):
     origin: LaunchOrigin | None = None
     gpus: tuple[str, ...] = ()
     """The names of its container's GPUs."""
+
+
+class ArrayRecord(Record, frozen=True):
+    """An agent's key `array/<framework>/<seed>`: the tasks of one `RunTasks.queued_indexes`. It stands for the records
+    that these do not have of their own."""
+
+    framework_id: FrameworkId
+    role: Role
+    template: Task
+    name: ArrayName
+    origin: LaunchOrigin | None = None
+    open: Ranges = ()
+    """The instances that would have a TaskRecord: they wait, run, or their end is not acknowledged."""
+    finished: Ranges = ()
+    """The instances that have finished quickly, and so have no StreamRecord."""
+    ends: tuple[InstanceEnd, ...] = ()
+    """One for each of `finished`, in ascending order."""
 
 
 class ExecutorRecord(Record, frozen=True):

@@ -17,12 +17,12 @@ from ..ids import (
     UpdateId,
 )
 from .base import Message
-from .bounds import Data, Few, Id, Many, Text
+from .bounds import Data, Few, Id, Indexes, Many, Text
 from .questions import ASK_ELSEWHERE as ASK_ELSEWHERE
 from .questions import OTHER_TERM as OTHER_TERM
 from .questions import OperationResult as OperationResult
 from .questions import Refused as Refused
-from .values import Demand, Filters, FrameworkInfo, Launch, Offer, Status
+from .values import ArrayName, Demand, Filters, FrameworkInfo, InstanceEnd, Launch, Offer, Status
 
 EXPIRED = "Framework has been removed: it was disconnected for longer than its failover timeout"
 """The text of the refusal `removed` for a Subscribe that comes too late."""
@@ -128,6 +128,15 @@ class Acknowledge(Message, frozen=True):
     update_id: Id[UpdateId]
 
 
+class AcknowledgeArray(Message, frozen=True):
+    """Acknowledges these instances of an ArrayFinished; also sent from master to agent."""
+
+    framework_id: Id[FrameworkId]
+    agent_id: Id[AgentId]
+    array: ArrayName
+    indexes: Indexes
+
+
 class Reconcile(Message, frozen=True):
     """Requests the state of tasks, given as (task, agent or empty). An empty list: all the framework's live tasks."""
 
@@ -230,6 +239,21 @@ class Update(Message, frozen=True):
     task_number: int = 0
     """From an agent: the highest `task_number` that it has received from this leader; 0: none. An update is not about a
     task with a higher number, but about an earlier one with the same id."""
+
+
+class ArrayFinished(Message, frozen=True):
+    """Stands for one reliable FINISHED update for each of these instances; also sent from agent to master. It is sent
+    once: what is not acknowledged is repeated as Updates."""
+
+    framework_id: Id[FrameworkId]
+    agent_id: Id[AgentId]
+    array: ArrayName
+    indexes: Indexes
+    ends: Few[InstanceEnd]
+    """One for each index, in ascending order."""
+    agent_address: Id[Address] = Address("")
+    """This field and the next are those of Update."""
+    task_number: int = 0
 
 
 class FromExecutor(Message, frozen=True):

@@ -27,7 +27,7 @@ from ..resources.operations import ResourceOperation
 from ..resources.ranges import contains
 from ..task_state import Reason, Source, TaskState
 from .base import Value
-from .bounds import Few, Id, Many, Strings, Tasks, Text, Variables
+from .bounds import Few, Id, Indexes, Many, Strings, Tasks, Text, Variables
 
 # -- service discovery -------------------------------------------------------------------------------------------------
 
@@ -577,6 +577,10 @@ class Launch(Value, frozen=True):
     operation_id: Id[OperationId] = OperationId("")
     preceded_by: ResourceOperation | None = None
     """Applied to the offers before the tasks, of which there may be none. The order within an accept matters."""
+    queued_indexes: Indexes = ()
+    """Closed ranges. For each index, a copy of the last task is queued behind all `tasks`, and runs when any of them or
+    of the earlier copies has finished. The index replaces what follows the last dot of its id, and is in its variable
+    MESOS_ACTOR_INDEX. Otherwise as `Task.queued`. (Mesos: none)"""
 
 
 class Statistics(Value, frozen=True):
@@ -593,6 +597,22 @@ class Statistics(Value, frozen=True):
     """How often its limit on processes was reached."""
     read_bytes: int = 0
     write_bytes: int = 0
+
+
+class ArrayName(Value, frozen=True):
+    """What the ids of an array's tasks and containers are derived from (protocol/arrays.py)."""
+
+    prefix: Id[str]
+    seed: int
+
+
+class InstanceEnd(Value, frozen=True, array_like=True):
+    """The life of an array's instance that has finished quickly. Times are on its agent's clock."""
+
+    launched_us: int
+    started_us: int
+    ended_us: int
+    statistics: Statistics | None = None
 
 
 class Status(Value, frozen=True):

@@ -3,12 +3,21 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from ..messages.values import Task
+from ..messages.values import Launch, Task
+from ..resources import ranges
 from ..task_state import Reason, TaskState
+
+if TYPE_CHECKING:
+    from ..messages.agents import RunTasks
 
 MAX_QUEUED = 31
 """Limit on the tasks that are queued behind one task."""
+MAX_QUEUED_INDEXES = 1_000
+"""Limit on the tasks that one `Launch.queued_indexes` stands for."""
+MAX_SLOTS = 250
+"""Limit on the tasks that those are queued behind: the master launches them all in one turn."""
 QUEUE_TIMEOUT_US = 1_000_000
 """An agent drops a task that has been queued for this long. So a queue delays the next offer of its resources by at
 most this time, beyond the one task that then runs."""
@@ -31,6 +40,24 @@ def queue_error(task: Task, first: Task, waiting: int) -> str | None:
     if has_volume or any(one.command is None or one.group or one.mounts for one in (first, task)):
         return "Only command tasks without a group or persistent volumes can be queued, or have a queue; unset 'queued'"
     return None
+
+
+def indexes_error(indexes: ranges.Ranges) -> str | None:
+    """Why these cannot be the indexes of an array, or None."""
+    if problem := ranges.error(indexes):
+        return f"'queued_indexes' {problem}"
+    if (count := ranges.size(indexes)) > MAX_QUEUED_INDEXES:
+        return f"'queued_indexes' names {count} tasks; at most {MAX_QUEUED_INDEXES} may be queued in one launch"
+    return None
+
+
+def array_error(launch: Launch | RunTasks) -> str | None:
+    """Why the launch cannot have its `queued_indexes`, or None."""
+    tasks = launch.tasks
+    if not 0 < len(tasks) <= MAX_SLOTS or any(task.queued for task in tasks) or "." not in tasks[-1].task_id:
+        return f"'queued_indexes' needs 1 to {MAX_SLOTS} tasks that are not queued, the last with an id like `name.7`"
+    problems = (queue_error(tasks[-1], task, 0) for task in tasks)
+    return indexes_error(launch.queued_indexes) or next(filter(None, problems), None)
 
 
 def whole_queues(tasks: Sequence[Task], count: int) -> int:

@@ -11,25 +11,28 @@ from typing import ClassVar, NoReturn
 
 from msgspec.structs import replace
 
+from ...actors.agent_parts.arrays import with_stand_ins
 from ...actors.agent_parts.workload import TaskRun as AgentRun
 from ...actors.agent_parts.workload import acknowledged_streams
 from ...actors.master import Master
 from ...actors.master_parts.tables.entries import AgentEntry
+from ...protocol import arrays
 from ...protocol.errors import DiskFull, InternalError
-from ...protocol.ids import FrameworkId, TaskId
-from ...protocol.messages.agents import AcknowledgeUpdate, RegisterAgent
+from ...protocol.ids import AgentId, FrameworkId, TaskId
+from ...protocol.messages.agents import AcknowledgeUpdate, RegisterAgent, RunTasks
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainersRecovered, LaunchContainer
 from ...protocol.messages.records import StreamRecord
 from ...protocol.messages.scheduler import Accept, AcceptGang, Update
-from ...protocol.messages.values import Status, Task
+from ...protocol.messages.values import Launch, Status, Task
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.resources.operations import as_declared
 from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.validation.task_queue import array_error
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
-from ..world.trace import Event
+from ..world.trace import Event, abbreviated
 from ..world.world import InvariantViolation, World
 
 LOOK_AT_ALL_EVERY = 50
@@ -87,7 +90,13 @@ class ClusterInvariant:
 def tasks_of(accept: Accept | AcceptGang) -> list[Task]:
     """All tasks that the message launches."""
     accepts = accept.accepts if isinstance(accept, AcceptGang) else (accept,)
-    return [task for one in accepts for launch in one.operations for task in launch.tasks]
+    return [task for one in accepts for launch in one.operations for task in tasks_in(launch)]
+
+
+def tasks_in(launch: Launch | RunTasks) -> list[Task]:
+    """The tasks of the launch, with those of a valid array."""
+    indexes = () if not launch.queued_indexes or array_error(launch) else arrays.indexes_in(launch.queued_indexes)
+    return [*launch.tasks, *(arrays.instance(launch.tasks[-1], index) for index in indexes)]
 
 
 class Watch:
@@ -106,9 +115,8 @@ class Watch:
         if like == "timer":
             for invariant in self._lookers.get(f"timer {event.detail}", ()):
                 invariant.look(event)
-        if type(event.message) is AcceptGang:
-            for accept in event.message.accepts:
-                self(world, replace(event, message=accept))
+        for part in event.message.accepts if type(event.message) is AcceptGang else abbreviated(event.message):
+            self(world, replace(event, message=part))
 
 
 class NothingPromisedTwice(ClusterInvariant):
@@ -299,7 +307,7 @@ class NothingKeptIsForgotten(ClusterInvariant):
             self._closed.setdefault(agent.name, set()).add(run)
 
     def _restarted(self, agent: SimAgent) -> None:
-        records = agent.host.disk.load("agent")
+        records, _ = with_stand_ins(agent.host.disk.load("agent"), AgentId(""))
         over = acknowledged_streams(records)
         streams = [record for key, record in records.items() if isinstance(record, StreamRecord) and key not in over]
         waiting = {status.update_id for stream in streams for status in stream.pending}

@@ -11,7 +11,7 @@ from ...protocol.ownership import DRAIN, TRUSTED
 from ...protocol.task_state import TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
-from .base import ClusterInvariant, TaskKey
+from .base import ClusterInvariant, TaskKey, tasks_in
 
 NOT_HERE = (TaskState.DROPPED, TaskState.ERROR)
 
@@ -88,7 +88,7 @@ class OnlyOnesOwnTasks(ClusterInvariant):
         message = event.message
         if isinstance(message, RunTasks):
             told = self._told.setdefault(event.host, set())
-            told.update((message.framework_id, task.task_id) for task in message.tasks)
+            told.update((message.framework_id, task.task_id) for task in tasks_in(message))
         elif isinstance(message, Update) and self.sim.is_master(event.host):
             host = self.sim.world.nodes.get(node_of(Address(event.sender)), "")
             if not any(agent.host.name == host for agent in self.sim.agents):

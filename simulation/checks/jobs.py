@@ -7,7 +7,6 @@ from ...actors.agent_parts.workload import TaskRun
 from ...actors.constraints import Operator, Site, site_of
 from ...features.commands.runs import JobRun
 from ...features.jobs.batch.attempts import LOST
-from ...features.jobs.batch.order import INDEX
 from ...features.jobs.batch.scheduler import Batch
 from ...features.jobs.cron import SCHEDULED_TIME
 from ...features.jobs.hosting.log import JobLog
@@ -16,6 +15,7 @@ from ...features.jobs.service.scheduler import Service
 from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
 from ...features.jobs.specs.jobs import START_FIRST, BatchSpec
 from ...features.jobs.summary import CRON_LABEL
+from ...protocol.environment import INDEX
 from ...protocol.ids import AgentId, ContainerId, FrameworkId
 from ...protocol.messages.agents import KillTask
 from ...protocol.messages.base import Message

@@ -16,7 +16,7 @@ from ...protocol.messages.scheduler import Offers
 from ...protocol.task_state import TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
-from .base import AGENT, ClusterInvariant, TaskKey
+from .base import AGENT, ClusterInvariant, TaskKey, tasks_in
 
 LOOK_EVERY_US = 5_000_000
 """Interval between starvation checks."""
@@ -68,7 +68,7 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
 
     def _ordered(self, host: str, message: RunTasks) -> None:
         newest, stale = self._terms.get(host, 0), self._stale.setdefault(host, {})
-        for task in message.tasks:
+        for task in tasks_in(message):
             key = (message.framework_id, task.task_id)
             if message.term < newest:
                 stale[key] = message.term

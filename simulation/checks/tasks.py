@@ -23,7 +23,7 @@ from ...protocol.messages.values import GENERAL, HEALTH, Check, Status
 from ...protocol.task_state import TERMINAL, TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
-from .base import AGENT, ClusterInvariant, TaskKey, tasks_of
+from .base import AGENT, ClusterInvariant, TaskKey, tasks_in, tasks_of
 
 
 class HealthFollowsProbes(ClusterInvariant):
@@ -68,15 +68,15 @@ class HealthFollowsProbes(ClusterInvariant):
 
 
 class QueuedTasksTakeTurns(ClusterInvariant):
-    """A queued task starts only after the container before it in its queue has exited with status 0."""
+    """A queued task starts only in the place of a container of its queue that has exited with status 0."""
 
     name = "queued-tasks-take-turns"
     looks_at = (RunTasks, LaunchContainer, ContainerExited)
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
-        #: (host, task) -> the containers of its queue so far; the members of a queue share the list
-        self._started: dict[tuple[str, TaskKey], list[str]] = {}
+        #: (host, task) -> how many of its queue may run at once, and the containers of that queue which may still run
+        self._started: dict[tuple[str, TaskKey], tuple[int, set[str]]] = {}
         self._succeeded: set[str] = set()
 
     def look(self, event: Event) -> None:
@@ -96,19 +96,22 @@ class QueuedTasksTakeTurns(ClusterInvariant):
                 self._started.pop((host, (order.framework_id, task.task_id)), None)
         for before, task in zip(order.tasks, order.tasks[1:], strict=False):
             if task.queued:
-                started = self._started.setdefault((host, (order.framework_id, before.task_id)), [])
+                started = self._started.setdefault((host, (order.framework_id, before.task_id)), (1, set()))
                 self._started[host, (order.framework_id, task.task_id)] = started
+        if order.queued_indexes:
+            keys = [(host, (order.framework_id, task.task_id)) for task in tasks_in(order)]
+            self._started |= dict.fromkeys(keys, (len(order.tasks), set()))
 
     def _judge(self, host: str, launch: LaunchContainer) -> None:
         agent = self.agent_on(host)
         run = agent.actor.workload.containers.get(launch.container_id) if agent and agent.up else None
         if not isinstance(run, TaskRun):
             return
-        started = self._started.get((host, (run.framework_id, run.task.task_id)))
-        if started and started[-1] not in self._succeeded:
-            self.fail(f"{host} starts {run.task.task_id}, although {started[-1]} before it has not finished")
-        if started is not None:
-            started.append(launch.container_id)
+        slots, started = self._started.get((host, (run.framework_id, run.task.task_id)), (1, set()))
+        started -= started & self._succeeded
+        if len(started) >= slots:
+            self.fail(f"{host} starts {run.task.task_id}, although {min(started)} before it has not finished")
+        started.add(launch.container_id)
 
 
 class GroupsShareTheirFate(ClusterInvariant):

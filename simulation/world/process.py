@@ -18,6 +18,7 @@ from ...runtime.supervisor import Supervisor
 from ...transport.codec import decode_message, encode_message
 from .machine import Machine
 from .plan import FAILED
+from .trace import abbreviated
 
 ROOM_RETRY_US = 200_000
 """Retry interval for syncs while the disk is full."""
@@ -201,8 +202,9 @@ class Process(ActorSystem):
     def send_from(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
         """Send a message from the local actor or port `name`."""
         node, _, actor = to.rpartition("/")
-        for told in self._kernel.listeners.get(type(message), ()):
-            told(self.host.name, message)
+        for one in (message, *abbreviated(message)):
+            for told in self._kernel.listeners.get(type(one), ()):
+                told(self.host.name, one)
         if node and node != self.node:
             self.transport.refused = ""
             self.transport.send(to, name, cause, message)

@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import hashlib
 from collections import deque
-from collections.abc import Mapping, Sized
+from collections.abc import Mapping, Sequence, Sized
 from typing import Any
 
 import msgspec
 
+from ...protocol import arrays
+from ...protocol.messages.agents import AcknowledgeUpdate
 from ...protocol.messages.base import Message
+from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, Update
+from ...protocol.validation.task_queue import indexes_error
 from .schedule import START_US, Schedule
 
 TRACE_EVENTS = 100_000
@@ -55,6 +59,15 @@ class Event(msgspec.Struct, frozen=True, gc=False, array_like=True):
         if self.message is not None:
             words.append(repr(self.message))
         return " ".join(words)
+
+
+def abbreviated(message: Message | None) -> Sequence[Message]:
+    """The ordinary messages that a message about an array stands for. Invariants and listeners see these as well."""
+    if isinstance(message, ArrayFinished):
+        return [Update(message.framework_id, status) for status in arrays.finished_statuses(message)]
+    if not isinstance(message, AcknowledgeArray) or indexes_error(message.indexes):
+        return ()
+    return [AcknowledgeUpdate(message.framework_id, *one) for one in arrays.acknowledged_updates(message)]
 
 
 class Trace:

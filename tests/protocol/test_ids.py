@@ -9,7 +9,6 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.actors.agent_parts.launches import CONTAINER_NAME_BYTES, run_id
 from mesos_actor.apps.cli.submission.one_command import _of_image, _program
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
@@ -17,7 +16,16 @@ from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.isolation.pipeline.paths import sandbox_of
 from mesos_actor.protocol import ids
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, MasterId, OfferId, Role
+from mesos_actor.protocol.ids import (
+    CONTAINER_NAME_BYTES,
+    AgentId,
+    ClusterId,
+    ContainerId,
+    MasterId,
+    OfferId,
+    Role,
+    run_id,
+)
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.ownership import id_token
 from mesos_actor.protocol.resources.bundle import Resources

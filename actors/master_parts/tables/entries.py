@@ -124,8 +124,9 @@ class TaskEntry(msgspec.Struct, eq=False):
     reported: UpdateId = UpdateId("")
     #: whether its resources are counted in its agent's `used`
     held: bool = False
-    #: the tasks that get its resources next (`Task.queued`); until then their own `resources` are empty
-    queue: tuple[TaskEntry, ...] = ()
+    #: the tasks that get its resources next (`Task.queued`); until then their own `resources` are empty. The
+    #: running tasks of an array share one queue.
+    queue: deque[TaskEntry] | tuple[()] = ()
     #: the result of its last health check
     healthy: bool | None = None
     #: the principal that requested the kill, unless the framework did
@@ -143,6 +144,11 @@ class TaskEntry(msgspec.Struct, eq=False):
         state = TaskState.STAGING if isinstance(told, Task) else told.state
         described = told.resources, told.executor_id, TaskSummary.of(told)
         return cls(number, framework, told.task_id, agent, role, *described, state, state, [(now_us, state, "", "")])
+
+    def copy(self, number: int, task_id: TaskId) -> TaskEntry:
+        """Return the entry of a queued task that is like this one, which has just been launched."""
+        changes = {"resources": Resources(), "held": False, "history": self.history[:], "waiting": [], "size_bytes": 0}
+        return replace(self, number=number, task_id=task_id, **changes)
 
     @property
     def is_live(self) -> bool:
@@ -163,9 +169,10 @@ class TaskEntry(msgspec.Struct, eq=False):
         """Give the resources and the rest of the queue to its first live task, and return that; None if all have ended.
         Updates of different tasks can overtake each other, so any of them may have."""
         queue, self.queue = self.queue, ()
-        for at, task in enumerate(queue, 1):
+        while queue:
+            task = queue.popleft()
             if task.is_live and agent is not None and task in agent.tasks:
-                task.resources, task.held, task.queue = self.resources, True, queue[at:]
+                task.resources, task.held, task.queue = self.resources, True, queue
                 return task
         return None
 

@@ -222,8 +222,9 @@ class Batch(Framework):
             tasks = self.state.place(offer, shares)
             self._keep()
             if tasks:
-                self.state.note_launch(tasks, self.now_s)
-                self.accept(offer, operations=launches(tasks), refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
+                self.state.note_launch(tasks)
+                refuse_s = 0 if self.state.cut_short else DEFAULT_REFUSE_S
+                self.accept(offer, operations=self.state.operations(tasks), refuse_s=refuse_s)
                 self.on_launched(tasks, offer)
             else:
                 self.decline(offer, why=self.state.refusal(offer))
@@ -241,7 +242,7 @@ class Batch(Framework):
         self._note(status)
 
     def _note(self, status: Status) -> None:
-        known = self.state.note(status, self.now_s)
+        known = self.state.note(status)
         self._keep()
         if known:
             self.on_progress(status)

@@ -12,21 +12,24 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from heapq import heappush
-from itertools import groupby, product
+from itertools import groupby, islice, product, takewhile
 from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
 
 from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
+from ....actors.constraints import Site
+from ....protocol import arrays
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
-from ....protocol.messages.values import Offer, Status, Task
+from ....protocol.messages.values import Launch, Offer, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TaskState, is_terminal
-from ....protocol.validation.task_queue import is_queue_drop
+from ....protocol.validation.task_queue import MAX_SLOTS, is_queue_drop
 from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
+from ..specs.sidecars import launches
 from .attempts import End, Kept, after_end, end_of, end_of_gang, failure_text, is_lost
 from .order import END, FAILURE, OVER, BatchOrder, Group, Line, attempt_id
 from .output_names import output_files
@@ -58,6 +61,8 @@ class BatchState(BatchOrder):
         self.away: dict[TaskId, Instance] = {}
         #: Whether the last `place` stopped at a limit of its own, so that the rest of the offer is still useful.
         self.cut_short = False
+        #: Those of its tasks that travel as ranges.
+        self._arrays: list[Launch] = []
         #: What is left of the message that `place` fills.
         self._room_bytes = 0
         #: Whether a hold or a start time keeps the batch from launching; the scheduler sets it.
@@ -115,6 +120,7 @@ class BatchState(BatchOrder):
         """Return the tasks to launch on this offer, and mark them launched. Each line gets at most its share; without
         `shares`, as much as fits. All tasks fit in one message."""
         tasks: list[Task] = []
+        self._arrays = []
         available, self._room_bytes = offer.resources, MAX_TASKS_BYTES
         lines, self.cut_short = self.waiting(), len(self.lines) > MAX_SHAPES_PER_ROLE
         for line in lines:
@@ -132,7 +138,8 @@ class BatchState(BatchOrder):
         if line.head.placement.relations or has_zone(offer):
             self.sites.note(offer)
         site = self.sites[offer.agent_id]
-        queued = line.head.queues.size(offer, len(bundles), line.count) if line.head.queues else 0
+        indexes = self._array_indexes(line.head, offer, bundles)
+        queued = line.head.queues.size(offer, len(bundles), line.count) if line.head.queues and not indexes else 0
         for bundle, place in product(bundles, range(1 + queued)):
             group = line.head
             instance = (group.spec.name, group.ready[0])
@@ -145,14 +152,42 @@ class BatchState(BatchOrder):
             if size > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
                 return False
             self._room_bytes -= size
-            group.ready.popleft()
-            self.keep(instance, record)
-            self.running[task.task_id] = instance
-            group.placement.add(task.task_id, site)
-            group.running += 1
+            self._add_task(group, task, record, site)
             self.lines.update(group)
             tasks.append(task)
+        if indexes:
+            group, record, template = line.head, Kept("launched", 0, 0, offer.agent_id), tasks[-1]
+            self._arrays.append(
+                Launch(tuple(tasks[-len(bundles) :][-MAX_SLOTS:]), queued_indexes=arrays.ranges_of(indexes))
+            )
+            for index in indexes:
+                tasks.append(arrays.instance(template, index))
+                self._add_task(group, tasks[-1], record, site)
+            self.lines.update(group)
         return True
+
+    def _add_task(self, group: Group, task: Task, record: Kept, site: Site) -> None:
+        """Mark the group's first ready instance as launched."""
+        instance = self.running[task.task_id] = (group.spec.name, group.ready.popleft())
+        self.keep(instance, record)
+        group.placement.add(task.task_id, site)
+        group.running += 1
+
+    def _array_indexes(self, group: Group, offer: Offer, bundles: Sequence[Resources]) -> list[int]:
+        """The instances to queue as an array behind one on each bundle: first attempts that differ only in their index
+        from the last of those."""
+        spec, slots = group.spec, len(bundles)
+        is_alike = not (spec.each or self.spec.output_marker) and attempt_id((spec.name, 1), 0) == f"{spec.name}.1"
+        if group.queues is None or not is_alike or bundles.count(bundles[0]) < slots:
+            return []
+        count = group.queues.array_size(offer, min(slots, MAX_SLOTS), len(group.ready) - max(0, slots - MAX_SLOTS))
+        following = islice(group.ready, slots - 1, slots + count)
+        return list(takewhile(lambda index: self.instances.get((spec.name, index)) is None, following))[1:]
+
+    def operations(self, tasks: Sequence[Task]) -> list[Launch]:
+        """Return the operations that launch the result of the last `place`."""
+        in_arrays = {task_id for launch in self._arrays for task_id in arrays.task_ids(launch)}
+        return [*launches([task for task in tasks if task.task_id not in in_arrays]), *self._arrays]
 
     def shares(self, offers: Sequence[Offer]) -> Sequence[Mapping[Line, int] | None]:
         """For each offer, how many instances of each line to launch there. None: as many as fit."""
@@ -204,13 +239,13 @@ class BatchState(BatchOrder):
 
     # -- news ------------------------------------------------------------------------------------------------------
 
-    def note_launch(self, tasks: Sequence[Task], now_s: float) -> None:
+    def note_launch(self, tasks: Sequence[Task]) -> None:
         """Start to time the result of `place`. Tasks are queued only once some have been timed."""
         for queues, some in groupby(tasks, lambda task: self.groups[self.running[task.task_id][0]].queues):
             if queues is not None:
-                queues.launched(list(some), now_s)
+                queues.launched(list(some))
 
-    def note(self, status: Status, now_s: float = 0.0) -> bool:
+    def note(self, status: Status) -> bool:
         """Process an update. Returns False if the task is not a current attempt of this batch and should not run."""
         instance = self.running.get(status.task_id)
         if instance is None:
@@ -222,7 +257,7 @@ class BatchState(BatchOrder):
             group.queues is not None and status.task_id in group.queues.queued
         )
         if group.queues is not None:
-            group.queues.note(status, now_s)
+            group.queues.note(status)
         if is_terminal(status.state) or is_lost(status):
             self._on_ended(status, instance, end_of(status, group.spec, was_queued))
         if self.unsettled:

@@ -9,11 +9,11 @@ import msgspec
 
 from ....actors.constraints import first_unmet, parse_constraint
 from ....protocol.durations import duration_ms
+from ....protocol.environment import INDEX
 from ....protocol.ids import TaskId
 from ....protocol.message_sizes import task_bytes
 from ....protocol.messages.values import Offer, Task
 from ....protocol.resources.bundle import Resources
-from ..batch.order import INDEX
 from ..placement import fill, listed
 from ..specs.jobs import ServiceSpec
 from ..specs.sidecars import MAX_GROUPS_PER_VERSION

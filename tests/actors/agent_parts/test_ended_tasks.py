@@ -45,17 +45,17 @@ def test_the_newest_are_known_after_any_restart(steps: list[tuple[str, int]]) ->
             for count in range(count + 1, count + 1 + number):  # noqa: B020
                 disk[f"k{count}"] = ended(count)
                 for key in tasks.add(f"k{count}", ended(count)):
-                    del disk[key]
+                    del disk[str(key)]
                 expected.append(ended(count))
         elif step == "collect":
             for key in tasks.forget([ContainerId(f"c{number}")]):
-                del disk[key]
+                del disk[str(key)]
             expected = [task for task in expected if task.container_id != f"c{number}"]
         else:
             limit = number
             tasks = EndedTasks(limit)
             for key in tasks.restore(list(disk.items())):
-                del disk[key]
+                del disk[str(key)]
         known = list(tasks)
         assert known == expected[len(expected) - len(known) :]
         assert len(known) <= limit

@@ -13,10 +13,9 @@ from mesos_actor.apps.cli.exit_status import Exit
 from mesos_actor.apps.cli.submission.attended import Foreground
 from mesos_actor.features.commands import instances
 from mesos_actor.features.commands.instances import INTERRUPT, MAX_FOLLOWED
-from mesos_actor.features.jobs.batch.order import INDEX
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.specs.placeholders import ITEM
-from mesos_actor.protocol.environment import TASK_ID
+from mesos_actor.protocol.environment import INDEX, TASK_ID
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import Instruct, KillByOperator
 from mesos_actor.protocol.messages.containers import LaunchContainer

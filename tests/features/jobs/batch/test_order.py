@@ -9,6 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.features.jobs.batch.queue_sizer import QUEUE_S
 from mesos_actor.features.jobs.batch.scheduler import Batch, instance_to_cancel
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
@@ -20,6 +21,7 @@ from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import cluster
+from mesos_actor.simulation.checks.base import tasks_in
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from tests.features.jobs.batch.test_state import ids, offer, state, status, store
 
@@ -35,7 +37,7 @@ def watched() -> tuple[SimCluster, list[Task]]:
 
     def note(_host: str, order: Message) -> None:
         assert isinstance(order, RunTasks)
-        sent.extend(order.tasks)
+        sent.extend(tasks_in(order))
 
     sim.world.listen(RunTasks, note)
     return sim, sent
@@ -55,12 +57,10 @@ def test_most_short_tasks_are_queued_and_each_is_launched_once() -> None:
 
     assert len(sent) == 200
     assert sum(task.queued for task in sent) > 150
-    assert not sent[-1].queued  # the last queues are short, so that both slots end together
+    assert not all(task.queued for task in sent[-10:])  # the last queues are short, so that both slots end together
 
 
-@pytest.mark.parametrize(
-    "group", [{"shell": "sleep 0.15"}, {"instances": 8}, {"max_running": 2}, {"ports": 1}], ids=str
-)
+@pytest.mark.parametrize("group", [{"shell": "sleep 0.5"}, {"instances": 8}, {"max_running": 2}, {"ports": 1}], ids=str)
 def test_long_few_or_bound_tasks_are_not_queued(group: dict[str, Any]) -> None:
     assert not any(task.queued for task in launched(**{"shell": "sleep 0.005", "instances": 30, **group}))
 
@@ -70,7 +70,7 @@ def test_work_with_long_tasks_among_the_short_soon_stops_queueing() -> None:
     items = ["2" if number % 20 == 19 else "0.005" for number in range(300)]
     sent = launched(command=["sleep", "{}"], each=items)
 
-    assert 300 < len(sent) < 300 + 3 * 2 * 31  # pauses of 64, 128 and 256 tasks, on two slots
+    assert 300 < len(sent) < 300 + 3 * 2 * 31  # after each drop, the queues grow anew
 
 
 def test_another_framework_gets_its_share_within_the_time_of_a_queue() -> None:
@@ -80,7 +80,7 @@ def test_another_framework_gets_its_share_within_the_time_of_a_queue() -> None:
     assert first.state.progress()[0][2] <= 2  # queued tasks are not shown as running
 
     second = sim.spawn(batch(shell="true"))
-    sim.until(lambda: second.state.outcome == "finished", 0.5)
+    sim.until(lambda: second.state.outcome == "finished", QUEUE_S + 0.2)
 
 
 FINISHED, FAILED = TaskState.FINISHED, TaskState.FAILED

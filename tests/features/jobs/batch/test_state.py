@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from mesos_actor.features.jobs.batch import state as batch_state
 from mesos_actor.features.jobs.batch.attempts import MAX_LOSSES
-from mesos_actor.features.jobs.batch.order import INDEX
 from mesos_actor.features.jobs.batch.records import Records
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import AgentId, OfferId, Role, TaskId
 from mesos_actor.protocol.messages.values import Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Attributes, Resources

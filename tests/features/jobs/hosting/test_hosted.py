@@ -9,10 +9,10 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
-from mesos_actor.features.jobs.batch.order import INDEX
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
 from mesos_actor.features.jobs.hosting.pools import MAX_STARTING, SchedulerPools
+from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, PollJobs, ReadJob, WriteJob

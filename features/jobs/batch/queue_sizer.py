@@ -1,0 +1,99 @@
+"""How many short tasks are queued behind those that fit an offer (`Task.queued`, `Launch.queued_indexes`).
+
+A queue is sized by time, from the measured time a task. It also takes at most half of its part of the waiting work, so
+that all slots end together. (Polychronopoulos and Kuck, "Guided self-scheduling", 1987)
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from ....protocol.ids import TaskId
+from ....protocol.messages.values import Offer, Status, Task
+from ....protocol.task_state import TERMINAL, Source, TaskState
+from ....protocol.validation.task_queue import MAX_QUEUED_INDEXES
+
+QUEUE_S = 0.5
+"""The intended time for a task and its queue, after which their resources are offered again."""
+LAST_QUEUE_S = 0.05
+"""A queue this short may take all of the waiting work: another offer would cost more than an idle slot."""
+UNKNOWN_TASK_S = 4.0
+"""The estimate before any task has finished. It halves at most with each, so a small batch queues nothing."""
+MAX_HALVINGS = 3
+"""For one launch, and one once a queue was dropped. Tasks that were not queued seem quicker than a busy host is."""
+
+
+class _Launch(msgspec.Struct, eq=False):
+    slots: int
+    live: int
+    finished: int = 0
+    was_dropped: bool = False
+    first_us: int = 0
+    """The time of the agent's earliest update; `last_us` likewise."""
+    last_us: int = 0
+
+
+class QueueSizer:
+    """The queues of one kind of task. Tell it of each launch and of each update.
+
+    Times come from the agents' clocks. The scheduler's would include the syncs and round trips that queues save, so
+    that the slower those are, the less would be queued.
+    """
+
+    def __init__(self) -> None:
+        #: The queued tasks that have not started.
+        self.queued: set[TaskId] = set()
+        self._launches: dict[TaskId, _Launch] = {}
+        self._busy_slots = 0
+        self._task_s = UNKNOWN_TASK_S
+        self._halvings = MAX_HALVINGS
+
+    def array_size(self, offer: Offer, slots: int, waiting: int) -> int:
+        """How many tasks to queue in all behind the `slots` tasks that fit `offer`. `waiting` counts all tasks that
+        could be launched, including those."""
+        if not slots or not offer.max_queued:
+            return 0
+        share = max(waiting / (2 * (slots + self._busy_slots)), LAST_QUEUE_S / self._task_s)
+        count = min(waiting, int(slots * min(share, QUEUE_S / self._task_s)))
+        return max(0, min(MAX_QUEUED_INDEXES, count - slots))
+
+    def size(self, offer: Offer, slots: int, waiting: int) -> int:
+        """Like `array_size`, for the queue behind each task."""
+        return min(offer.max_queued, self.array_size(offer, slots, waiting) // max(1, slots))
+
+    def launched(self, tasks: Sequence[Task]) -> None:
+        """Note the tasks of one launch."""
+        queued = [task.task_id for task in tasks if task.queued]
+        launch = _Launch(max(1, len(tasks) - len(queued)), len(tasks))
+        self.queued.update(queued)
+        self._launches |= {task.task_id: launch for task in tasks}
+        self._busy_slots += launch.slots
+
+    def note(self, status: Status) -> None:
+        """Learn from an update. Those of other tasks are ignored."""
+        task_id, state = status.task_id, status.state
+        if state is TaskState.STAGING or (launch := self._launches.get(task_id)) is None:
+            return
+        if task_id in self.queued:
+            self.queued.remove(task_id)
+            launch.was_dropped |= state is TaskState.DROPPED
+        if status.source is Source.AGENT:
+            launch.first_us = min(launch.first_us or status.timestamp_us, status.timestamp_us)
+            launch.last_us = max(launch.last_us, status.timestamp_us)
+        if state in TERMINAL or state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
+            del self._launches[task_id]
+            launch.live -= 1
+            launch.finished += state is TaskState.FINISHED
+            if not launch.live:
+                self._learn(launch)
+
+    def _learn(self, launch: _Launch) -> None:
+        self._busy_slots -= launch.slots
+        span_s, depth = (launch.last_us - launch.first_us) / 1e6, launch.finished / launch.slots
+        if launch.was_dropped:  # by a long or failing task, or a slower host: half of what has run is likely to fit
+            self._task_s, self._halvings = QUEUE_S / max(depth / 2, QUEUE_S / UNKNOWN_TASK_S), 1
+        elif depth and launch.first_us:
+            least_s = self._task_s / 2 ** min(launch.finished, self._halvings)
+            self._task_s = min(UNKNOWN_TASK_S, max(span_s / depth, least_s, QUEUE_S / MAX_QUEUED_INDEXES))

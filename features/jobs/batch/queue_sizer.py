@@ -19,6 +19,9 @@ QUEUE_S = 0.5
 """The intended time for a task and its queue, after which their resources are offered again."""
 LAST_QUEUE_S = 0.05
 """A queue this short may take all of the waiting work: another offer would cost more than an idle slot."""
+SHORT_TASK_S, BUSY_TASKS_PER_S = 0.1, 100
+"""Longer tasks are queued only if this many end each second, as on a crowded host. Otherwise an offer for each costs
+little, and gives the allocator its say sooner."""
 UNKNOWN_TASK_S = 4.0
 """The estimate before any task has finished. It halves at most with each, so a small batch queues nothing."""
 MAX_HALVINGS = 3
@@ -53,9 +56,10 @@ class QueueSizer:
     def array_size(self, offer: Offer, slots: int, waiting: int) -> int:
         """How many tasks to queue in all behind the `slots` tasks that fit `offer`. `waiting` counts all tasks that
         could be launched, including those."""
-        if not slots or not offer.max_queued:
+        all_slots = slots + self._busy_slots
+        if not slots or not offer.max_queued or self._task_s >= max(SHORT_TASK_S, all_slots / BUSY_TASKS_PER_S):
             return 0
-        share = max(waiting / (2 * (slots + self._busy_slots)), LAST_QUEUE_S / self._task_s)
+        share = max(waiting / (2 * all_slots), LAST_QUEUE_S / self._task_s)
         count = min(waiting, int(slots * min(share, QUEUE_S / self._task_s)))
         return max(0, min(MAX_QUEUED_INDEXES, count - slots))
 

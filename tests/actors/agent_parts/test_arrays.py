@@ -15,9 +15,10 @@ from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import TaskId
+from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.records import ArrayRecord, StreamRecord, TaskRecord
-from mesos_actor.protocol.messages.scheduler import ArrayFinished
+from mesos_actor.protocol.messages.scheduler import AcknowledgeArray, ArrayFinished
 from mesos_actor.protocol.messages.values import Command, Launch, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL
@@ -25,6 +26,7 @@ from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.kernel import ActorFailed, WorldSettings
 from mesos_actor.simulation.world.world import InvariantViolation
+from tests.simulation.checks.test_sharing import outcome, submit
 
 SLOT = Resources.of(cpus=1, mem=32)
 SHORT = "sleep 0.01"
@@ -137,6 +139,17 @@ def test_a_waiting_instance_can_be_killed_alone() -> None:
     assert ends(sim, owner) == {"FINISHED": 29, "KILLED": 1}
 
 
+@pytest.mark.parametrize("nth", [1, 2, 3, 4])
+@pytest.mark.parametrize("kind", [ArrayFinished, AcknowledgeArray])
+def test_a_lost_range_is_repeated_as_ordinary_updates_and_delivered_once(kind: type[Message], nth: int) -> None:
+    sim, owner, _ = begun(array(SHORT, SHORT))
+    sim.faults.drop(kind, nth=nth)
+
+    assert ends(sim, owner, 30) == {"FINISHED": 30}
+    assert sum(status.state in TERMINAL for status in sim.frameworks[0].statuses) == 30
+    assert not sim.agents[0].actor.workload.run_count
+
+
 def crashed(after_s: float) -> tuple[SimCluster, Owner, list[Any]]:
     sim, owner, seen = begun(array(SHORT, SHORT))
     sim.run(after_s)
@@ -161,6 +174,16 @@ def test_after_a_crash_of_the_agent_exactly_the_instances_that_never_ran_are_dro
 def test_bad_ranges_are_refused_by_the_driver(indexes: tuple[tuple[int, int], ...]) -> None:
     with pytest.raises(ActorFailed, match="accept: 'queued_indexes'"):
         begun(Launch(array(SHORT).tasks, queued_indexes=indexes))
+
+
+@pytest.mark.slow
+def test_queues_of_short_tasks_do_not_starve_a_large_one() -> None:
+    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
+    flood = submit(sim, 9_999, 0.05, "flood")
+    sim.until(lambda: len(sim.agents[0].actor.queues.waiting) > 15)
+
+    assert outcome(sim, submit(sim, 1, 0.1, "large", cpus=4), 5) == "finished"
+    assert not flood.ended
 
 
 @pytest.mark.slow

@@ -39,6 +39,7 @@ NOT_IN_A_CALM_RUN = {
     **dict.fromkeys(("Invite", "RevokeKeys", "UpdateKeys"), "lost in the tests of invitations"),
     **dict.fromkeys(("AskEndpoints", "ServiceEndpoints"), "lost in the tests of configuration"),
     "OpenTunnel": "below the simulated network; a connection that gets no tunnel is closed, and made again",
+    **dict.fromkeys(("ArrayFinished", "AcknowledgeArray"), "lost in the tests of arrays"),
     "Posted": "stays in its process",
     "KillTaken": "answers an operator's order, of which a calm run has none; the end of the task answers it, too",
 }

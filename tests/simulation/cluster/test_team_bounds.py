@@ -183,7 +183,7 @@ def test_an_agent_counts_the_memory_of_short_strings_and_not_their_length() -> N
     task = command_task("t", ["true", *map(str, range(1_000))], Resources.of(cpus=1, mem=32))
     assert task.command is not None
 
-    workload.count_task(FrameworkId("f"), task)
+    workload.count_task(FrameworkId("f"), task.task_id, workload.size_bytes(task))
 
     assert workload.task_bytes > sum(map(sys.getsizeof, task.command.argv))
 

@@ -396,11 +396,11 @@ def test_short_tasks_of_a_graph_are_queued_but_never_behind_what_they_wait_for()
     batch = state(*first, *({"name": f"u{at}", "after": [f"t{at}"]} for at in range(40)))
     slot, finished, longest = replace(offer("cpus:1"), max_queued=31), set[str](), 0
     while tasks := batch.place(slot):
-        batch.note_launch(tasks, 0)
+        batch.note_launch(tasks)
         assert all(name.replace("u", "t") in finished for name in ids(tasks) if name.startswith("u"))
         assert batch.started().total() == 1
         for task in tasks:
-            batch.note(status(task, TaskState.FINISHED), 0.001)
+            batch.note(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))
         finished, longest = finished | set(ids(tasks)), max(longest, len(tasks))
 
     assert (batch.outcome, len(finished)) == ("finished", 80) and longest > 5

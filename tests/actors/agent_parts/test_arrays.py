@@ -25,6 +25,7 @@ from mesos_actor.protocol.task_state import TERMINAL
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.kernel import ActorFailed, WorldSettings
+from mesos_actor.simulation.world.process import Process
 from mesos_actor.simulation.world.world import InvariantViolation
 from tests.simulation.checks.test_sharing import outcome, submit
 
@@ -141,12 +142,24 @@ def test_a_waiting_instance_can_be_killed_alone() -> None:
 
 @pytest.mark.parametrize("nth", [1, 2, 3, 4])
 @pytest.mark.parametrize("kind", [ArrayFinished, AcknowledgeArray])
-def test_a_lost_range_is_repeated_as_ordinary_updates_and_delivered_once(kind: type[Message], nth: int) -> None:
+def test_a_lost_range_is_repeated_as_ordinary_updates_and_delivered_once(
+    kind: type[Message], nth: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
     sim, owner, _ = begun(array(SHORT, SHORT))
-    sim.faults.drop(kind, nth=nth)
+    send, sent = Process.send_from, list[Message]()
+
+    def lossy(*arguments: Any) -> None:
+        if isinstance(arguments[-1], kind):
+            sent.append(arguments[-1])
+            if len(sent) == nth:
+                return
+        send(*arguments)
+
+    monkeypatch.setattr(Process, "send_from", lossy)
 
     assert ends(sim, owner, 30) == {"FINISHED": 30}
     assert sum(status.state in TERMINAL for status in sim.frameworks[0].statuses) == 30
+    assert len(sent) >= nth
     assert not sim.agents[0].actor.workload.run_count
 
 

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from msgspec import msgpack
+from msgspec import convert, msgpack
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.agent import Agent
@@ -36,7 +36,7 @@ from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
 from .usage import MAX_DAYS, UsageCounters, UsageKey, instance_row, task_row
 
-KEY, TASK_PREFIX, USAGE_PREFIX = "accounting", "accounting/tasks/", "accounting/usage/"
+KEY, TASK_PREFIX, USAGE_PREFIX = "accounting", "accounting/task/", "accounting/usage/"
 REPORT_TIMER, ACCRUE_TIMER = "accounting-report", "accounting-accrue"
 COLLECT_US = 100_000
 """The least time for which changes are collected before a report."""
@@ -91,7 +91,8 @@ class Accountant:
         for key, record in sorted(pair for pair in records.items() if pair[0].startswith(KEY)):
             assert isinstance(record, UserRecord)
             if key.startswith(TASK_PREFIX):
-                last, rows = int(key.removeprefix(TASK_PREFIX)), msgpack.decode(record.data, type=list[TaskHistory])
+                last, found = int(key.removeprefix(TASK_PREFIX)), msgpack.decode(record.data)
+                rows = convert(found if isinstance(found[0], list) else [found], list[TaskHistory])  # or an older one
                 self.ended.update(enumerate(rows, last + 1 - len(rows)))
                 self._stored.add(last)
             elif key.startswith(USAGE_PREFIX):

@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 11_460,
-    "actors": 26_640,
-    "transport": 6_080,
-    "runtime": 5_720,
-    "raft": 7_480,
-    "isolation": 24_120,
-    "features": 38_740,
-    "simulation": 13_640,
-    "apps": 16_220,
+    "protocol": 10_800,
+    "actors": 26_300,
+    "transport": 5_180,
+    "runtime": 5_160,
+    "raft": 6_600,
+    "isolation": 23_520,
+    "features": 38_360,
+    "simulation": 12_760,
+    "apps": 15_580,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

@@ -8,7 +8,7 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[1]
 PAGES = ["*.md", "benchmarks/README.md", "docs/**.md", "examples/*/README.md"]
 SECTIONS = {
-    "Start": ("docs/start", "install tutorial concepts comparison from-mesos *"),
+    "Start": ("docs/start", "install tutorial concepts comparison from-slurm from-mesos *"),
     "Run work": (
         "docs/work",
         "commands batches gangs services configuration cron terminal page resources placement containers *",

@@ -45,7 +45,8 @@ RELAYS = "MESOS_ACTOR_RELAYS"
 PACKAGES = "MESOS_ACTOR_PACKAGES"
 """The Python requirements of a task with `packages`, one a line, until its command starts."""
 PYTHON = "MESOS_ACTOR_PYTHON"
-"""The absolute path of the interpreter that the agent itself runs on. Only for executors and tasks with `packages`."""
+"""The absolute path of the interpreter that the agent itself runs on. For executors, and for `sh -c LINE` if LINE
+names the variable."""
 
 FORKABLE = "fork:"
 """Not a variable. `sh -c LINE fork:MODULE ARGUMENT...` says that LINE only runs `PYTHON -m MODULE ARGUMENT...`, and

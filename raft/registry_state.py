@@ -13,10 +13,11 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ..protocol import audit
+from ..protocol import audit, passed_variables
 from ..protocol.errors import InvalidInput
 from ..protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
 from ..protocol.keys import PUBLIC_KEY, UNKNOWN_INVITATION, key_id, redemption_error
+from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
 from ..protocol.messages.hosts import Maintenance
@@ -258,8 +259,10 @@ def _admit_framework(
         return NotApplied("removed", "Framework has been removed") if record.removed else Applied((record,))
     if state.live_frameworks >= state.max_frameworks:
         return NotApplied("full", f"The registry holds {state.live_frameworks} frameworks, the most it may")
+    reserved = command.numbers if state.version >= 6 else 0
+    number = max(cluster.next_framework, 1 if reserved else 0)
     new = FrameworkRecord(
-        framework_id(cluster.cluster_id, cluster.next_framework, command.token if state.version > 1 else ""),
+        framework_id(cluster.cluster_id, number, command.token if state.version > 1 else ""),
         command.info,
         since_us=command.now_us,
         operation_id=command.operation_id,
@@ -268,7 +271,7 @@ def _admit_framework(
     if state.version > 1 and (problem := _bound_error(state, new, command)):
         return NotApplied("full", problem)
     state.put(new)
-    cluster = replace(cluster, next_framework=cluster.next_framework + 1)
+    cluster = replace(cluster, next_framework=number + max(1, reserved))
     state.put(cluster)
     return Applied((new, cluster), state.make_room(new.info.principal, command.max_bytes))
 
@@ -531,17 +534,24 @@ def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: Append
     return Applied(tuple(changed))
 
 
+def _weight(state: RegistryState, secret: SecretRecord) -> int:
+    """The bytes that a secret counts as. Each waiting job may have passed variables, so those count by their size."""
+    is_passed = state.version >= 6 and f"/{passed_variables.PREFIX}" in secret.path
+    return min(MAX_SECRET_BYTES, max(len(secret.sealed), MAX_SECRET_BYTES // 16)) if is_passed else MAX_SECRET_BYTES
+
+
 def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecret) -> Applied | NotApplied:
     records: dict[str, SecretRecord] = state.tables[SecretRecord]
     before, team = records.get(command.path), set(state.access.teammates(Principal(command.principal)))
     record = SecretRecord(command.path, command.sealed, command.principal, command.now_us)
+    most = MAX_SECRETS * MAX_SECRET_BYTES
     if before is None and (command.replaces or not command.sealed):
         return NotApplied("invalid", f"There is no secret {command.path!r}; see: mesos-actor secret list")
     if before is not None and not command.sealed:
         return Applied((), (state.drop(before),))
     if before is not None and command.replaces:
         record = replace(before, sealed=command.sealed) if before.sealed == command.replaces else before
-    elif sum(one.principal in team and one is not before for one in records.values()) >= MAX_SECRETS:
+    elif sum(_weight(state, one) for one in records.values() if one.principal in team and one is not before) >= most:
         holder = state.access.holder_text(record.principal)
         return NotApplied("full", f"{holder} has set {MAX_SECRETS} secrets, the most it may; remove some")
     if problem := state.room_error(record):

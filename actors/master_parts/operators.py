@@ -46,6 +46,8 @@ class Operators(TermPart):
         #: problems of the masters, as reported by our registry
         self.conditions = Conditions(lambda _ctx: None)
         self.held = HeldQueries(tables, self._answer)
+        #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
+        self.sources = dict(explanations.SOURCES)
 
     @handles(SetRoleWeight, sender=Sender.OPERATOR)
     def on_set_role_weight(self, ctx: Context, sender: Address, message: SetRoleWeight) -> None:
@@ -150,7 +152,7 @@ class Operators(TermPart):
         self.held.take(ctx, sender, message)
 
     def _answer(self, ctx: Context, principal: str, query: Query) -> QueryResult | str:
-        return queries.answer(self.view(ctx, principal), query, explanations.SOURCES)
+        return queries.answer(self.view(ctx, principal), query, self.sources)
 
     @handles(AskEndpoints, sender=Sender.AGENT)
     def on_ask_endpoints(self, ctx: Context, agent: AgentEntry, message: AskEndpoints) -> None:

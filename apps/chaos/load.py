@@ -325,7 +325,7 @@ def ledger_history(framework: Ledger) -> History:
 
 def batch_history(batch: Batch) -> History:
     history = History(batch.name, "batch", [], batch.kept.get(OUTCOME, b"").decode(), _told(batch.kept, _TOLD))
-    records = Records(batch.spec, batch.kept)
+    records = Records(batch.spec.row(), batch.kept)
     for name in records.names:
         for indexes, kept in records.ranges(name):
             history.instances += [Instance(name, index, kept.state, kept.attempt) for index in indexes] if kept else []

@@ -36,6 +36,7 @@ COMMANDS = {
     "service": Entry("services.service", "Keep copies of a task running, and update them one by one."),
     "cron": Entry("cron.cron", "Run a batch on a schedule."),
     "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
+    "slurm": Entry("submission.slurm.slurm", "Install sbatch, srun, squeue and Slurm's other commands."),
     "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
     "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
     "signal": Entry("exec_client.signal_command", "Send a signal to a task, or to all tasks of a job."),
@@ -106,7 +107,7 @@ COMMANDS |= {
     "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
 }
 SECTIONS = {
-    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
+    "Jobs": "run submit batch service cron actors slurm jobs show logs wait cancel why exec files",
     "Cluster": "start stop status page hosts history task host cluster team dev",
 }
 """What `--help` lists."""

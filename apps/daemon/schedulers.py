@@ -16,9 +16,10 @@ from pathlib import Path
 
 import msgspec
 
-from ...features.jobs.hosting.runner import SchedulerRunner
+from ...features.jobs.hosting.runner import OtherKinds, SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.jobs.shell.port import ProcessConfig
+from ...features.slurm.scheduler import SlurmJob
 from ...features.user_actors.supervisor import supervisor_of
 from ...isolation import zygote
 from ...runtime.logs import Log
@@ -62,10 +63,9 @@ async def _run(config: ProcessConfig, connection: socket.socket, log: Log) -> No
     # A failed runner ends the process: a restarted one would not know which schedulers run.
     settings = RuntimeSettings(slow_handler_ms=1_000)
     runtime = Runtime(transport=transport, log=log, supervisor=Supervisor(intensity=0), settings=settings)
+    others: OtherKinds = {"actors": supervisor_of, "slurm": SlurmJob}
     runtime.spawn(
-        "runner",
-        lambda: SchedulerRunner(config.master, config.token, CronSchedule, {"actors": supervisor_of}),
-        restart="permanent",
+        "runner", lambda: SchedulerRunner(config.master, config.token, CronSchedule, others), restart="permanent"
     )
     async with runtime:
         asyncio.get_running_loop().add_reader(connection, runtime.request_stop)

@@ -128,7 +128,7 @@ def launch_environment(
         result = dict.fromkeys(environment.LIBRARY_THREADS, threads.partition(",")[0]) | result
     if environment.GANG_RANK in result and launch.command.is_on_host_network:
         result = _gloo_interface(result.get(environment.HOST_IP, "")) | result
-    if environment.PACKAGES in result:
+    if any(environment.PYTHON in word for word in launch.command.argv[:3]):
         result[environment.PYTHON] = sys.executable
     result[environment.SANDBOX] = sandbox
     if environment.AGENT_ENDPOINT in launch.env:

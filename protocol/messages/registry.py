@@ -301,6 +301,8 @@ class AdmitFramework(Message, frozen=True):
     """The limit on frameworks per principal, from the leader's settings; 0: no per-principal limit."""
     max_bytes: int = 0
     """The limit on the total size of that principal's framework records."""
+    numbers: int = 0
+    """As in SubmitJob."""
 
 
 class UpdateFramework(Message, frozen=True):

@@ -11,8 +11,9 @@ from typing import Any, TypeVar, cast
 
 from ...actors.master import Master
 from ...features.history.shell.port import HistoryPort, Retention
-from ...features.jobs.hosting.runner import SchedulerRunner
+from ...features.jobs.hosting.runner import OtherKinds, SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
+from ...features.slurm.scheduler import SlurmJob
 from ...features.user_actors.supervisor import ActorSupervisor, supervisor_of
 from ...isolation.disk.fullness import Space
 from ...protocol.ids import Address, Principal, address, local
@@ -114,9 +115,8 @@ class SimSchedulerProcesses:
         name, master = f"schedulers{self._started}-of-{self._master.name}", address(self._outlet.node, "master")
         host = self.running[message.token] = self._world.add_host(name, principal=message.principal)
         host.retired, host.restartable, host.when_down, host.skew_us = True, False, exited, self._master.skew_us
-        host.spawn(
-            "runner", lambda: SchedulerRunner(master, message.token, CronSchedule, {"actors": self._supervisor_of})
-        ).start()
+        others: OtherKinds = {"actors": self._supervisor_of, "slurm": SlurmJob}
+        host.spawn("runner", lambda: SchedulerRunner(master, message.token, CronSchedule, others)).start()
 
     def _kill(self, token: str) -> None:
         host = self.running.pop(token, None)

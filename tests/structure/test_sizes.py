@@ -16,15 +16,15 @@ HANDLER_LINES = 40
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "manager", "common", "misc"}
 
 BUDGETS = {
-    "protocol": 10_800,
+    "protocol": 10_810,
     "actors": 26_300,
     "transport": 5_180,
     "runtime": 5_160,
-    "raft": 6_600,
+    "raft": 6_620,
     "isolation": 23_520,
-    "features": 38_360,
+    "features": 42_000,
     "simulation": 12_760,
-    "apps": 15_580,
+    "apps": 15_600,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

@@ -95,6 +95,7 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
     except InvalidInput as error:
         return f"Query.match: {error}"
     limit = min(query.limit, MAX_PAGE)
+    fields = {} if query.what in ("why", "endpoints", "fit") or "/" in query.what else query.match
     rows: list[str] = []
     last, scanned, size = "", 0, 0
     for place, build, work in candidates:
@@ -103,10 +104,7 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
         last = place
         scanned += work
         row = view.viewer.visible(build()) if build is not None else None
-        if row is not None and (
-            query.what in ("why", "endpoints", "fit")
-            or all(_text(row.get(key)) == value for key, value in query.match.items())
-        ):
+        if row is not None and all(_text(row.get(key)) == value for key, value in fields.items()):
             rows.append(_encoded(row))
             size += len(rows[-1])
     return QueryResult(query.operation_id, tuple(rows))
@@ -255,7 +253,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
     if isinstance(framework, FrameworkRecord):
         row["outcome"] = framework.outcome
         row["since_us"] = framework.since_us
-        return row | {"stopping": True} if _is_stopping(view, framework) else row
+        return row | {"stopping": True} if is_stopping(view, framework) else row
     row["state"] = "active" if framework.connected else "disconnected"
     if not framework.connected:
         row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000  # until it is removed
@@ -272,7 +270,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
     return row
 
 
-def _is_stopping(view: View, removed: FrameworkRecord) -> bool:
+def is_stopping(view: View, removed: FrameworkRecord) -> bool:
     """Whether tasks of a removed framework may still be using their grace periods."""
     cluster = view.cluster
     if cluster.not_reregistered and removed.outcome != "finished" and view.now_us < view.elected_us + REPORTS_DUE_US:

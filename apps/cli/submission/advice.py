@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
@@ -21,6 +22,10 @@ MAX_SHOWN = 5
 """Instances of each group that a dry run prints."""
 MAX_WORDS = 20
 """Words of a command that are looked up as files."""
+MAX_HEAD_BYTES = 16 << 10
+_IS_INTERPRETER = re.compile(
+    r"(.*/)?((ba|da|k|z|t?c)?sh|python[\d.]*|perl|Rscript|julia|env|exec|source|\.)|-.*"
+).fullmatch
 
 
 def obstacle(cluster: Connection, role: str, shapes: Iterable[GroupShape]) -> str:
@@ -52,6 +57,30 @@ def unsent_file(shape: GroupShape, by_options: bool) -> str:
                 f"{stay} if the hosts share this directory"
             )
     return ""
+
+
+def refuse_directives(name: str, text: bytes) -> None:
+    """Raise InvalidInput if a script has `#SBATCH` lines, which only `sbatch` reads."""
+    if re.search(rb"^#SBATCH\s", text, re.MULTILINE):
+        raise InvalidInput(
+            f"{name} has #SBATCH lines, which would be ignored here; install Slurm's commands with `mesos-actor slurm "
+            "install ~/.local/bin`, and submit it with sbatch (docs/start/from-slurm.md)"
+        )
+
+
+def refuse_slurm_scripts(shapes: Iterable[GroupShape]) -> None:
+    """Like `refuse_directives`, for the scripts that tasks run: files that are sent along, or that are on this host."""
+    seen = set[str]()
+    for shape in shapes:
+        words = (word for word in shape.command or shape.shell.split() if not _IS_INTERPRETER(word))
+        if (word := next(words, "")) in seen:
+            continue
+        seen.add(word)
+        for file in (one for one in shape.files if one.name == word.removeprefix("./")):
+            refuse_directives(word, file.data[:MAX_HEAD_BYTES])
+        if os.path.isfile(path := Path(shape.cwd, word)):  # noqa: PTH113 - also takes overlong words
+            with contextlib.suppress(OSError), path.open("rb") as script:
+                refuse_directives(word, script.read(MAX_HEAD_BYTES))
 
 
 def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape], by_options: bool = False) -> None:

@@ -395,5 +395,6 @@ def run_command(
         spec.check_names()
     except InvalidInput as error:
         raise without_spec_location(error, batch, "run") from None
+    advice.refuse_slurm_scripts(spec.task)
     batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
     raise SystemExit(run_attended(batch_spec(batch) if labels else spec, cluster, failover_timeout_s, is_typed, labels))

@@ -76,6 +76,8 @@ def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict
     if (kind := row.get("job", {}).get("kind")) != "batch":
         advice = f"see mesos-actor {kind} apply" if kind else "give what submit has printed"
         raise InvalidInput(f"--again {framework_id}: that is not a submitted batch; {advice}")
+    if "slurm/request" in row["labels"]:
+        raise InvalidInput(f"--again {framework_id}: that is a job of sbatch or srun; submit it anew with those")
     if row["state"] != "removed":
         raise InvalidInput(f"--again {framework_id}: the batch has not ended; see: mesos-actor wait {framework_id}")
     if row["outcome"] == "finished":
@@ -215,9 +217,9 @@ def submit(
     if bool(again) + (by_options or len(words or []) == 1) != 1:
         raise BadParameter("give one FILE, or a command after --, or --again JOB")
     raw = b""
-    if words == [FROM_INPUT] and not by_options:
-        raw = spec_files.read_file(Path(FROM_INPUT))
-        if not is_spec(raw):
+    if words and not by_options:
+        advice.refuse_directives(words[0], raw := spec_files.read_file(Path(words[0])))
+        if words == [FROM_INPUT] and not is_spec(raw):
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
     spec, predecessor, passed = None, "", own_variables.names_given(given)
     if again:
@@ -243,6 +245,7 @@ def submit(
         except InvalidInput as error:
             raise (without_spec_location(error, data, "submit") if by_options else error) from None
         _check_others(cluster, spec)
+    advice.refuse_slurm_scripts(spec.task)
     if dry_run:
         own_variables.read(passed)
         Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large

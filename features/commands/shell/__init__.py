@@ -2,4 +2,5 @@
 
 `client` is the public class, `job` the handle of one command and its output, and `scheduler_thread` runs the pure
 scheduler of features/commands/ and passes requests to it. `detached` follows jobs whose `Commands` has left.
+`exec_session` runs a further command in a task's container.
 """

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -17,7 +18,9 @@ from ....protocol.messages.values import Status
 from ....protocol.ownership import EVICTORS
 from ....protocol.task_state import Reason, TaskState
 from ....protocol.validation.network import taken_port
-from ..specs.jobs import TaskSpec
+
+if TYPE_CHECKING:  # reading records needs no specs
+    from ..specs.jobs import TaskSpec
 
 LOST = frozenset(
     {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}

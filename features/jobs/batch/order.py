@@ -304,7 +304,7 @@ class BatchOrder:
 
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes]) -> None:
         self.spec = spec
-        self.instances = Records(spec, kept)
+        self.instances = Records(spec.row(), kept)
         named, dependencies = {group.name: group for group in spec.task}, spec.dependencies()
         self._ranked = [Group(named[name], dependencies[name], at) for at, name in enumerate(self.instances.names)]
         #: In dependency order.

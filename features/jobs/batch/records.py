@@ -12,7 +12,6 @@ from itertools import accumulate
 
 import msgspec
 
-from ..specs.jobs import BatchSpec
 from .attempts import Kept
 
 Instance = tuple[str, int]
@@ -25,11 +24,10 @@ _DECODER = msgspec.msgpack.Decoder(Kept | dict[int, Kept])
 
 class Records:
     """Maps each instance to its record, starting from the scheduler's records `kept`. One that was never launched has
-    none. A change costs the same however many instances there are."""
+    none. `indexes` is as from `BatchSpec.row`. A change costs the same however many instances there are."""
 
-    def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes]) -> None:
-        indexes = {group.name: group.all_indexes() for group in spec.task}
-        self.names = spec.order()
+    def __init__(self, indexes: Mapping[str, Sequence[int]], kept: Mapping[str, bytes]) -> None:
+        self.names = list(indexes)
         """The groups, in the order in which they stand in the row."""
         self._offsets = [0, *accumulate(len(indexes[name]) for name in self.names)]
         self._groups = {name: (offset, indexes[name]) for name, offset in zip(self.names, self._offsets, strict=False)}

@@ -17,11 +17,11 @@ from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import AgentId, FrameworkId, Role, TaskId, is_sidecar
+from ....protocol.ids import AgentId, FrameworkId, Role, TaskId, id_number, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.scheduler import Instruction
-from ....protocol.messages.values import Offer, Status, Task
+from ....protocol.messages.values import Launch, Offer, Status, Task
 from ....protocol.task_state import must_be_killed
 from ..placement import HostPorts
 from ..specs.conversion import convert
@@ -97,7 +97,10 @@ class Batch(Framework):
     @cached_property
     def state(self) -> BatchState:
         """Made from the records at the start. A client that only submits the batch needs none."""
-        return BatchState(self.spec)
+        return self._make_state({})
+
+    def _make_state(self, kept: Mapping[str, bytes]) -> BatchState:
+        return BatchState(self.spec, kept)
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
@@ -114,7 +117,7 @@ class Batch(Framework):
 
     def on_start(self) -> None:
         self.spec = _changed(self.spec, self.kept)
-        self.state, self.priority = BatchState(self.spec, self.kept), self.spec.priority
+        self.state, self.priority = self._make_state(self.kept), self.spec.priority
         self._outdated = list(self.state.running) if CHANGES in self.kept else []
         self._update_pause()
         if OUTCOME in self.kept:
@@ -213,7 +216,7 @@ class Batch(Framework):
             return
         self._keep()
         timeout_s = duration_ms(group.spec.start_timeout, group.spec.name) / 1000
-        self.accept_gang(((offer, launches(tasks)) for offer, tasks in parts), start_timeout_s=timeout_s)
+        self.accept_gang(self._prepare([(offer, launches(tasks)) for offer, tasks in parts]), start_timeout_s=timeout_s)
         for offer, tasks in parts:
             self.on_launched(tasks, offer)
 
@@ -224,22 +227,30 @@ class Batch(Framework):
             if tasks:
                 self.state.note_launch(tasks)
                 refuse_s = 0 if self.state.cut_short else DEFAULT_REFUSE_S
-                self.accept(offer, operations=self.state.operations(tasks), refuse_s=refuse_s)
+                ((_, operations),) = self._prepare([(offer, self.state.operations(tasks))])
+                self.accept(offer, operations=operations, refuse_s=refuse_s)
                 self.on_launched(tasks, offer)
             else:
                 self.decline(offer, why=self.state.refusal(offer))
+
+    def _prepare(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
+        """Return what to launch on each offer, of a gang or else of one. A subclass may add variables."""
+        return parts
 
     def on_update(self, status: Status) -> None:
         self.host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
-        if lacks_details(status) and (instance := self.state.running.get(status.task_id)) is not None:
-            spec = self.state.groups[instance[0]].spec
-            if spec.gang or spec.requeues:  # what follows depends on who killed the task, or on its exit status
-                self._undetailed[status.task_id] = status
-                self.set_timer(DETAILS + status.task_id, DETAILS_WAIT_S)
-                return
-        self._note(status)
+        instance = self.state.running.get(status.task_id) if lacks_details(status) else None
+        if instance is not None and self._needs_details(self.state.groups[instance[0]].spec):
+            self._undetailed[status.task_id] = status
+            self.set_timer(DETAILS + status.task_id, DETAILS_WAIT_S)
+        else:
+            self._note(status)
+
+    def _needs_details(self, group: TaskSpec) -> bool:
+        """Whether what follows a task's end depends on who killed it, or on its exit status."""
+        return group.gang or bool(group.requeues)
 
     def _note(self, status: Status) -> None:
         known = self.state.note(status)
@@ -338,6 +349,12 @@ class Batch(Framework):
         self._update_pause()
 
     # -- questions --------------------------------------------------------------------------------------------------
+
+    def pause_reason(self) -> str:
+        """Why the batch starts nothing now, if that is its own wish."""
+        if self.state.is_paused:
+            return "held" if self.spec.hold else "starts later"
+        return next((f"waits for job {id_number(other)}" for other in self.state.awaited()), "")
 
     def where(self, task_id: str) -> AgentId:
         """The agent of a task that is believed to be running; otherwise empty."""

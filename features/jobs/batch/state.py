@@ -276,10 +276,7 @@ class BatchState(BatchOrder):
             self.lines.update(group)
         if status.state is TaskState.UNREACHABLE:
             remember(self.away, status.task_id, instance)
-        end, why = (
-            End.EVICTED if record.state == "requeueing" else end,
-            f"{status.state}: {status.message or status.reason}",
-        )
+        end, why = End.EVICTED if record.state == "requeueing" else end, self._describe(status)
         if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
             self._conclude(instance, Kept("cancelled", record.attempt, record.failures))
         elif not group.spec.gang:
@@ -289,6 +286,9 @@ class BatchState(BatchOrder):
             group.ends[instance[1]] = end
             if not group.running:
                 self._end_gang(group)
+
+    def _describe(self, status: Status) -> str:
+        return f"{status.state}: {status.message or status.reason}"
 
     def _end_gang(self, group: Group) -> None:
         """Give all ranks the fate of the first that ended in the decisive way. If that fails, the rest are skipped."""

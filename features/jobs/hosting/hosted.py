@@ -19,7 +19,7 @@ from ....actors.framework import Framework
 from ....actors.framework_parts.driver import USER_KEY, FrameworkActor
 from ....actors.framework_parts.subscription import SUBSCRIPTION
 from ....protocol.errors import MesosActorError, Unavailable
-from ....protocol.ids import Address, FrameworkId, Node, OperationId, id_number
+from ....protocol.ids import Address, FrameworkId, Node, OperationId
 from ....protocol.messages.base import Message
 from ....protocol.messages.bounds import MAX_ID_CHARS
 from ....protocol.messages.jobs import (
@@ -128,14 +128,8 @@ def _of_batch(batch: Batch) -> Progress:
         ),
         faults=(Fault("starved", sum(one.count for one in waiting)),) if waiting and not running else (),
         next_run_us=batch.spec.start_at * 1_000_000,
-        paused=_cut(_pause_of(batch)),
+        paused=_cut(batch.pause_reason()),
     )
-
-
-def _pause_of(batch: Batch) -> str:
-    if batch.state.is_paused:
-        return "held" if batch.spec.hold else "starts later"
-    return next((f"waits for job {id_number(other)}" for other in batch.state.awaited()), "")
 
 
 def _of_cron(cron: Cron, now_us: int) -> Progress:

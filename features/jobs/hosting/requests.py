@@ -50,6 +50,7 @@ class Jobs:
             id_token(self.tables.term.id_key, self.registry.proposals),
             0 if owner in TRUSTED else self.tables.settings.max_frameworks_per_principal,
             self._max_bytes(owner),
+            message.numbers,
         )
         job = Job(message.kind, message.digest, len(message.chunks), message.chunks[:1], 1)
         command = CreateJob(admit, job, _size_bytes(message))

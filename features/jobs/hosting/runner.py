@@ -25,19 +25,21 @@ from .submission import Submission
 POLL_INTERVAL_US = 2 * SECOND_US
 
 OtherKinds = Mapping[str, Callable[[Any], Framework]]
-"""For each kind of job that another feature adds, the function that returns its scheduler for a spec."""
+"""For each kind of job or `Submission.scheduler` of another feature, the function that returns it for a spec."""
 
 
 def make_scheduler(
     make_schedule: MakeSchedule, submission: Submission, other_kinds: OtherKinds | None = None
 ) -> Framework:
     """Return the built-in scheduler for a submission. Raises InvalidInput for an invalid spec."""
+    if submission.scheduler or submission.kind == "actors":
+        if (make := (other_kinds or {}).get(submission.scheduler or submission.kind)) is None:
+            raise InvalidInput("this master lacks the job's scheduler; upgrade all masters")
+        return make(submission.spec)
     if submission.kind == "service":
         return Service(service_spec(submission.spec))
     if submission.kind == "cron":
         return Cron(cron_spec(submission.spec), make_schedule)
-    if submission.kind != "batch":
-        return (other_kinds or {})[submission.kind](submission.spec)
     spec = batch_spec(submission.spec)
     if spec.saves_output and not spec.output_marker:
         raise InvalidInput("task.stdout, task.stderr: need the directories that `mesos-actor submit` prepares; use it")

@@ -29,13 +29,15 @@ class Submission(msgspec.Struct, frozen=True):
     kind: JobKind
     spec: Any
     labels: dict[str, str] = {}
+    scheduler: str = ""
+    """The name of another feature's scheduler, in place of the built-in one for `kind`."""
 
     def info(self, own: FrameworkInfo) -> FrameworkInfo:
         """Return the job's FrameworkInfo, given the scheduler's own."""
         timeout_ms = max(own.failover_timeout_ms, MIN_FAILOVER_TIMEOUT_MS)
         return msgspec.structs.replace(own, labels=own.labels | self.labels, failover_timeout_ms=timeout_ms)
 
-    def message(self, operation_id: str, scheduler: Framework) -> SubmitJob:
+    def message(self, operation_id: str, scheduler: Framework, numbers: int = 0) -> SubmitJob:
         """Return the request that creates the job. Raises InvalidInput if the job is too large."""
         chunks = chunks_of({SUBMISSION: msgspec.json.encode(self)})
         if len(chunks) > MAX_SUBMITTED_CHUNKS:
@@ -45,7 +47,7 @@ class Submission(msgspec.Struct, frozen=True):
             )
         digest = hashlib.blake2b(b"".join(chunks), digest_size=16).hexdigest()
         info = self.info(scheduler.info())
-        return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest)
+        return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, numbers)
 
 
 def check_record_size(size_bytes: int) -> None:

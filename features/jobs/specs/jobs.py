@@ -407,6 +407,11 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             for number, group in enumerate(self.task)
         }
 
+    def row(self) -> dict[str, Sequence[int]]:
+        """The indexes of each group, in `order`."""
+        groups = {group.name: group for group in self.task}
+        return {name: groups[name].all_indexes() for name in self.order()}
+
     def order(self) -> list[str]:
         """The group names by the length of their longest chain of dependencies, and then as written. The ranges in a
         batch's log count on this order. Raises InvalidInput for a cycle."""

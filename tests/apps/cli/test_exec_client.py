@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.apps.cli.exec_client import DetachKeys, signal_number
+from mesos_actor.apps.cli.exec_client import signal_number
+from mesos_actor.features.commands.shell.exec_session import DetachKeys
 from mesos_actor.protocol.errors import InvalidInput
 
 

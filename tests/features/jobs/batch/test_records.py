@@ -28,12 +28,12 @@ ROW = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("c", 3), ("c", 5), ("c", 7), ("c
 
 @given(st.lists(st.tuples(st.sampled_from(ROW), st.sampled_from([DONE, LAUNCHED]), st.integers(0, 2)), max_size=30))
 def test_ranges_are_read_back_and_are_as_few_as_can_be(steps: list[tuple[Instance, Kept, int]]) -> None:
-    records, kept, model = Records(SPEC, {}), dict[str, bytes](), dict[Instance, Kept]()
+    records, kept, model = Records(SPEC.row(), {}), dict[str, bytes](), dict[Instance, Kept]()
     for instance, record, then in steps:
         records.put(instance, record)
         model[instance] = record
         if then:
-            again, row = Records(SPEC, store(records, kept)), [model.get(one) for one in ROW]
+            again, row = Records(SPEC.row(), store(records, kept)), [model.get(one) for one in ROW]
             assert [records.get(one) for one in ROW] == [again.get(one) for one in ROW] == row
             assert len(kept) == sum(one not in (None, before) for before, one in zip([None, *row], row, strict=False))
             records = again if then == 2 else records
@@ -41,7 +41,7 @@ def test_ranges_are_read_back_and_are_as_few_as_can_be(steps: list[tuple[Instanc
 
 def test_the_stored_form_of_a_range_stays_readable() -> None:
     """It runs on through the groups in dependency order, so that order must not change."""
-    records = Records(SPEC, {"instance/a/1": b"\x81\x05\x93\xa4done\x00\x00"})
+    records = Records(SPEC.row(), {"instance/a/1": b"\x81\x05\x93\xa4done\x00\x00"})
 
     assert [one for one in ROW if records.get(one) == DONE] == ROW[1:6]
 

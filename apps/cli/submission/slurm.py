@@ -1,0 +1,35 @@
+"""`mesos-actor slurm install`."""
+
+from __future__ import annotations
+
+import shlex
+import shutil
+from pathlib import Path
+from typing import Annotated
+
+from ....features.slurm.shell.commands import COMMANDS, is_ours, write_commands
+from ...terminal.parameters import Argument
+from ..options import Group
+from ..output import fail, note
+
+
+def install(directory: Annotated[Path, Argument(metavar="DIR", help="Such as ~/.local/bin.")]) -> None:
+    """Put sbatch, srun, squeue, sacct, scancel, scontrol, sinfo and sacctmgr into a directory.
+
+    Programs that find them take this cluster for a Slurm cluster. A real Slurm's commands are never replaced. To
+    uninstall, delete the files.
+    """
+    directory = directory.expanduser().absolute()
+    for path in (directory / name for name in COMMANDS):
+        if (path.exists() or path.is_symlink()) and not is_ours(str(path)):
+            fail(f"{path} belongs to another program, and nothing was installed; choose another directory")
+    try:
+        write_commands(str(directory))
+    except OSError as error:
+        fail(f"{error.filename or directory}: {error.strerror}; choose a directory of your own, such as ~/.local/bin")
+    print(f"installed in {directory}: {' '.join(COMMANDS)}")
+    if not (found := shutil.which("sbatch")) or not is_ours(found):
+        note(f'to use them{f" in place of {found}" * bool(found)}: export PATH={shlex.quote(str(directory))}:"$PATH"')
+
+
+slurm = Group("Install sbatch, srun, squeue and Slurm's other commands.", install)

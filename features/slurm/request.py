@@ -1,0 +1,128 @@
+"""What `sbatch` or `srun` has asked for, and the ids that follow from it. Each job's task imports this; keep it light.
+
+A job's id is its framework's number. The tasks of an array have the numbers that follow, but the last has the array's.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+LABEL = "slurm/request"
+"""The label of the job's framework that holds its request, as JSON."""
+MAX_ARRAY_TASKS = 100_000
+NO_INDEX = 4_294_967_294
+"""The index of a job that is no array: Slurm's NO_VAL."""
+WAITS, NEVER = "Dependency", "DependencyNeverSatisfied"
+
+
+class Request(NamedTuple):
+    """A job as it was submitted. Whoever sees the job can read this, so it has no script, arguments or variables."""
+
+    name: str
+    user: str
+    directory: str
+    submit_dir: str
+    submit_host: str
+    submitted_s: int
+    command: str
+    partition: str
+    layout: list[int]
+    """The number of tasks on each node."""
+    cpus: int
+    """For each node, like `mem_mib` and `gpus`. An exclusive job has at least these."""
+    mem_mib: int
+    gpus: int
+    limit_s: int
+    """0: none."""
+    variables: dict[str, str]
+    """The variables that are set only because an option was given, such as SLURM_NTASKS."""
+    files: list[str]
+    """The patterns of standard input, output and error."""
+    array: list[list[int]] = []
+    """The indexes, ascending, as `[first, last, step]`."""
+    max_running: int = 0
+    dependencies: list[tuple[str, int]] = []
+    """`afterok`, `afternotok` or `afterany`, and a job's number."""
+    needs_any: bool = False
+    """Whether one dependency is enough."""
+    ends_if_never: bool = False
+    warning: tuple[int, bool] | None = None
+    """The signal before the time limit, and whether it is for the script's shell instead of the steps."""
+    may_requeue: bool = True
+    is_held: bool = False
+    begin_s: int = 0
+    is_attended: bool = False
+    """The job has no script, and lasts as long as the `srun` that made it."""
+    account: str = ""
+    comment: str = ""
+
+    def encode(self) -> str:
+        """Return JSON without `{{`, which would begin a variable of a job file."""
+        return json.dumps(self._asdict(), separators=(",", ":")).replace("{{", "{\\u007b")
+
+    @classmethod
+    def decode(cls, text: str) -> Request:
+        """The reverse of `encode`, without checks."""
+        return cls(**{name: value for name, value in json.loads(text).items() if name in cls._fields})
+
+    def ranges(self) -> list[range]:
+        """The indexes of the array; none for another job."""
+        return [range(first, last + 1, step) for first, last, step in self.array]
+
+    def indexes(self) -> Sequence[int]:
+        """The indexes of the array, ascending; NO_INDEX for another job."""
+        ranges = self.ranges() or [range(NO_INDEX, NO_INDEX + 1)]
+        return ranges[0] if len(ranges) == 1 else [index for one in ranges for index in one]
+
+    def raw_id(self, number: int, index: int) -> int:
+        """The id that this task of the job `number` has for itself."""
+        if not self.array or index == self.array[-1][1]:
+            return number
+        return number + 1 + sum(len(range(one.start, min(one.stop, index), one.step)) for one in self.ranges())
+
+    def instance(self, index: int) -> tuple[str, int]:
+        """The group and the instance of the batch that run the script for this index."""
+        if not self.array:
+            return "batch", 0
+        return ("array", index) if len(self.layout) == 1 else (f"array{index}", 0)
+
+    def row(self) -> dict[str, Sequence[int]]:
+        """As `BatchSpec.row`. Each job on several nodes is a group, whose instances are the nodes."""
+        if self.array and len(self.layout) == 1:
+            return {"array": self.indexes()}
+        return {self.instance(index)[0]: range(len(self.layout)) for index in self.indexes()}
+
+    def dependency_reason(self, outcomes: Mapping[int, str]) -> str:
+        """Return WAITS, NEVER, or an empty text if the job may start. `outcomes` has the jobs that have ended."""
+        found = {
+            WAITS
+            if number not in outcomes
+            else ""
+            if kind == "afterany" or (kind == "afterok") == (outcomes[number] == "finished")
+            else NEVER
+            for kind, number in self.dependencies
+        }
+        return next((one for one in (("", WAITS, NEVER) if self.needs_any else (NEVER, WAITS)) if one in found), "")
+
+
+def runs_of(indexes: Iterable[int]) -> list[list[int]]:
+    """Return ascending indexes as `Request.array`. Only a list that is one run has a step above 1."""
+    every = list(indexes)
+    if len(every) > 2 and every == list(range(every[0], every[-1] + 1, every[1] - every[0])):
+        return [[every[0], every[-1], every[1] - every[0]]]
+    runs: list[list[int]] = []
+    for index in every:
+        if runs and index == runs[-1][1] + 1:
+            runs[-1][1] = index
+        else:
+            runs.append([index, index, 1])
+    return runs
+
+
+def array_text(runs: Iterable[Sequence[int]]) -> str:
+    """Return runs as `--array` takes them."""
+    return ",".join(
+        str(first) if first == last else f"{first}-{last}{f':{step}' * (step > 1)}" for first, last, step in runs
+    )

@@ -1,0 +1,158 @@
+"""The scheduler of a Slurm job: a batch whose failures stop nothing else, and whose records keep Slurm's endings.
+
+A job on several nodes is a gang. Its first rank runs the script, and the others only hold their nodes for its steps.
+"""
+
+from __future__ import annotations
+
+import json
+from collections import deque
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from msgspec.structs import replace
+
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import FrameworkId, id_number
+from ...protocol.messages.clients import QueryResult
+from ...protocol.messages.scheduler import Instruction
+from ...protocol.messages.values import Launch, Offer, Status, Task
+from ...protocol.task_state import Reason, TaskState
+from ..jobs.batch.attempts import End, Kept, is_lost
+from ..jobs.batch.order import Group
+from ..jobs.batch.records import Instance
+from ..jobs.batch.scheduler import Batch
+from ..jobs.batch.state import BatchState
+from ..jobs.specs.fields import parse_indexes
+from ..jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
+from ..jobs.summary import CANCELLED
+from .allocation import NODES, REQUEST
+from .listing import checked_request
+from .request import NEVER, Request
+
+_LIMITS = {Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0", Reason.CONTAINER_LIMITATION_MEMORY: "OUT_OF_MEMORY 0:125"}
+
+
+def ending_of(status: Status) -> str:
+    """Return Slurm's state and exit code for a task that did not finish, such as `FAILED 3:0`."""
+    if is_lost(status):
+        return "NODE_FAIL 0:0"
+    if status.state is TaskState.KILLED:
+        return "PREEMPTED 0:0"
+    return _LIMITS.get(status.reason) or f"FAILED {status.exit_status or int(not status.signal)}:{status.signal or 0}"
+
+
+class JobState(BatchState):
+    """The `why` of a failed instance's record is its ending."""
+
+    def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes], request: Request) -> None:
+        self.request = request
+        super().__init__(spec, kept)
+        for group in self.groups.values():
+            self._release_nodes(group)
+
+    def give_up(self, failed: Group) -> None:
+        """The other tasks of an array go on."""
+
+    def dependency_reason(self) -> str:
+        """As `Request.dependency_reason`."""
+        return self.request.dependency_reason({id_number(FrameworkId(name)): end for name, end in self.ends.items()})
+
+    def _must_wait(self) -> bool:
+        if (reason := self.dependency_reason()) == NEVER and self.request.ends_if_never:
+            self.abandon(f"{CANCELLED}: its dependency can never be met")
+        return bool(reason)
+
+    def awaited(self) -> list[FrameworkId]:
+        """Of jobs that need only end, one is polled at a time, or a chain of `singleton` jobs would poll all pairs."""
+        awaited = super().awaited() if self.dependency_reason() not in ("", NEVER) else []
+        need_only_end = not self.request.needs_any and all(kind == "afterany" for kind, _ in self.request.dependencies)
+        return awaited[-1:] if need_only_end else awaited
+
+    def _describe(self, status: Status) -> str:
+        return f"{ending_of(status)} ({status.message or status.reason})"
+
+    def _on_ended(self, status: Status, instance: Instance, end: End) -> None:
+        group = self.groups[instance[0]]
+        super()._on_ended(status, instance, End.FINISHED if group.ends.get(0) is End.FINISHED else end)
+        if not instance[1]:
+            self._release_nodes(group)
+
+    def _release_nodes(self, group: Group) -> None:
+        if group.ends.get(0) is End.FINISHED:
+            self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
+
+    def _conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
+        if record.state == "failed" or (record.awaits_retry and record.restarts and not self.request.may_requeue):
+            record = Kept("failed", record.attempt, 1, restarts=record.restarts, why=" ".join(why.split()[:2]))
+        super()._conclude(instance, record, why)
+
+    def cancel_all(self, indexes: Iterable[int]) -> None:
+        """Cancel these tasks of the array."""
+        instances = set(map(self.request.instance, indexes))
+        group = self.groups.get("array")
+        if group is None or not group.opened or group.result:
+            for instance in sorted(instances):
+                self.cancel(instance)
+            return
+        rest, group.ready = [one for one in group.ready if ("array", one) not in instances], deque()
+        for instance in sorted(instances):  # each would search `ready`
+            self.cancel(instance)
+        group.ready = deque(rest)
+        self.lines.update(group)
+
+
+class SlurmJob(Batch):
+    """Runs the spec that `planning.batch_of` returns. Raises InvalidInput for any other."""
+
+    state: JobState
+
+    def __init__(self, data: Any) -> None:
+        super().__init__(spec := batch_spec(data))
+        request = checked_request(spec.task[0].env.get(REQUEST, ""))
+        if request is None or request.row().keys() != {group.name for group in spec.task}:
+            raise InvalidInput("this is no job of sbatch or srun; submit it with those")
+        self.request = request
+
+    def _make_state(self, kept: Mapping[str, bytes]) -> JobState:
+        return JobState(self.spec, kept, self.request)
+
+    def _needs_details(self, group: TaskSpec) -> bool:
+        return True
+
+    def pause_reason(self) -> str:
+        return "its dependency can never be met" if self.state.dependency_reason() == NEVER else super().pause_reason()
+
+    def on_rows(self, result: QueryResult) -> None:
+        before = set(self.state.awaited())
+        super().on_rows(result)
+        if set(self.state.awaited()) - before:
+            self._ask_about_others()
+
+    def _prepare(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
+        """Tell each task the names and the CPUs of its job's nodes."""
+
+        def node(offer: Offer, task: Task) -> tuple[str, int]:
+            return offer.hostname, task.resources.scalar("cpus") // 1_000
+
+        every = [node(offer, task) for offer, launches in parts for launch in launches for task in launch.tasks]
+
+        def told(offer: Offer, task: Task) -> Task:
+            assert task.command is not None
+            nodes = json.dumps(every if len(self.request.layout) > 1 else [node(offer, task)])
+            return replace(task, command=replace(task.command, env=task.command.env | {NODES: nodes}))
+
+        return [
+            (offer, [replace(one, tasks=tuple(told(offer, task) for task in one.tasks)) for one in launches])
+            for offer, launches in parts
+        ]
+
+    def _execute(self, instruction: Instruction) -> bytes:
+        """Also `{"do": "cancel", "array": "1-3,7"}`."""
+        match json.loads(instruction.data):
+            case {"do": "cancel", "array": str(text)}:
+                indexes = set(parse_indexes(tuple(text.split(",")), "array"))
+                self.state.cancel_all(indexes.intersection(self.request.indexes()))
+                return b"{}"
+            case _:
+                return super()._execute(instruction)

@@ -1,0 +1,81 @@
+"""What the processes of a job share on one node: a folder in the sandbox, and FIFOs there that carry signals.
+
+Each byte in a FIFO is a signal's number. STEPS or SHELL is added to say whom it is for; without either, the reader has
+received that signal itself. A FIFO without a reader belongs to a step that has ended, however it did.
+"""
+
+from __future__ import annotations
+
+import binascii
+import json
+import os
+import signal
+import zlib
+from collections.abc import Iterable
+from typing import Any
+
+from ....protocol.environment import SANDBOX
+
+FOLDER, SCRIPT = ".slurm", "slurm_script"
+STEPS, SHELL = 64, 128
+FORWARDED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
+
+
+def path_of(name: str) -> str:
+    """Return the path of a file in the folder, which is created if needed."""
+    os.makedirs(folder := f"{os.environ[SANDBOX]}/{FOLDER}", exist_ok=True)
+    return f"{folder}/{name}"
+
+
+def fifo(name: str) -> str:
+    """Like `path_of`, for a FIFO, which whoever comes first creates."""
+    try:  # noqa: SIM105 - contextlib is not loaded yet
+        os.mkfifo(path_of(name), 0o600)
+    except FileExistsError:
+        pass
+    return path_of(name)
+
+
+def listen(name: str, signals: Iterable[int]) -> int:
+    """Return a descriptor that reads the FIFO, into which these signals to this process are written from now on."""
+    reader = os.open(fifo(name), os.O_RDWR)
+    signal.set_wakeup_fd(os.open(path_of(name), os.O_WRONLY | os.O_NONBLOCK), warn_on_full_buffer=False)
+    for number in signals:
+        signal.signal(number, lambda *_: None)
+    return reader
+
+
+def signal_steps(number: int) -> int:
+    """Send a signal to the tasks of all steps on this node, or with 0 none. Returns how many steps there are."""
+    steps = 0
+    for name in (name for name in os.listdir(path_of("")) if name.startswith("step-")):
+        try:
+            with open(os.open(path_of(name), os.O_WRONLY | os.O_NONBLOCK), "wb", buffering=0) as step:
+                step.write(bytes([STEPS + number] if number else []))
+            steps += 1
+        except OSError:
+            continue  # it has ended
+    return steps
+
+
+def with_commands(path: str) -> str:
+    """Return a value of PATH that begins with this node's commands, in place of another job's or node's."""
+    return ":".join([path_of("bin"), *(one for one in path.split(":") if not one.endswith(f"/{FOLDER}/bin"))])
+
+
+def open_output(path: str, appends: bool) -> int:
+    """Open a file for output, and create its directory. Raises OSError."""
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | (0 if appends else os.O_TRUNC)
+    if not os.path.isdir(directory := os.path.dirname(path) or "."):
+        os.makedirs(directory, exist_ok=True)
+    return os.open(path, flags, 0o666)
+
+
+def pack(value: Any) -> str:
+    """Return a JSON value as a short text for a variable. Its texts need not be UTF-8."""
+    return binascii.b2a_base64(zlib.compress(json.dumps(value).encode()), newline=False).decode()
+
+
+def unpack(text: str) -> Any:
+    """The reverse of `pack`."""
+    return json.loads(zlib.decompress(binascii.a2b_base64(text)))

@@ -1,0 +1,7 @@
+"""`python -m mesos_actor.slurm COMMAND...` runs one of Slurm's commands, or a job's process on a node. Do not rename
+this module: installed commands and submitted jobs use its name."""
+
+from mesos_actor.features.slurm.shell.main import main
+
+if __name__ == "__main__":
+    main()

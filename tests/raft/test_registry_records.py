@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role
+from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.registry import (
@@ -38,6 +38,7 @@ from mesos_actor.protocol.messages.registry import (
     SetCordon,
     SetMaintenance,
     SetQuotas,
+    SetSecret,
     SetWeight,
     UpdateAgent,
     UpdateFramework,
@@ -45,6 +46,7 @@ from mesos_actor.protocol.messages.registry import (
     key_of,
 )
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
+from mesos_actor.protocol.passed_variables import PREFIX
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft.command_rules import entry_error
@@ -578,3 +580,23 @@ def test_the_journal_is_bounded_and_takes_no_event_twice() -> None:
 def test_a_new_command_waits_until_every_master_can_read_it() -> None:
     assert "upgrade" in str(entry_error(SetCordon(S0, None), 2, 10))
     assert entry_error(SetCordon(S0, None), 3, 10) is entry_error(MarkGone(S0, 1), 1, 10) is None
+
+
+@pytest.mark.parametrize(("version", "numbers"), [(5, [0, 1, 2]), (6, [1, 4, 5])])
+def test_a_job_reserves_numbers_and_is_never_job_0(version: int, numbers: list[int]) -> None:
+    s = state()
+    s.version = version
+    admits = (AdmitFramework(of(ALICE), OperationId(f"o{at}"), 1, numbers=n) for at, n in enumerate((3, 1, 0)))
+
+    assert numbers == [id_number(done(apply(s, one)).framework_id) for one in admits]
+
+
+@pytest.mark.parametrize(("name", "size_bytes", "most"), [("a", 1, 2), (PREFIX, 1, 32), (PREFIX, 1 << 15, 4)])
+def test_passed_variables_count_by_their_size(
+    name: str, size_bytes: int, most: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("mesos_actor.raft.registry_state.MAX_SECRETS", 2)
+    s = state()
+    outcomes = [apply(s, SetSecret(f"*/{name}{at}", bytes(size_bytes), ALICE)) for at in range(40)]
+
+    assert most == sum(isinstance(one, Applied) for one in outcomes)

@@ -15,11 +15,13 @@ from mesos_actor.features.jobs.hosting.submission import SUBMISSION, Submission
 from mesos_actor.features.jobs.shell.cron_schedule import CronSchedule
 from mesos_actor.protocol.ids import Address, FrameworkId, OperationId
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.clients import Instruct, Query, QueryResult
 from mesos_actor.protocol.messages.jobs import JobKind, SubmitJob
 from mesos_actor.protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from mesos_actor.simulation.world.host import Host
 from mesos_actor.testing import SimCluster
+
+Answer = OperationResult | QueryResult | Refused
 
 
 class Requester(Actor):
@@ -27,7 +29,7 @@ class Requester(Actor):
 
     def __init__(self, sim: SimCluster, request: Message) -> None:
         self.masters, self.request = [master.address for master in sim.masters], request
-        self.answers: list[OperationResult | Refused] = []
+        self.answers: list[Answer] = []
 
     def on_start(self, ctx: Context) -> None:
         self.on_timer(ctx, "retry")
@@ -37,13 +39,25 @@ class Requester(Actor):
             ctx.send(master, self.request)
         ctx.set_timer(name, 500_000)
 
-    @handles(OperationResult, Refused)
-    def on_answer(self, ctx: Context, sender: Address, message: OperationResult | Refused) -> None:
-        if message.reason not in (*ASK_ELSEWHERE, "unavailable"):
+    @handles(OperationResult, QueryResult, Refused)
+    def on_answer(self, ctx: Context, sender: Address, message: Answer) -> None:
+        if isinstance(message, QueryResult) or message.reason not in (*ASK_ELSEWHERE, "unavailable"):
             self.answers.append(message)
 
 
 def ask(sim: SimCluster, request: Message, principal: str = "ann") -> OperationResult | Refused:
+    answer = _ask(sim, request, principal)
+    assert not isinstance(answer, QueryResult)
+    return answer
+
+
+def rows(sim: SimCluster, what: str, principal: str = "ann", **match: str) -> list[Any]:
+    answer = _ask(sim, Query(OperationId("q"), what, match), principal)
+    assert isinstance(answer, QueryResult)
+    return list(map(json.loads, answer.rows))
+
+
+def _ask(sim: SimCluster, request: Message, principal: str) -> Answer:
     """Return the answer to a request from a new host, which then vanishes."""
     requester = Requester(sim, request)
     host = sim.world.add_host(f"client{len(sim.world.hosts)}", principal=principal)

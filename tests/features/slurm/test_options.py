@@ -1,0 +1,115 @@
+"""Options, directives and units, as measured on Slurm 22.05."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor.features.slurm.options import (
+    INSTEAD,
+    SBATCH,
+    BadOption,
+    directives,
+    from_variables,
+    limit_s,
+    mem_mib,
+    merged,
+    parse,
+)
+
+
+def test_options_are_read_as_by_getopt_long() -> None:
+    table = "jobs|j= noheader|n user|u= kill|K?"
+
+    assert parse(table, ["--job", "1", "x", "-nu", "root", "-j2", "-K", "--", "-j"]) == (
+        {"jobs": "1,2", "noheader": "", "user": "root", "kill": ""},
+        ["x", "-j"],
+    )
+
+
+def test_nothing_after_the_script_is_an_option() -> None:
+    assert parse(SBATCH, ["-n1", "job.sh", "--mem", "--", "1"], True) == (
+        {"ntasks": "1"},
+        ["job.sh", "--mem", "--", "1"],
+    )
+
+
+@pytest.mark.parametrize(
+    ("word", "told"),
+    [
+        ("--memory=1", "unrecognized option '--memory'; try --mem"),
+        ("--gpus-per=1", "ambiguous option '--gpus-per'"),
+        ("--wait=1", "doesn't allow an argument"),
+        ("--time", "requires an argument"),
+        ("-y", "invalid option -- 'y'"),
+    ],
+)
+def test_a_bad_option_is_named(word: str, told: str) -> None:
+    with pytest.raises(BadOption, match=told):
+        parse(SBATCH, [word], True)
+
+
+@pytest.mark.parametrize("entry", INSTEAD)
+def test_an_unsupported_option_is_refused_with_the_nearest_that_works(entry: str) -> None:
+    name = entry.rstrip("=?").partition("|")[0]
+
+    with pytest.raises(BadOption) as refusal:
+        parse(SBATCH, [f"--{name}", "1"], True)
+
+    assert f"--{name} is not supported; {INSTEAD[entry]}" == str(refusal.value)
+
+
+def test_directives_end_at_the_first_command() -> None:
+    script = """#!/bin/sh
+#SBATCH -J first --time   5 # --mem 1
+ #SBATCH -n 9
+##SBATCH -n 8
+
+#SBATCH --job-name "a $B"
+true
+#SBATCH -c 4
+#PBS -l walltime=01:00:00,mem=2gb -o log
+"""
+
+    assert directives(script, True) == {"job-name": "a $B", "time": "5", "mem": "2gb", "output": "log"}
+    assert directives(script, False) == {"job-name": "a $B", "time": "5"}
+
+
+@pytest.mark.parametrize("line", ["#SBATCH word", "#SBATCH -J 'open", "#SBATCH --nice", "#PBS -W depend=afterok:1"])
+def test_a_bad_directive_is_refused_with_its_line(line: str) -> None:
+    with pytest.raises(BadOption, match=r"^line 2: "):
+        directives(f"#!/bin/sh\n{line}\n", True)
+
+
+def test_the_command_line_beats_variables_and_those_beat_directives() -> None:
+    variables = from_variables({"SBATCH_TIMELIMIT": "2", "SBATCH_JOB_NAME": "v", "SBATCH_WAIT": "0", "SBATCH_X": "1"})
+
+    assert merged({"time": "1", "mem": "9"}, variables, {"job-name": "c", "mem-per-cpu": "1"}) == {
+        "time": "2",
+        "job-name": "c",
+        "mem-per-cpu": "1",
+    }
+    with pytest.raises(BadOption, match="mutually exclusive"):
+        merged({"mem": "1", "mem-per-cpu": "1"})
+
+
+def test_times_are_rounded_up_to_minutes() -> None:
+    minutes = {
+        "90": 90,
+        "1:30": 2,
+        "1:00:00": 60,
+        "1-2": 1_560,
+        "1-2:3": 1_563,
+        "0-00:05:01": 6,
+        "0": 0,
+        "UNLIMITED": 0,
+    }
+
+    assert minutes == {text: limit_s(text) / 60 for text in minutes}
+
+
+def test_sizes_are_whole_mebibytes() -> None:
+    sizes = {"954": 954, "1g": 1_024, "1GB": 1_024, "1500K": 2, "1T": 1 << 20}
+
+    assert sizes == {text: mem_mib({"mem": text}, "mem") for text in sizes}
+    with pytest.raises(BadOption, match="1500M"):
+        mem_mib({"mem": "1.5G"}, "mem")

@@ -1,0 +1,103 @@
+"""From options and hosts to a job's shape and constraints."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor.actors.constraints import parse_constraint
+from mesos_actor.features.slurm.planning import batch_of, parse_dependencies
+from mesos_actor.features.slurm.scheduler import SlurmJob
+from mesos_actor.protocol.errors import InvalidInput
+from tests.features.slurm.jobs import host, planned
+
+HOSTS = [
+    host("plain"),
+    host("both", partition="main,long", features="ib,avx512"),
+    host("long", partition="long", features="ib"),
+    host("a100", 8, 4_096, 2, partition="gpu", gpu="a100"),
+]
+
+
+@pytest.mark.parametrize(
+    ("line", "layout", "cpus", "mem_mib", "fits"),
+    [
+        ("", [1], 1, 256, True),
+        ("-c 2 --mem-per-cpu 100", [1], 2, 200, True),
+        ("-n 4", [4], 4, 1_024, True),
+        ("-n 5", [3, 2], 3, 768, True),
+        ("-n 4 -c 2 --mem 10", [2, 2], 4, 10, True),
+        ("-N 2", [1, 1], 1, 256, True),
+        ("-N 2 -n 1", [1], 1, 256, True),
+        ("-N 1-2 -n 6", [3, 3], 3, 768, True),
+        ("-n 4 --ntasks-per-node 2", [2, 2], 2, 512, True),
+        ("-w n[1-2]", [1, 1], 1, 256, True),
+        ("-N 3", [1, 1, 1], 1, 256, False),
+        ("-c 9", [1], 9, 9_216, False),
+    ],
+)
+def test_a_job_gets_the_fewest_nodes_that_hold_it(
+    line: str, layout: list[int], cpus: int, mem_mib: int, fits: bool
+) -> None:
+    request, _, does_fit = planned(line)
+
+    assert (layout, cpus, mem_mib, fits) == (request.layout, request.cpus, request.mem_mib, does_fit)
+
+
+@pytest.mark.parametrize(
+    ("line", "names"),
+    [
+        ("", "plain both"),
+        ("-p long", "both long"),
+        ("-p main,gpu", "plain both a100"),
+        ("-p long -C ib&avx512", "both"),
+        ("-p long -x both", "long"),
+        ("-p main,gpu --gres gpu:a100:2", "a100"),
+    ],
+)
+def test_partitions_features_and_types_are_attributes(line: str, names: str) -> None:
+    constraints = list(map(parse_constraint, planned(line, HOSTS).group["constraints"]))
+    sites = ({**one.attributes, "hostname": one.name} for one in HOSTS)
+
+    assert names.split() == [site["hostname"] for site in sites if all(one.holds_at(site) for one in constraints)]
+
+
+@pytest.mark.parametrize(
+    ("line", "told"),
+    [
+        ("-p short", "invalid partition specified: short; the partitions are main, gpu, long"),
+        ("--partition=", "invalid partition"),
+        ("-C fast", "Invalid feature"),
+        ("-w other", "Invalid node name"),
+        ("--mem 2G", "Memory specification can not be satisfied"),
+        ("--gpus 1", "no host has more than 0 GPUs"),
+        ("--gres license:1", "not supported"),
+        ("--exclusive=user", "not supported"),
+        ("-m cyclic", "not supported"),
+        ("-n 0", "Invalid numeric value"),
+        ("-a 1-200000", "at most 100000 tasks"),
+    ],
+)
+def test_what_cannot_be_had_is_refused(line: str, told: str) -> None:
+    with pytest.raises(InvalidInput, match=told):
+        planned(line, HOSTS)
+
+
+@pytest.mark.parametrize(("signal", "before_s"), [("USR1", 60), ("B:USR1@0", 1), ("USR1@119", 119), ("USR1@120", 90)])
+def test_a_warning_always_falls_within_the_time_limit(signal: str, before_s: int) -> None:
+    request, group, _ = planned(f"-t 2 --signal {signal}")
+
+    assert (before_s, (10, signal.startswith("B:"))) == (group["warn_before"], request.warning)
+
+
+def test_dependencies_are_on_whole_jobs() -> None:
+    assert parse_dependencies("afterok:1:2,singleton") == [("afterok", "1"), ("afterok", "2"), ("singleton", "")]
+    for text in ("aftercorr:1", "afterok:1_2", "afterok", "afterok:1,afterany:2?afterok:3"):
+        with pytest.raises(InvalidInput):
+            parse_dependencies(text)
+
+
+def test_a_name_is_never_taken_for_a_variable_of_job_files() -> None:
+    request, group, _ = planned("-J {{host.ip}}/x")
+    job = SlurmJob(batch_of(request, group, "*", ()))
+
+    assert (job.request.name, job.spec.task[0].to_command().expands) == ("{{host.ip}}/x", False)

@@ -1,0 +1,186 @@
+"""Slurm's jobs in a simulated cluster, as the leader's query lists them."""
+
+from __future__ import annotations
+
+import random
+from collections import Counter
+from collections.abc import Callable
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.features.jobs.hosting.submission import Submission
+from mesos_actor.features.slurm.allocation import Allocation
+from mesos_actor.features.slurm.listing import LIVE, QUERY, Entry, jobs_of
+from mesos_actor.features.slurm.planning import batch_of
+from mesos_actor.features.slurm.request import LABEL
+from mesos_actor.features.slurm.scheduler import JobState, SlurmJob
+from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.testing import Run, SimCluster, cluster
+from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, processes, rows
+from tests.features.slurm.jobs import host, planned
+from tests.repetitions import thorough
+
+SECOND = Run(duration_us=1_000_000)
+FOREVER = Run(duration_us=None)
+
+
+def slurm_cluster(script: Callable[[Allocation], Run], masters: int = 1, seed: int = 0) -> SimCluster:
+    """`script` says how a job's script behaves. The other nodes wait."""
+
+    def runs(launch: LaunchContainer) -> Run:
+        job = Allocation.of(launch.command.env | launch.env)
+        return FOREVER if job.node else script(job)
+
+    return cluster(2, seed, resources="cpus:2;mem:1024;ports:[31000-31009]", masters=masters, runs=runs)
+
+
+def sbatch(sim: SimCluster, line: str, *after: tuple[str, FrameworkId], principal: str = "ann") -> FrameworkId:
+    request, group, _ = planned(line, [host("n1", 2), host("n2", 2)])
+    request = request._replace(dependencies=[(kind, id_number(other)) for kind, other in after])
+    spec = batch_of(request, group, "*", [other for _, other in after])
+    job = Submission("batch", spec, {LABEL: request.encode()}, "slurm")
+    message = job.message(f"submit-{len(sim.world.hosts)}", SlurmJob(spec), len(request.indexes()))
+    return FrameworkId(data_of(ask(sim, message, principal)))
+
+
+def entries(sim: SimCluster) -> list[Entry]:
+    return [one for job in jobs_of(rows(sim, QUERY)) for entry in job.entries for one in entry.one_by_one()]
+
+
+def listed(sim: SimCluster) -> dict[str, str]:
+    return {one.id: f"{one.state} {one.reason if one.state in LIVE else one.exit_code}" for one in entries(sim)}
+
+
+def test_each_ending_has_its_state_and_stops_no_other_task() -> None:
+    runs = [SECOND, Run(exit_status=3), Run(signal=9), FOREVER, Run(exit_status=75), FOREVER, SECOND]
+    sim = slurm_cluster(lambda job: runs[job.array_index])
+    job = sbatch(sim, "-a 0-6%2 -t 1")
+    assert {"PENDING", "RUNNING"} >= {one.state for one in entries(sim)} and len(entries(sim)) == 7
+    sim.run(10)
+    assert listed(sim)["1_6"] == "PENDING JobArrayTaskLimit"
+    instruct(sim, job, "cancel", array="5,9")
+
+    assert outcome(sim, job).startswith("failed: array[1] FAILED 3:0")
+    assert list(listed(sim).values()) == [
+        *("COMPLETED 0:0", "FAILED 3:0", "FAILED 0:9", "TIMEOUT 0:0", "FAILED 75:0", "CANCELLED 0:0", "COMPLETED 0:0")
+    ]
+    sim.check()
+
+
+def test_waiting_tasks_are_cancelled_and_the_rest_run() -> None:
+    ran: list[int] = []
+    sim = slurm_cluster(lambda job: ran.append(job.array_index) or SECOND)  # type: ignore[func-returns-value]
+    job = sbatch(sim, "-a 1-9%1 --hold")
+    assert {"PENDING JobHeldUser"} == set(listed(sim).values())
+    instruct(sim, job, "cancel", array="1-3,5-8")
+    instruct(sim, job, "update", hold=False)
+
+    assert (outcome(sim, job), ran) == ("cancelled: 7 of its instances", [4, 9])
+
+
+def test_a_dependency_that_cannot_be_met_keeps_the_job_and_its_dependents_waiting() -> None:
+    sim = slurm_cluster(lambda job: Run(exit_status=int(job.request.name == "bad"), duration_us=1_000_000))
+    bad = sbatch(sim, "-J bad")
+    never = sbatch(sim, "", ("afterok", bad))
+    sbatch(sim, "", ("afterany", never))
+    sbatch(sim, "--kill-on-invalid-dep yes", ("afterok", bad))
+    sbatch(sim, "", ("afternotok", bad), ("afterany", bad))
+    sim.run(10)
+    assert list(listed(sim).values()) == [
+        *("FAILED 1:0", "PENDING DependencyNeverSatisfied", "PENDING Dependency", "CANCELLED 0:0", "COMPLETED 0:0")
+    ]
+    ask(sim, Teardown(never, OperationId("t"), "cancelled"))
+    sim.run(5)
+
+    assert [listed(sim)[name] for name in "23"] == ["CANCELLED 0:0", "COMPLETED 0:0"]
+
+
+def test_a_requeued_job_keeps_its_id_and_counts_its_restarts() -> None:
+    seen: list[tuple[int, int]] = []
+    sim = slurm_cluster(lambda job: seen.append((job.job_id, job.restarts)) or FOREVER)  # type: ignore[func-returns-value]
+    job = sbatch(sim, "-N 2")
+    sim.run(3)
+    instruct(sim, job, "requeue", tasks=["batch.0", "batch.1"])
+    sim.run(3)
+
+    (entry,) = entries(sim)
+    assert (seen, entry.state, entry.restarts, len(entry.runs)) == ([(1, 0), (1, 1)], "RUNNING", 1, 2)
+
+
+@pytest.mark.parametrize(("line", "end"), [("", "COMPLETED 0:0"), ("--no-requeue", "NODE_FAIL 0:0")])
+def test_a_job_on_a_lost_host_runs_again_unless_it_says_no(line: str, end: str) -> None:
+    sim = slurm_cluster(lambda job: SECOND if job.restarts else FOREVER)
+    job = sbatch(sim, line)
+    sim.run(3)
+    next(agent for agent in sim.agents if agent.running).crash(machine=True)
+    outcome(sim, job)
+
+    assert {"1": end} == listed(sim)
+
+
+def test_a_label_that_is_no_request_hides_no_other_job() -> None:
+    sim = slurm_cluster(lambda _: FOREVER)
+    request, group, _ = planned("--hold")
+    spec = batch_of(request, group, "*", ())
+    for label in ("[]", '{"name": 1}', request._replace(array=[[0, 1 << 60, 1]]).encode()):
+        job = Submission("batch", spec, {LABEL: label}, "slurm")
+        ask(sim, job.message(label[-20:], SlurmJob(spec), 1))
+    sbatch(sim, "--hold")
+
+    assert listed(sim) == {"4": "PENDING JobHeldUser"}
+
+
+def run_among_faults(seed: int) -> None:
+    """Invariants: every task is listed from its submission on, under one raw id of its own; no state goes back; each
+    script runs once."""
+    ran, rng = Counter[int](), random.Random(seed)
+
+    def script(job: Allocation) -> Run:
+        ran[job.job_id] += 1
+        return Run(duration_us=700_000, exit_status=3 * (job.array_index == 2))
+
+    sim, before, count = slurm_cluster(script, masters=3, seed=seed), dict[int, str](), 0
+    for line, tasks in (("-a 1-6", 6), ("-N 2", 1), ("-a 1-3%2 -N 2", 3), ("", 1), *[(None, 0)] * 30):
+        if line is not None:
+            sbatch(sim, line)
+        count += tasks
+        sim.run(rng.random() / 2)
+        sim.until(lambda: sim.leading() is not None)
+        if (fault := rng.randrange(8)) == 0 and (leader := sim.leading_host()):
+            leader.crash()
+            leader.start()
+        elif fault == 1 and processes(sim):
+            rng.choice(processes(sim)).crash()
+        now = {one.raw_id: one.state for one in entries(sim)}
+        assert count == len(now), "a task is missing, or shares its id"
+        back = [(name, old, now[name]) for name, old in before.items() if old != "PENDING" and now[name] == "PENDING"]
+        assert not back + [(name, old) for name, old in before.items() if old not in LIVE and now[name] != old], "back"
+        before = now
+    sim.run(120)
+
+    assert Counter(one.state for one in entries(sim)) == {"COMPLETED": 9, "FAILED": 2}, "a job did not end"
+    assert dict.fromkeys(before, 1) == ran
+    sim.check()
+
+
+@pytest.mark.parametrize("seed", [0, *thorough(range(1, 20))])
+def test_listings_hold_while_leaders_and_schedulers_fail(seed: int) -> None:
+    run_among_faults(seed)
+
+
+def test_the_invariants_notice_nodes_that_are_not_released(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(JobState, "_release_nodes", lambda *_: None)
+
+    with pytest.raises(AssertionError, match="a job did not end"):
+        run_among_faults(0)
+
+
+def test_the_invariants_notice_numbers_that_are_not_reserved(monkeypatch: pytest.MonkeyPatch) -> None:
+    message = Submission.message
+    monkeypatch.setattr(Submission, "message", lambda *given: replace(message(*given), numbers=1))
+
+    with pytest.raises(AssertionError, match="shares its id"):
+        run_among_faults(0)

@@ -6,6 +6,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import select
 import signal
 import sys
 import time
@@ -92,7 +93,11 @@ def _await_srun() -> int:
     signal.alarm(ATTEND_WITHIN_S)
     with open(sandbox.fifo("status"), "rb") as status:
         signal.alarm(0)
-        os._exit(int(status.read() or 1))
+        writer, _, code = status.read().partition(b" ")
+    try:  # its files close before it ends, and a session that outlasts the job is reported as killed
+        select.select([os.pidfd_open(int(writer))], [], [])
+    finally:  # also if it is gone already
+        os._exit(int(code or 1))
 
 
 def _signal_session(session: int, number: int) -> int:

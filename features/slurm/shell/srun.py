@@ -121,6 +121,7 @@ def enter() -> int:
 
     options, argv, passed, ends_job = sandbox.unpack(os.environ.pop(PLAN))
     status = os.open(sandbox.fifo("status") if ends_job else os.devnull, os.O_WRONLY)
+    os.write(status, b"%d " % os.getpid())
     env = enter_job(Allocation.of(os.environ), sandbox.unpack(passed))
     os.environ.clear()
     os.environ.update(env)

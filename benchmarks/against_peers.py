@@ -29,7 +29,7 @@ from typing import Any, NamedTuple
 from calls_against_peers import PEERS, PINNED
 from contestants import Contestant, Graph, HyperQueue, Make, MesosActor, Nomad, Parallel, Slurm, Xargs
 from local_cluster import quiet
-from real_slurm import PACKAGES, find_slurm
+from real_slurm import PACKAGES, find_slurm, unpack
 
 REPEATS = 7
 """Of a single command; the median counts."""
@@ -75,12 +75,10 @@ ROWS = {
 
 def install(peers: Path) -> None:
     """Put the peers into a folder. Nothing outside it changes."""
-    peers.mkdir(parents=True, exist_ok=True)
+    unpack(peers / "debs", ["parallel", *PACKAGES])
     for command in (
         [sys.executable, "-m", "venv", "hyperqueue"],
         ["hyperqueue/bin/pip", "install", "-q", *PINNED["hyperqueue"]],
-        ["apt-get", "download", "-qq", "parallel", *PACKAGES],
-        ["sh", "-ec", 'for one in *.deb; do dpkg -x "$one" debs; rm "$one"; done'],
         ["micromamba", "create", "-y", "-q", "-p", str(peers / "nomad"), "-c", "conda-forge", "nomad=1.11"],
     ):
         subprocess.run(command, cwd=peers, check=True)

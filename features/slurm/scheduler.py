@@ -27,6 +27,7 @@ from ..jobs.specs.fields import parse_indexes
 from ..jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
 from ..jobs.summary import CANCELLED
 from .allocation import NODES, REQUEST
+from .hosts import natural
 from .listing import checked_request
 from .request import NEVER, Request
 
@@ -128,6 +129,10 @@ class SlurmJob(Batch):
         super().on_rows(result)
         if set(self.state.awaited()) - before:
             self._ask_about_others()
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        """Ranks follow the offers, and Slurm's lists of nodes are sorted."""
+        super().on_offers(sorted(offers, key=lambda offer: natural(offer.hostname)))
 
     def _prepare(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
         """Tell each task the names and the CPUs of its job's nodes."""

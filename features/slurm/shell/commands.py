@@ -6,23 +6,33 @@ import os
 import sys
 
 COMMANDS = ("sbatch", "srun", "squeue", "sacct", "scancel", "scontrol", "sinfo", "sacctmgr")
-_HEAD = b"#!/bin/sh\n# One of Slurm's commands, for mesos-actor.\n"
+_MARK = b"# One of Slurm's commands, for mesos-actor.\n"
+_MAX_LINE_BYTES = 127
+"""Of a `#!` line, before Linux 5.1."""
 
 
 def is_ours(path: str) -> bool:
     """Whether `write_commands` has written this file."""
     try:
         with open(path, "rb") as file:
-            return file.read(len(_HEAD)) == _HEAD
+            return file.read(2 * _MAX_LINE_BYTES).partition(b"\n")[2].startswith(_MARK)
     except OSError:
         return False
+
+
+def _text(name: bytes) -> bytes:
+    """-E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python. A shell is the last resort, because dash
+    drops exported functions, such as `module`, from the environment."""
+    python = os.fsencode(sys.executable)
+    if len(line := b"#!%b -EP\n" % python) <= _MAX_LINE_BYTES and len(python.split()) == 1:
+        return line + _MARK + b"import sys\nfrom mesos_actor.slurm import main\nsys.argv[1:1] = ['%b']\nmain()\n" % name
+    quoted = python.replace(b"'", b"'\\''")
+    return b"#!/bin/sh\n%bexec '%b' -EP -m mesos_actor.slurm %b \"$@\"\n" % (_MARK, quoted, name)
 
 
 def write_commands(directory: str) -> None:
     """Write all commands, for this interpreter. Raises OSError."""
     os.makedirs(directory, exist_ok=True)
-    python = os.fsencode(sys.executable).replace(b"'", b"'\\''")
     for name in COMMANDS:
         with open(os.open(f"{directory}/{name}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o777), "wb") as file:
-            # -E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python.
-            file.write(_HEAD + b"exec '%b' -E -P -m mesos_actor.slurm %b \"$@\"\n" % (python, name.encode()))
+            file.write(_text(name.encode()))

@@ -129,7 +129,8 @@ class Format(Generic[T]):
             for item in filter(None, options["Format"].split(",")):
                 name, dot, width, suffix = re.findall(r"([^:]*):?(\.?)(\d{0,4})(.*)", item, re.DOTALL)[0]
                 width = width or "20" * (":" not in item)
-                self.columns.append((self._end, _known(by_name, name.strip().lower(), "--Format"), _spec(dot, width)))
+                spec = _spec(dot, width, has_space=not (dot or suffix))
+                self.columns.append((self._end, _known(by_name, name.strip().lower(), "--Format"), spec))
                 self._end = suffix or " "  # Slurm lets long values run into each other
             return
         *parts, self._end = re.split(r"%(\.?)(\d{0,4})#?([A-Za-z])", options.get("format", default))
@@ -152,8 +153,8 @@ class Format(Generic[T]):
             print("".join(f"{at[0]}{cell:{at[2]}}" for at, cell in zip(self.columns, cells, strict=True)) + self._end)
 
 
-def _spec(dot: str, width: str) -> str:
-    return f"{'>' if dot else '<'}{int(width)}.{int(width)}" if int(width or 0) else ""
+def _spec(dot: str, width: str, has_space: bool = False) -> str:
+    return f"{'>' if dot else '<'}{int(width) - has_space or ''}.{int(width)}" if int(width or 0) else ""
 
 
 def _known(fields: Mapping[str, T], name: str, option: str) -> T:

@@ -75,7 +75,7 @@ FIELDS = [
 
 def _default_format(options: Options, hosts: list[Host]) -> str:
     """The columns of names are as wide as the longest."""
-    names = max([8, *(len(one.name) for one in hosts)])
+    names = max([9, *(len(one.name) for one in hosts)])
     partitions = max([9, *(len(name) + 1 for name in partitions_of(hosts))])
     if "Node" in options:
         return f"%{names}N %.6D %.{partitions}P " + ("%.11T %.4c %.6m %f" if "long" in options else "%6t")

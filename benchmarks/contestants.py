@@ -219,7 +219,7 @@ class Nomad(Contestant):
 
 class Slurm(Contestant):
     note = "tuned for throughput; saves its state in the background; `squeue` is polled for the end"
-    max_tasks: ClassVar = {"array": 10, "wide": 256, "graph": 25, "chain": 5}
+    max_tasks: ClassVar = {"array": 200, "wide": 500, "graph": 200, "chain": 100}
 
     def start(self, slots: int) -> None:
         self.env = self.enter_context(real_slurm(self.directory / "slurm", self.program, slots))

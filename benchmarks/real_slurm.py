@@ -18,12 +18,9 @@ from pathlib import Path
 from mesos_actor.runtime.local_processes import START_LIMIT_S, ClusterProcesses, LocalProcess, free_ports
 
 PACKAGES = "libhwloc15 liblua5.1-0 libmunge2 munge slurm-client slurm-wlm-basic-plugins slurmctld slurmd".split()  # noqa: SIM905
-ACCOUNTING_PACKAGES = (
-    "libaio1 libmariadb3 libnuma1 liburing2 mariadb-server-core slurm-wlm-mysql-plugin slurmdbd".split()
-)  # noqa: SIM905
-"""What `sacct` needs besides."""
+ACCOUNTING_PACKAGES = ["slurmdbd", "slurm-wlm-mysql-plugin", "mariadb-server-core", "libmariadb3"]
+ACCOUNTING_PACKAGES += ["libaio1", "libnuma1", "liburing2"]
 PROGRAMS = ("munged", "mariadbd", "slurmdbd", "slurmctld-wlm", "slurmd-wlm", "slurmstepd-wlm")
-MEMORY_MIB = 65536
 CONFIG = """
 ClusterName=private
 SlurmctldHost={host}(127.0.0.1)
@@ -92,12 +89,13 @@ def real_slurm(
     directory: Path, usr: Path, cpus: int = 2, nodes: int = 1, *, first_id: int = 1, accounting: bool = False
 ) -> Iterator[dict[str, str]]:
     """Run the Slurm in `usr` with the nodes n1, n2, ..., and yield the environment for its commands. `directory` must
-    be new, and its path short enough for a socket. Raises RuntimeError, with the logs, if the nodes do not come up."""
+    be new, and its path short enough for a socket. `accounting` makes `sacct` work, and needs ACCOUNTING_PACKAGES.
+    Raises RuntimeError, with the logs, if the nodes do not come up."""
     processes, plugins = ClusterProcesses(directory), next(usr.glob("lib/*/slurm-wlm"))
     host, (port, database_port, *node_ports) = socket.gethostname().partition(".")[0], free_ports(2 + nodes)
     ports = {f"n{number}": node_port for number, node_port in enumerate(node_ports, 1)}
     lines = "\n".join(
-        f"NodeName={name} NodeHostname={host} NodeAddr=127.0.0.1 Port={node_port} CPUs={cpus} RealMemory={MEMORY_MIB}"
+        f"NodeName={name} NodeHostname={host} NodeAddr=127.0.0.1 Port={node_port} CPUs={cpus} RealMemory=65536"
         for name, node_port in ports.items()
     )
     values = {"host": host, "user": getpass.getuser(), "plugins": plugins, "directory": directory, "nodes": lines}

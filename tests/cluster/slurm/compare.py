@@ -1,4 +1,4 @@
-"""Runs the scripts of cases.txt on Debian's Slurm and on mesos-actor, and fails on a difference that is not declared."""
+"""Runs the scripts of cases.txt on Debian's Slurm and on mesos-actor, and fails on an undeclared difference."""
 
 from __future__ import annotations
 

@@ -18,7 +18,8 @@ FIRST_ID = 5001
 LIMIT_S = 240
 """For one case. Slurm lets a requeued job wait for two minutes."""
 _CASE = re.compile(
-    r"=== (?P<title>[^\n]*)\n(?P<script>.*?)(?:^--- Slurm\n(?P<slurm>.*?))?(?:^--- here: (?P<reason>[^\n]*)\n(?P<ours>.*))?",
+    r"=== (?P<title>[^\n]*)\n(?P<script>.*?)(?:^--- Slurm\n(?P<slurm>.*?))?"
+    r"(?:^--- here: (?P<reason>[^\n]*)\n(?P<ours>.*))?",
     re.DOTALL | re.MULTILINE,
 )
 

@@ -115,7 +115,7 @@ def test_a_job_on_a_lost_host_runs_again_unless_it_says_no(line: str, end: str) 
     sim = slurm_cluster(lambda job: SECOND if job.restarts else FOREVER)
     job = sbatch(sim, line)
     sim.run(3)
-    next(agent for agent in sim.agents if agent.running).crash(machine=True)
+    next(agent for agent in sim.agents if agent.running()).crash(machine=True)
     outcome(sim, job)
 
     assert {"1": end} == listed(sim)

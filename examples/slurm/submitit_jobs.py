@@ -17,7 +17,8 @@ def ranks() -> tuple[int, int]:
 class Training(submitit.helpers.Checkpointable):
     """Its first run would outlast the time limit. submitit then saves the object, and requeues the job."""
 
-    runs = 0
+    def __init__(self) -> None:
+        self.runs = 0
 
     def __call__(self) -> str:
         self.runs += 1

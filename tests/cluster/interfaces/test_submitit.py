@@ -15,7 +15,7 @@ def test_a_job_an_array_several_tasks_and_a_requeue_at_the_time_limit(cluster: C
     env = cluster.environment()
     env["PATH"] = f"{tmp_path / 'bin'}:{env['PATH']}"
 
-    example = [sys.executable, ROOT / "examples/slurm/submitit_jobs.py"]
+    example = [sys.executable, f"{ROOT}/examples/slurm/submitit_jobs.py"]
     output = subprocess.check_output(example, cwd=cluster.directory, env=env, text=True, timeout=4 * LIMIT_S)
 
     assert output.splitlines() == [

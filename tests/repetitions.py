@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterable
 
 import pytest
@@ -10,3 +11,10 @@ import pytest
 def thorough(values: Iterable[object]) -> list[object]:
     """Return the values as parameters of a test that only `scripts/test --thorough` runs."""
     return [pytest.param(value, marks=pytest.mark.thorough) for value in values]
+
+
+def seeds(daily: int, total: int) -> list[object]:
+    """Return `total` seeds, of which all but the first `daily` are thorough. `SIM_SEEDS=N` gives N daily ones."""
+    if "SIM_SEEDS" in os.environ:
+        return list(range(int(os.environ["SIM_SEEDS"])))
+    return [*range(daily), *thorough(range(daily, total))]

@@ -328,6 +328,7 @@ def test_privileges_are_as_declared(launcher: Launcher, image: Path) -> None:
     )
 
 
+@pytest.mark.thorough
 def test_ordinary_user_confines_and_is_limited(
     launcher: Launcher, image: Path, tree: CgroupTree, tmp_path: Path, kit: Kit
 ) -> None:

@@ -206,6 +206,7 @@ def test_containers_reach_each_other_and_are_reached_by_their_ports_alone(bench:
     assert fetched(HOST, 31_000) == "ConnectionRefusedError"
 
 
+@pytest.mark.thorough
 def test_network_survives_its_agent_and_leftovers_go(bench: NetworkBench) -> None:
     kept = bench.serving("kept", PortMapping(31_000, 8080))
     living = bench.links()
@@ -288,6 +289,7 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
     assert bench.left() == []
 
 
+@pytest.mark.thorough
 def test_a_teams_tracked_connections_open_nothing_of_others(bench: NetworkBench, tmp_path: Path) -> None:
     isolator = NetworkIsolator(tmp_path, "0123abcd", "172.29.0.0/29")
     isolator.start(Log())

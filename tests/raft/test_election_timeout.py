@@ -11,6 +11,7 @@ from mesos_actor.raft.pysyncobj_core import NO_OP, Timing
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.testing import NodeSettings, SimCluster, cluster
 from tests.raft.group import Group, Lone, entry
+from tests.repetitions import thorough
 
 ELECTION_S = 0.7
 """The random part of the timeout, a heartbeat's interval and the votes."""
@@ -66,7 +67,7 @@ def test_a_leader_without_a_majority_steps_down(teams: int, setting_ms: int, tim
     sim.until(lambda: not leader.leads, within_s=timeout_s + ELECTION_S)
 
 
-@pytest.mark.parametrize("size", [3, 5])
+@pytest.mark.parametrize("size", [3, *thorough([5])])
 def test_an_idle_leader_may_stall_as_long_as_a_busy_one_and_is_replaced_as_soon(size: int) -> None:
     took_s = []
     for seed in range(18):

@@ -13,7 +13,7 @@ from tests.raft.faults import KINDS, HistoryError, Trial, run_seed, setting
 from tests.repetitions import thorough
 
 EVERYDAY = (4, 6, 9)
-SLOW = (0, 1003, *thorough(seed for seed in range(1, 24) if seed not in EVERYDAY))
+SLOW = (0, *thorough(seed for seed in (*range(1, 24), 1003) if seed not in EVERYDAY))
 """(1003: a master dies at its disk while it stops.)"""
 
 

@@ -210,7 +210,7 @@ def test_what_is_found_is_what_was_and_not_older_than_the_last_sync(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(250), *thorough([range(250, 1_000)])], ids=str)
+@pytest.mark.parametrize("seeds", [range(50), *thorough([range(50, 1_000)])], ids=str)
 def test_many_long_lives(seeds: range) -> None:
     """The same, of random lives that hypothesis would not make so long."""
     for seed in seeds:

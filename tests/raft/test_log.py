@@ -671,6 +671,7 @@ def test_a_mark_that_is_behind_or_of_another_disk_does_no_harm() -> None:
         assert everything(Journal.open(files, ME)) == everything(journal)
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_a_large_log_is_replayed_whole(tmp_path: Path) -> None:
     files = DirectoryFiles(tmp_path / "registry")

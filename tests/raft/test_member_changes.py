@@ -17,6 +17,7 @@ from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.features.jobs.job_cluster import outcome, submit
 from tests.raft.changes import Administrator, ChangingTrial, ChangingWild, ask, change, joined, proposed
 from tests.raft.group import Group, founded
+from tests.repetitions import thorough
 
 # -- steps ------------------------------------------------------------------------------------------------------------
 
@@ -192,14 +193,14 @@ def test_one_master_grows_to_five_and_the_founder_leaves() -> None:
     sim.check()
 
 
-@pytest.mark.parametrize("seed", [*range(2), *(pytest.param(n, marks=pytest.mark.thorough) for n in range(2, 60))])
+@pytest.mark.parametrize("seed", [0, *thorough(range(1, 60))])
 def test_the_registry_is_linearizable_under_faults_in_the_middle_of_changes(seed: int) -> None:
     trial = ChangingTrial(seed)
     trial.run()
     assert trial.changes or seed > 1
 
 
-@pytest.mark.parametrize("seed", [*range(6), *(pytest.param(n, marks=pytest.mark.thorough) for n in range(6, 300))])
+@pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 300))])
 def test_changes_on_links_that_keep_no_promise(seed: int) -> None:
     ChangingWild(seed).run()
 

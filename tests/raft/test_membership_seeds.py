@@ -138,11 +138,12 @@ def run(seed: int) -> Group:
     return story.group
 
 
-@pytest.mark.parametrize("seed", [*range(SEEDS // 6), *thorough(range(SEEDS // 6, SEEDS))])
+@pytest.mark.parametrize("seed", [*range(SEEDS // 15), *thorough(range(SEEDS // 15, SEEDS))])
 def test_replacing_loses_nothing(seed: int) -> None:
     run(seed).check()
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_counting_a_new_disk_from_the_log_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     """(A planted bug: the new disk commits its own admission.)"""

@@ -25,6 +25,7 @@ from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandb
 from mesos_actor.simulation.world.faults import Fate, Key
 from mesos_actor.simulation.world.plan import NORMAL, Chances, SeededPlan
 from mesos_actor.testing import SECOND_US, ActorFailed, Host, Plan, World
+from tests.repetitions import thorough
 
 MASTER = Address("tcp://10.0.0.1:5050/master")
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
@@ -165,7 +166,7 @@ class FrameworkFaults(SeededPlan):
         return fate if "framework" in key[:2] or key[0] == "disk" else NORMAL
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", [*range(8), *thorough(range(8, 25))])
 def test_lost_messages_and_dying_hosts_lose_no_job(seed: int) -> None:
     cluster = Cluster(seed=seed, plan=FrameworkFaults(seed, Chances(drop=0.05)))
     world = cluster.world

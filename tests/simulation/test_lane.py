@@ -16,6 +16,7 @@ from mesos_actor.features.calls.shell.state import Returned
 from mesos_actor.features.calls.shell.wire import ENDED
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Chances, SeededPlan
+from tests.repetitions import thorough
 from tests.simulation.lane_world import LaneWorld, SimWorker, wake
 
 SECOND_US = 1_000_000
@@ -317,7 +318,7 @@ def test_closing_waits_for_a_local_call_or_terminates_it(grace_s: float | None) 
     assert world.errors[number] == ("" if grace_s is None else "the workers were terminated")
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("seed", [0, *thorough(range(1, 3))])
 def test_random_faults_break_no_invariant(seed: int) -> None:
     plan = SeededPlan(seed, Chances(drop=0.005, delay_max_us=20_000, disk_death=0))
     world = LaneWorld(seed, 3, seed % 2, plan, near=seed >= 2)

@@ -17,6 +17,7 @@ from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
 from mesos_actor.protocol.validation.quotas import update_error
+from tests.repetitions import thorough
 
 FOUR = "cpus:4;mem:400"
 
@@ -119,7 +120,7 @@ ROLES = ["*", "e", "e/x", "e/x/1", "e/y", "o"]
 TOTALS = [FOUR, "cpus:2;mem:900;cpus(e):2", "cpus(e/x):1;mem(o):64;mem:64", "cpus:1;mem:50;gpus:2"]
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", [*range(10), *thorough(range(10, 40))])
 def test_no_offer_exceeds_a_limit_and_none_is_forgotten(seed: int) -> None:
     rng = random.Random(seed)
     quotas: dict[Role, Quota] = {}

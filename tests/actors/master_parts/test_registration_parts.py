@@ -27,6 +27,7 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import cluster
 from tests.actors.master_world import World, task
+from tests.repetitions import thorough
 from tests.simulation.chaos import chores_day
 from tests.simulation.workloads import worker
 
@@ -72,7 +73,7 @@ def test_an_agent_with_more_than_a_message_to_report_registers_again_only_in_par
     assert [len(agent.tasks) for agent in sim.leader.cluster.agents.values()] == [5 if in_parts else 0]
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", [0, *thorough(range(1, 4))])
 def test_drawn_faults_break_nothing_if_every_registration_has_parts(monkeypatch: pytest.MonkeyPatch, seed: int) -> None:
     monkeypatch.setattr(registration, "MAX_ORDER_BYTES", 0)
     monkeypatch.setattr(registration, "PART_BYTES", 300)

@@ -23,6 +23,7 @@ from mesos_actor.testing import SimCluster, cluster
 from tests.actors.problems.test_listing import rows, titles
 from tests.features.jobs.job_cluster import ask, outcome, submit
 from tests.protocol.test_access import rule
+from tests.repetitions import thorough
 from tests.simulation.cluster.test_competing_teams import set_teams
 
 FAILS, WORKS = Run(duration_us=150_000, exit_status=1), Run(duration_us=3_000_000)
@@ -140,7 +141,7 @@ def test_a_principal_that_frames_a_host_with_many_frameworks_loses_it_only_for_t
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("rate", [1, 0.9, 0.6])
+@pytest.mark.parametrize("rate", [1, 0.6, *thorough([0.9])])
 def test_work_that_fails_everywhere_sets_no_host_aside(rate: float) -> None:
     hosts = Hosts()
     for principal in ("ann", "bob"):

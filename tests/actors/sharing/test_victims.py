@@ -16,6 +16,7 @@ from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import SimCluster
 from tests.actors.allocator.test_quota_book import quota
+from tests.repetitions import thorough
 from tests.simulation.checks.test_sharing import preempted, running, set_quotas, submit
 from tests.simulation.cluster.test_competing_teams import among_teams
 
@@ -40,7 +41,7 @@ def one_at_a_time(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[
     return needed
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 6))])
 def test_the_victims_are_those_of_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     rng, sizes, choose = random.Random(seed), list[int](), Planner._choose
 

@@ -27,6 +27,7 @@ def command(*arguments: str, cwd: Path) -> Ended:
         return Ended(status, out.read_text(), err.read_text())
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_runs_are_counted_with_what_came_about(tmp_path: Path) -> None:
     line = [sys.executable, "-m", "mesos_actor", "sim", "--runs", "3", "--jobs", "2", "--seed", "12"]

@@ -5,6 +5,8 @@ from __future__ import annotations
 import tomllib
 from pathlib import Path
 
+import pytest
+
 from tests.cluster.real_cluster import Cluster, gate, until
 
 BOTH = "echo out $MESOS_ACTOR_INDEX; echo err $MESOS_ACTOR_INDEX >&2"
@@ -15,6 +17,7 @@ def job(cluster: Cluster, framework_id: str) -> dict[str, object]:
     return dict(row)
 
 
+@pytest.mark.thorough
 def test_each_name_works_with_each_command_also_when_the_leader_has_forgotten_the_tasks(
     bare: Cluster, tmp_path: Path
 ) -> None:

@@ -77,6 +77,7 @@ def test_the_commands_of_the_other_guides_have_the_options_that_they_are_given()
         assert {word for word in words if re.fullmatch(r"--[a-z-]+", word)} <= known, line
 
 
+@pytest.mark.thorough
 def test_every_command_succeeds(
     tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

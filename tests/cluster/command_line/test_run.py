@@ -95,6 +95,7 @@ def test_what_has_not_finished_is_named_and_runs_alone(shared: Cluster) -> None:
     assert "have not finished" not in again.err
 
 
+@pytest.mark.thorough
 def test_two_thousand_instances_run_as_one_batch(shared: Cluster) -> None:
     ended = shared.cli("run", "--cpus", "0.01", "--mem", "1", "--instances", "2000", "--", "true", limit_s=60)
 

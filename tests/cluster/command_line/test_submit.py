@@ -110,6 +110,7 @@ def test_a_task_that_shares_the_directory_writes_its_output_there_as_it_runs(sha
     assert {path: path.read_text() for path in file.parent.iterdir()} == {file: "read where it was submitted\nto err\n"}
 
 
+@pytest.mark.thorough
 def test_wait_fetches_the_output_of_an_agent_whose_directory_only_has_the_same_name(
     bare: Cluster, tmp_path: Path
 ) -> None:

@@ -99,6 +99,7 @@ def test_agent_and_launcher_killed_at_once(cluster: Cluster, tmp_path: Path) -> 
     assert cluster.cli("wait", ends).status == 1
 
 
+@pytest.mark.thorough
 def test_tasks_outlive_an_agent_that_is_stopped_in_order_and_an_idle_launcher_does_not(
     cluster: Cluster, tmp_path: Path
 ) -> None:
@@ -158,6 +159,7 @@ def _have_run(path: Path, count: int) -> bool:
     return path.exists() and len(path.read_text().split()) >= count
 
 
+@pytest.mark.thorough
 def test_no_task_is_told_finished_that_never_ran_when_launchers_are_killed_in_the_middle(
     cluster: Cluster, tmp_path: Path
 ) -> None:

@@ -112,6 +112,7 @@ def test_an_agent_lives_through_a_full_disk_and_starts_on_one(bare: Cluster, sma
     assert agent.is_alive()
 
 
+@pytest.mark.thorough
 def test_who_fills_the_disk_is_ended_and_nobody_else_notices(bare: Cluster, small_disk: Path) -> None:
     bare.start_master()
     agent = bare.start_agent("h1", "--work-dir", str(small_disk))
@@ -175,6 +176,7 @@ def failing_disk(tmp_path: Path) -> Iterator[tuple[Path, Callable[[], object]]]:
     subprocess.run(["umount", "-l", str(place)], check=True)
 
 
+@pytest.mark.thorough
 def test_a_file_system_that_turns_read_only_ends_nobody(
     bare: Cluster, failing_disk: tuple[Path, Callable[[], object]]
 ) -> None:

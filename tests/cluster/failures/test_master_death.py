@@ -16,6 +16,7 @@ def restart_master(cluster: Cluster) -> None:
     cluster.master = cluster.start_master(port=cluster.masters.rpartition(":")[2])
 
 
+@pytest.mark.thorough
 def test_a_master_that_was_killed_knows_its_cluster_again(cluster: Cluster, tmp_path: Path) -> None:
     framework_id = cluster.batch("long", shell=f"echo $$; {gate(tmp_path / 'go')}; exit 0", group="long")
     run = cluster.spawn("run", "--cpus", "0.1", "--shell", "--", f"echo before; {gate(tmp_path / 'go')}; exit 6")
@@ -42,6 +43,7 @@ def test_a_master_that_was_killed_knows_its_cluster_again(cluster: Cluster, tmp_
     assert cluster.cli("run", "--", "echo", "new work").out == "new work\n"
 
 
+@pytest.mark.thorough
 def test_one_interrupt_ends_a_run_that_has_lost_its_master_and_says_what_is_known_of_the_task(cluster: Cluster) -> None:
     run = cluster.spawn("run", "--", "sh", "-c", "echo up; exec sleep 86403")
     until(run.out, "the task runs")

@@ -107,6 +107,7 @@ def test_a_follower_is_killed_and_nobody_notices(masters: Masters) -> None:
     assert masters.weights(of=follower) == {"ads": 1_234}
 
 
+@pytest.mark.thorough
 def test_a_leader_that_was_stopped_steps_down_and_its_orders_count_no_more(masters: Masters, tmp_path: Path) -> None:
     masters.start_agent()
     batch = masters.batch("on", shell=f"echo $$ > {tmp_path}/pid; {gate(tmp_path / 'go')}")
@@ -213,6 +214,7 @@ def test_a_cluster_begins_only_when_all_its_masters_were_initialized(bare_master
 # -- disks ------------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.thorough
 def test_a_wiped_master_joins_when_told_so_and_its_old_disk_is_refused(masters: Masters) -> None:
     masters.set_weight("ads", 1_111)
     leader = masters.until_leader()

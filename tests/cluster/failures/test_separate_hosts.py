@@ -95,6 +95,7 @@ def test_a_laptop_that_reaches_one_port_works_with_an_agent_behind_nat(network: 
     assert "not-a-master" not in master.log.read_text(), "an agent's mailbox is missing from AGENT_MAILBOXES"
 
 
+@pytest.mark.thorough
 def test_hosts_with_ipv6_only_work_and_follow_a_new_address(network: Network, cluster_keys: Path) -> None:
     """The agent shares its host with the master, whose name means 127.0.1.1 there."""
     host, laptop = network.add("m1", 1, families="6"), network.add("lap", 100, families="6")
@@ -140,6 +141,7 @@ def test_two_agents_with_one_private_address_both_work(network: Network, cluster
     assert "a2 has the address of another agent" in master.attempt(*MESOS_ACTOR, "status").stdout
 
 
+@pytest.mark.thorough
 def test_of_two_interfaces_the_one_towards_the_masters_is_announced(network: Network) -> None:
     host = network.add("a1", 11)
     second = "ip link add eth1 type veth peer far; ip addr add 10.88.0.11/24 dev eth1; ip link set eth1 up"
@@ -169,5 +171,6 @@ def test_the_audit_of_the_ledger_finds_each_kind_of_loss(entry: str, effects: st
     assert set(audit(entry, effects)[0][entry.split()[0]]) == {"asked", *verdicts}
 
 
+@pytest.mark.thorough
 def test_a_gang_resumes_whole_after_a_kill_a_drain_and_a_preemption(network: Network, tmp_path: Path) -> None:
     gangs.disturb_often(gangs.start(network), tmp_path, 3)

@@ -164,6 +164,7 @@ def test_an_agent_with_another_clusters_key_keeps_out_and_says_so(shared: Cluste
     agent.kill()
 
 
+@pytest.mark.thorough
 def test_a_user_with_a_key_of_their_own_may_work_and_is_named(bare: Cluster, tmp_path: Path) -> None:
     keys = tmp_path / "keys"
     create_cluster_key(keys)

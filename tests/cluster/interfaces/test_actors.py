@@ -9,6 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import mesos_actor
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 from tests.features.user_actors.samples import Ledger, Point
@@ -99,10 +101,12 @@ with Cluster(**given) as actors, ClusterExecutor(1, cpus=0.1, **given) as pool:
 """
 
 
+@pytest.mark.thorough
 def test_a_call_tells_a_child_whose_files_are_flushed_at_its_end(cluster: Cluster) -> None:
     assert python(cluster, cluster.file("composed.py", COMPOSED), cluster.key_dir) == "told end /end \n"
 
 
+@pytest.mark.thorough
 def test_the_fault_tests_of_the_guide(bare: Cluster) -> None:
     bare.directory.mkdir(parents=True, exist_ok=True)
     (bare.directory / "test_guide.py").write_text("\n".join(PIECES[1:]))

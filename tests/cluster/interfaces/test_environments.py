@@ -52,6 +52,7 @@ def test_calls_use_the_interpreter_of_the_program(shared: Cluster, tmp_path: Pat
     assert done.stdout == "42\n", done.stderr
 
 
+@pytest.mark.thorough
 def test_a_worker_is_registered_and_reports_during_its_build(
     shared: Cluster, tmp_path: Path, packages: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -67,6 +68,7 @@ def test_a_worker_is_registered_and_reports_during_its_build(
     assert program.communicate(timeout=LIMIT_S)[0] == b"42\n"
 
 
+@pytest.mark.thorough
 def test_children_inherit_the_packages_and_the_agent_adds_none(
     bare: Cluster, tmp_path: Path, packages: list[str]
 ) -> None:

@@ -77,6 +77,7 @@ def test_calls_meet_their_constraints_and_have_their_variables(shared: Cluster, 
     assert (shared.rows("agents", agent_id=str(agent_id))[0]["hostname"], mode) == (f"h{rack}", "a b")
 
 
+@pytest.mark.thorough
 def test_a_call_holds_its_resources_says_why_its_own_calls_wait_and_is_measured(
     cluster: Cluster, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -138,6 +138,7 @@ def test_a_framework_that_comes_back_finds_its_tasks(shared: Cluster, tmp_path: 
     assert [status.state for status in second.ended] == [TaskState.KILLED]
 
 
+@pytest.mark.thorough
 def test_a_framework_outlives_its_master(started: Cluster) -> None:
     class Patient(Framework):
         failover_timeout_s = 60
@@ -267,6 +268,7 @@ def test_workers_can_be_ended_with_their_calls(pool: ClusterExecutor, method: st
     assert calls[-1].cancelled()
 
 
+@pytest.mark.thorough
 @pytest.mark.parametrize("block", ["with pool: call.result()", *thorough(["call.result()", "pool.shutdown()"])])
 def test_ctrl_c_ends_a_script_with_its_calls(unharmed: Cluster, block: str) -> None:
     program = unharmed.file(
@@ -336,6 +338,7 @@ def test_a_script_of_several_files_runs_as_it_is(unharmed: Cluster, tmp_path: Pa
     assert (done.stdout, done.stderr) == ("True\nTrue\nlate [1, 2]\n6000000\n", "")
 
 
+@pytest.mark.thorough
 def test_calls_run_although_the_script_ends_without_shutdown(unharmed: Cluster, tmp_path: Path) -> None:
     script = tmp_path / "script.py"
     script.write_text(

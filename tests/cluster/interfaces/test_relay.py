@@ -72,6 +72,7 @@ def test_the_relay_needs_the_pass_and_leads_only_to_ports_that_check_keys(
     assert first_byte(cluster.masters, word, f"127.0.0.7:{split(agent)[1]}") == b""  # no agent's host
 
 
+@pytest.mark.thorough
 def test_a_follower_leads_to_the_leader_and_to_its_agents(
     tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest
 ) -> None:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.cluster.real_cluster import ROOT, Cluster
 
 SUITE = str(ROOT / "examples" / "three_worlds")
 
 
+@pytest.mark.thorough
 def test_simulated_and_on_processes_of_its_own(bare: Cluster) -> None:
     assert "5 passed" in bare.pytest(SUITE)
 

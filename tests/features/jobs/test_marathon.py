@@ -13,6 +13,7 @@ import tomli_w
 from mesos_actor.features.jobs.marathon import import_marathon
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.errors import InvalidInput
+from tests.repetitions import thorough
 
 APP: dict[str, Any] = {
     "id": "/shop/web",
@@ -107,7 +108,7 @@ def places(value: Any) -> Iterator[tuple[Any, Any]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("definition", [APP, POD, DATABASE])
+@pytest.mark.parametrize("definition", [POD, DATABASE, *thorough([APP])])
 def test_whatever_a_field_holds_the_result_is_valid_or_refused(definition: dict[str, Any]) -> None:
     definition = copy.deepcopy(definition)
     for holder, key in list(places(definition)):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from typing import Any
 
@@ -28,6 +27,7 @@ from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, submit
+from tests.repetitions import seeds
 from tests.simulation.chaos import blows, strike
 
 SHOP = {"name": "shop", "role": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
@@ -54,7 +54,7 @@ def sent(sim: SimCluster, kind: type[Message]) -> list[Any]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SIM_SEEDS", "2"))))
+@pytest.mark.parametrize("seed", seeds(daily=1, total=2))
 def test_pages_catch_up_after_faults(seed: int) -> None:
     rng = random.Random(seed)
     sim = cluster(2, seed, masters=3 if seed % 2 else 1)

@@ -15,6 +15,7 @@ from mesos_actor.simulation.cluster.workload import Transfer, UseActors
 from mesos_actor.simulation.runs.trial import Shape, Trial, play
 from mesos_actor.testing import Chances, InvariantViolation, SeededPlan, SimCluster, SimProgram, cluster
 from tests.features.user_actors.samples import Ledger
+from tests.repetitions import thorough
 
 
 def outcome(answer: Answer[Any]) -> Any:
@@ -312,7 +313,7 @@ def bad_day(seed: int, rounds: int = 8) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2))
+@pytest.mark.parametrize("seed", [0, *thorough([1])])
 def test_a_bad_day(seed: int) -> None:
     bad_day(seed)
 

@@ -18,7 +18,7 @@ from tests.simulation.chaos import BAD_S, KINDS, Blow, chores_day, jobs_day, pla
 
 FIRST = int(os.environ.get("SIM_FIRST_SEED", "0"))
 SEEDS = range(FIRST, FIRST + int(os.environ.get("SIM_SEEDS", "30")))
-EVERYDAY = SEEDS if "SIM_SEEDS" in os.environ else SEEDS[:5]
+EVERYDAY = SEEDS if "SIM_SEEDS" in os.environ else SEEDS[:2]
 
 REGRESSIONS = {
     48: "an acknowledgement was lost, and the master replayed RUNNING after FINISHED to a framework that was back",

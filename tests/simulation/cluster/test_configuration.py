@@ -19,6 +19,7 @@ from mesos_actor.simulation.cluster.agents import SimAgent
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, data_of, submit
+from tests.repetitions import thorough
 from tests.simulation.cluster.test_endpoints import listed, rows
 
 FOREVER = ["sleep", "1000000"]
@@ -136,7 +137,7 @@ def test_a_copy_that_never_starts_says_why(fields: dict[str, Any], said: str) ->
     assert said in listing._refusal(next(iter(scene.sim.leader.cluster.frameworks.values())), "web.0.1")
 
 
-@pytest.mark.parametrize("nth", range(2, 12))
+@pytest.mark.parametrize("nth", [*range(2, 5), *thorough(range(5, 12))])
 @pytest.mark.parametrize("link", [("master", "agent0"), ("agent0", "master")])
 def test_a_template_gets_its_endpoints_if_any_one_message_is_lost(link: tuple[str, str], nth: int) -> None:
     scene = Scene(plan=Plan({(*link, nth): ()}))

@@ -278,6 +278,7 @@ def test_a_task_that_fails_during_an_absence_has_one_event(absent: str) -> None:
     assert len(rows(sim, "events", task_id="t.0")) == 1
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_a_flood_of_failures_is_written_once_a_second() -> None:
     sim = start(1)

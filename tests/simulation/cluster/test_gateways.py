@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 from unittest.mock import create_autospec
 
@@ -21,6 +20,7 @@ from mesos_actor.simulation.cluster.gateways import JSON, HttpScheduler
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SeededPlan, cluster
 from tests.features.mesos_api.mesos_client import Client, add_gateway
+from tests.repetitions import seeds
 from tests.simulation.chaos import blows, chances, strike
 from tests.simulation.cluster.test_competing_teams import among_teams
 
@@ -30,7 +30,7 @@ SUBSCRIBE = {"type": "SUBSCRIBE", "subscribe": {"framework_info": {"user": "root
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", sorted({*range(int(os.environ.get("SIM_SEEDS", "2"))), LOST_LAUNCH}))
+@pytest.mark.parametrize("seed", [LOST_LAUNCH, *seeds(daily=0, total=2)])
 def test_http_frameworks_finish_despite_faults(seed: int) -> None:
     rng = random.Random(seed)
     sim = cluster(2, seed, SeededPlan(seed, chances(rng)), masters=3 if seed % 3 == 0 else 1)

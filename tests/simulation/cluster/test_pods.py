@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import random
 
 import pytest
@@ -11,6 +10,7 @@ from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.simulation.build import cluster
+from tests.repetitions import seeds
 from tests.simulation.chaos import LaunchesToo, blows, chances, strike
 
 CHECK = {"tcp": True, "port": 80, "consecutive_failures": 2}
@@ -25,7 +25,7 @@ POD = {
 }
 
 
-@pytest.mark.parametrize("seed", range(int(os.environ.get("SIM_SEEDS", "3"))))
+@pytest.mark.parametrize("seed", seeds(daily=1, total=3))
 def test_after_faults_exactly_the_wanted_groups_run_and_are_ready(seed: int) -> None:
     rng = random.Random(seed)
     sim = cluster(2, seed=seed, plan=LaunchesToo(seed, chances(rng)), master={"offer_timeout_ms": 5_000})

@@ -85,7 +85,7 @@ FIRST_KEYS = [key for _, key, first in _cases() if first]
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "key", [*FIRST_KEYS[::8], *thorough(key for at, key in enumerate(FIRST_KEYS) if at % 8)], ids=str
+    "key", [*FIRST_KEYS[::24], *thorough(key for at, key in enumerate(FIRST_KEYS) if at % 24)], ids=str
 )
 def test_four_messages_lost_in_a_row_change_nothing_in_the_end(key: Key) -> None:
     source, destination, n = key

@@ -97,6 +97,7 @@ def test_a_failure_is_told_shrunk_written_down_and_replayed(pytester: pytest.Pyt
     assert refused.returncode == 2 and "which pytest plays" in refused.stderr
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_one_of_several_runs_is_played_again_by_the_command_that_is_told(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(TESTS)
@@ -189,6 +190,7 @@ def test_a_story_that_cannot_be_told_ends_nothing_else(pytester: pytest.Pytester
     assert not any(line.startswith("printed while") for line in text.partition("FAILURES")[0].splitlines())
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_a_state_machine_that_fails_is_told_too_and_its_steps_are_the_way_back(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
@@ -221,6 +223,7 @@ TestMachine.settings = settings(
     assert not (pytester.path / ".sim-failures").exists()
 
 
+@pytest.mark.thorough
 @pytest.mark.cluster
 @pytest.mark.slow
 def test_a_real_cluster_that_fails_a_test_has_last_words(pytester: pytest.Pytester) -> None:

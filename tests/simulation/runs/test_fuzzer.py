@@ -56,7 +56,7 @@ def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: range) -> None
     [
         pytest.param(bugs.the_driver_forgets_what_it_has_heard, 17, "no-step-back", marks=pytest.mark.thorough),
         pytest.param(bugs.tasks_are_not_recovered, 12, "nothing-kept-is-forgotten", marks=pytest.mark.thorough),
-        (bugs.unstarted_tasks_are_launched_anew, 12, "no-task-run-twice"),
+        pytest.param(bugs.unstarted_tasks_are_launched_anew, 12, "no-task-run-twice", marks=pytest.mark.thorough),
         (bugs.accepted_resources_are_offered_again, 2, "nothing-promised-twice"),
     ],
     ids=lambda value: getattr(value, "__name__", None),
@@ -218,11 +218,13 @@ def test_seeds_are_the_same_runs_under_every_hash_seed(seeds: range) -> None:
     assert swarm.check(seeds) == ""
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 def test_the_same_seed_is_the_same_run() -> None:
     assert swarm.digest_of(13) == swarm.digest_of(13) != swarm.digest_of(14)
 
 
+@pytest.mark.thorough
 @pytest.mark.slow
 @settings(SIM_SETTINGS, max_examples=settings().max_examples // 6)
 @given(plan=fault_plans(), work=workloads(max_steps=3))

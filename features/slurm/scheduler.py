@@ -122,7 +122,7 @@ class SlurmJob(Batch):
         return True
 
     def pause_reason(self) -> str:
-        return "its dependency can never be met" if self.state.dependency_reason() == NEVER else super().pause_reason()
+        return "can never meet its dependency" if self.state.dependency_reason() == NEVER else super().pause_reason()
 
     def on_rows(self, result: QueryResult) -> None:
         before = set(self.state.awaited())

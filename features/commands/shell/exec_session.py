@@ -41,6 +41,8 @@ RECONNECT_S = 0.2
 DETACH_KEYS = b"\x10\x11"
 """Ctrl-P Ctrl-Q, as in Docker and in Mesos' command line."""
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT, signal.SIGWINCH)
+_WRITING = threading.Lock()
+"""A pipe takes a large write in pieces, between which another session's thread would write."""
 
 
 class DetachKeys:
@@ -136,7 +138,7 @@ class ExecSession:
         await self._kill()
 
     async def _control(self) -> None:
-        """Send keep-alives, window sizes and signals. A second signal kills the command, a third ends the client."""
+        """Send keep-alives, window sizes and signals. Of SIGNALS, a second kills the command, a third ends us."""
         received = 0
         while True:
             number = 0
@@ -145,10 +147,10 @@ class ExecSession:
                     number = int(await self.signals.get())
             control = ControlExec(new_id(), self.name, window() if number == signal.SIGWINCH else None)
             if number and control.window is None:
-                received += 1
+                received += number in SIGNALS
                 if received > 2:
                     raise MesosActorError("interrupted before all output was written")
-                control = replace(control, signal=number if received == 1 else int(signal.SIGKILL))
+                control = replace(control, signal=number if received < 2 else int(signal.SIGKILL))
             await self.ask(control, REPEAT_S + self._client.timeout_s)
 
 
@@ -168,9 +170,10 @@ def _on_thread(work: Callable[..., T], *arguments: object) -> asyncio.Future[T]:
 
 
 def _write_all(descriptor: int, data: bytes) -> None:
-    while data:
-        select.select([], [descriptor], [])
-        data = data[os.write(descriptor, data) :]
+    with _WRITING:
+        while data:
+            select.select([], [descriptor], [])
+            data = data[os.write(descriptor, data) :]
 
 
 def window() -> Window:

@@ -43,7 +43,7 @@ class Records:
                 value = _DECODER.decode(data)
                 ((count, record),) = value.items() if isinstance(value, dict) else ((1, value),)
                 found.append((self._position((name, int(index))), count, record))
-        for start, count, record in sorted(found):
+        for start, count, record in sorted(found, key=lambda one: one[0]):
             at = self._split(start)
             self._split(start + count)
             self._records[at] = record

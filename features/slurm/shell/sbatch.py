@@ -55,15 +55,16 @@ async def submit(client: Client, options: Options, command: str, script: bytes =
     signal = cluster.signal_number(warning) if "signal" in options else 0
     request, group, fits = plan(options, origin, await cluster.read_hosts(client), signal)
     after = await _dependencies(client, options.get("dependency", ""), request.name)
+    accounts = await cluster.read_accounts(client)
+    role = request.account if request.account in accounts else accounts[0]
     request = request._replace(
+        account=request.account or role.strip("*"),
         dependencies=[(kind, id_number(other)) for kind, other in after],
         needs_any="?" in options.get("dependency", ""),
         begin_s=cluster.unix_time_s(options["begin"], is_future=True) if "begin" in options else 0,
         is_attended=not script,
         may_requeue=request.may_requeue and bool(script),
     )
-    accounts = await cluster.read_accounts(client)
-    role = request.account if request.account in accounts else accounts[0]
     labels, secret = {LABEL: request.encode()}, passed_variables.PREFIX + new_id()
     if script:
         group["files"] = [{"name": sandbox.SCRIPT, "data": base64.b64encode(script).decode(), "executable": True}]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import signal
 import sys
@@ -25,19 +26,20 @@ from .sandbox import FOLDER, SHELL, STEPS
 OPTIONS = """account|A= batch|b clusters|M= full|f jobname= me name|n= nodelist|w= partition|p= quiet|Q signal|s=
     state|t= user|u= verbose|v"""
 FILTERS = ("account", "name", "nodelist", "partition", "state", "user")
+CANCELS_AT_ONCE = 64
+"""Signals go one at a time, because each takes one of a host's few exec sessions."""
 _WRITE = f"""fifo="${SANDBOX}/{FOLDER}/control"
 for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
 """A job that has just started has no FIFO yet."""
 
 
 async def _cancel(client: Client, job: Job, entries: Sequence[Entry]) -> None:
-    live = sum(len(one.indexes) for one in job.entries if one.state in (PENDING, RUNNING))
+    indexes = {index for one in entries for index in one.indexes}
     with contextlib.suppress(NotFound):  # it has ended meanwhile
-        if sum(len(one.indexes) for one in entries) >= live:
+        if all(indexes.issuperset(one.indexes) for one in job.entries if one.state in (PENDING, RUNNING)):
             await client.order(Teardown(job.framework_id, new_id(), CANCELLED))
         else:
-            indexes = sorted({index for one in entries for index in one.indexes})
-            await cluster.instruct(client, job, {"do": "cancel", "array": array_text(runs_of(indexes))})
+            await cluster.instruct(client, job, {"do": "cancel", "array": array_text(runs_of(sorted(indexes)))})
 
 
 async def _order(client: Client, task: Row, order: int) -> None:
@@ -60,20 +62,25 @@ async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> in
     status = int(only_signals and bool(ids) and not any(one.state == RUNNING for one in entries))
     if status and "quiet" not in options:
         print(f"scancel: error: Kill job error on job id {ids[0].number}: the job does not run", file=sys.stderr)
-    for job, some in ((job, list(some)) for job, some in groupby(entries, lambda one: one.job)):
+
+    async def has_failed(job: Job, some: Sequence[Entry]) -> bool:
         try:
             if not only_signals:
                 await _cancel(client, job, some)
             instances = [name for one in some if only_signals and one.state == RUNNING for name in one.instances]
             for task in await cluster.running_tasks(client, job.framework_id, instances) if instances else ():
                 await _order(client, task, whom + number)
-            if "verbose" in options:
-                print(
-                    f"scancel: {'Signal sent to' if only_signals else 'Terminating'} job {job.number}", file=sys.stderr
-                )
         except MesosActorError as error:
             print(f"scancel: error: Kill job error on job id {job.number}: {error}", file=sys.stderr)
-            status = 1
+            return True
+        if "verbose" in options:
+            print(f"scancel: {'Signal sent to' if only_signals else 'Terminating'} job {job.number}", file=sys.stderr)
+        return False
+
+    # The newest first, or a job would start because the one that it waits for has been cancelled.
+    jobs = [(job, list(some)) for job, some in groupby(reversed(entries), lambda one: one.job)]
+    for at in range(0, len(jobs), at_once := 1 if only_signals else CANCELS_AT_ONCE):
+        status |= any(await asyncio.gather(*(has_failed(*one) for one in jobs[at : at + at_once])))
     return status
 
 
@@ -85,5 +92,4 @@ def main(options: Options, words: list[str]) -> int:
         raise InvalidInput("single steps are not supported; signal all steps of the job with: scancel -s TERM JOB")
     if not (ids := parse_ids(" ".join(words))) and (words or not options.keys() & FILTERS):
         raise InvalidInput("No job identification provided")
-    ask = cluster.connection().call if "signal" in options else cluster.connection().ask  # agents may need relays
-    return ask(lambda client: _scancel(client, options, ids))
+    return cluster.connection().call(lambda client: _scancel(client, options, ids))

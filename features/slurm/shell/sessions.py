@@ -106,7 +106,7 @@ async def _enter(client: Client, task: Row, options: Options, argv: list[str], e
     session = ExecSession(client, agent_of(task), lambda _, data: data)
     await _start(session, task, "enter", plan, window() if has_terminal else None)
     with (
-        loop_signals(SIGNALS, session.signals.put_nowait),
+        loop_signals((*SIGNALS, signal.SIGUSR1, signal.SIGUSR2), session.signals.put_nowait),
         raw_terminal() if has_terminal else contextlib.nullcontext(),
     ):
         return await session.run(interactive=True)

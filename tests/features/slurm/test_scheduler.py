@@ -121,6 +121,21 @@ def test_a_job_on_a_lost_host_runs_again_unless_it_says_no(line: str, end: str) 
     assert {"1": end} == listed(sim)
 
 
+@pytest.mark.parametrize("real", ["-a 5-6", "-N 2"])
+@pytest.mark.parametrize("claimed", ["-a 1", "-a 9,11,12", ""])
+def test_a_label_that_describes_another_job_hides_no_other_job(real: str, claimed: str) -> None:
+    sim = slurm_cluster(lambda _: FOREVER)
+    spec = batch_of(*planned(real)[:2], "*", ())
+    ask(
+        sim,
+        Submission("batch", spec, {LABEL: planned(claimed).request.encode()}, "slurm").message("x", SlurmJob(spec), 1),
+    )
+    sbatch(sim, "--hold")
+    sim.run(3)
+
+    assert listed(sim)["2"] == "PENDING JobHeldUser"
+
+
 def test_a_label_that_is_no_request_hides_no_other_job() -> None:
     sim = slurm_cluster(lambda _: FOREVER)
     request, group, _ = planned("--hold")

@@ -161,10 +161,14 @@ async def read_task(client: Client, task_id: str, framework_id: str) -> Row | No
     return max(rows, key=lambda row: row["launched_us"], default=None)
 
 
+class AgentFull(MesosActorError):
+    """The agent has no room for the request now."""
+
+
 def result_of(answer: Message | None) -> ExecResult | None:
     """Return the agent's result, or None if the answer is none. Raises MesosActorError for a refusal."""
     if isinstance(answer, Refused):
-        raise MesosActorError(f"the agent refused: {answer.text}")
+        raise (AgentFull if answer.reason == "full" else MesosActorError)(f"the agent refused: {answer.text}")
     if not isinstance(answer, ExecResult):
         return None
     if answer.error:

@@ -15,7 +15,7 @@ from ....protocol.ids import id_number
 from ....protocol.messages.exec_sessions import ControlExec, StartExec, Window
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.messages.values import Command
-from ....runtime.agent_client import agent_of
+from ....runtime.agent_client import AgentFull, agent_of
 from ....runtime.client import Client, Row, new_id
 from ....runtime.loop_signals import loop_signals
 from ...commands.shell.exec_session import SIGNALS, ExecSession, raw_terminal, window
@@ -30,6 +30,7 @@ START_S = 60.0
 """How long an agent may take to answer. It may not know a new job's key yet."""
 TELL_AFTER_S = 1.0
 END_S = 5.0
+FULL_PAUSE_S = 1.0
 _OF_THE_JOB = ("exclude", "nodelist", "time")
 
 
@@ -49,12 +50,19 @@ async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
     tasks = await cluster.running_tasks(client, job.framework_id, [f"{group}.{node}" for node in step.nodes])
     sessions: list[ExecSession] = []
     signals: asyncio.Queue[int] = asyncio.Queue()
+    may_wait = len(tasks) == 1  # steps on several nodes could wait for each other's sessions
 
     async def run(task: Row, source: int) -> int:
         lines = {} if "unbuffered" in step.flags else {1: Lines(), 2: Lines()}
         session = ExecSession(client, agent_of(task), lambda to, data: lines[to].feed(data) if lines else data, source)
-        await _start(session, task, "step", step)
-        sessions.append(session)
+        while session not in sessions:
+            try:
+                await _start(session, task, "step", step)
+                sessions.append(session)
+            except AgentFull:
+                if not may_wait:
+                    raise
+                await asyncio.sleep(FULL_PAUSE_S)
         status = await session.run(interactive=True)
         sessions.remove(session)
         os.close(source)  # or the other nodes would wait for this one to read its input
@@ -65,7 +73,9 @@ async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
         return status
 
     async def forward() -> None:
+        nonlocal may_wait
         while number := await signals.get():
+            may_wait = False
             while len(sessions) + sum(one.done() for one in parts) < len(parts):  # some are still starting
                 await asyncio.sleep(0.05)
             controls = (one.ask(ControlExec(new_id(), one.name, signal=int(number)), START_S) for one in sessions)

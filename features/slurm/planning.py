@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any, NamedTuple
 
 from ...actors.constraints import parse_constraint
-from ...protocol.environment import PYTHON
+from ...protocol.environment import FORKABLE, PYTHON
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import plain_name
 from ...protocol.messages.bounds import MAX_GANG_TASKS
@@ -27,6 +27,8 @@ EARLIEST_WARNING_S = 30
 MEM_PER_CPU_MIB = 1_024
 """The default in a cluster without hosts."""
 MAX_GANG_ARRAY = 1_000
+NODE_MODULE, MIN_FORKED = "mesos_actor.slurm_node", 20
+"""The tasks of an array of this size are forked from a zygote, whose start costs as much as about ten of theirs."""
 _ASKED = {"cpus-per-task": "CPUS_PER_TASK", "ntasks-per-node": "NTASKS_PER_NODE", "open-mode": "OPEN_MODE"}
 _ASKED |= {name: name.upper().replace("-", "_") for name in ("gpus", "gpus-per-node", "gpus-per-task", "cpus-per-gpu")}
 _ASKED |= {"account": "JOB_ACCOUNT", "qos": "JOB_QOS", "dependency": "JOB_DEPENDENCY"}
@@ -220,12 +222,13 @@ def parse_dependencies(text: str) -> list[tuple[str, str]]:
 
 def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequence[str]) -> dict[str, Any]:
     """Return the spec of the batch. Its groups have the keys `shared`, and `after` has ids of frameworks."""
-    line, nodes = f'exec "${PYTHON}" -E -P -m mesos_actor.slurm node', len(request.layout)
+    line, nodes = f'exec "${PYTHON}" -E -P -m {NODE_MODULE}', len(request.layout)
+    name = FORKABLE + NODE_MODULE if nodes == 1 and len(request.indexes()) >= MIN_FORKED else "sh"
     env = shared.get("env", {}) | {REQUEST: request.encode()}
-    shared = shared | {"command": ["/bin/sh", "-c", line], "env": env}
+    shared = shared | {"command": ["/bin/sh", "-c", line, name], "env": env}
     if nodes == 1:
         many = {"array": array_text(request.array), "max_running": request.max_running} if request.array else {}
-        groups = [shared | many | {"name": name} for name in request.row()]
+        groups = [shared | many | {"name": group} for group in request.row()]
     else:
         shared |= {"gang": True, "instances": nodes, "constraints": [*shared["constraints"], "agent:UNIQUE"]}
         names, limit = list(request.row()), request.max_running
@@ -236,4 +239,4 @@ def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequenc
             for at, index in enumerate(request.indexes())
         ]
     spec = {"name": plain_name(request.name, "job")[:64], "role": role, "task": groups, "hold": request.is_held}
-    return spec | {"start_at": request.begin_s, "after": [f"{name}:ended" for name in after]}
+    return spec | {"start_at": request.begin_s, "after": [f"{other}:ended" for other in after]}

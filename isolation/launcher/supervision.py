@@ -409,7 +409,7 @@ class Watcher:
     def _stop_command(self, container: Container) -> None:
         if container.main_gone or not container.command_pid:
             return  # what is left has been killed
-        helpers, command = helpers_and_command(container.pid)
+        helpers, command = helpers_and_command(container.pid, container.id)
         container.stopping = receivers(command, container.stop_signal)
         if len(container.stopping) > 1:  # tells the init of a pid namespace to outlast the shell
             for pid, stat in helpers.items():

@@ -40,7 +40,7 @@ def _key_of(program: Program) -> _Key | None:
     name = program.argv[3] if len(program.argv) > 3 else ""
     if not name.startswith(FORKABLE) or PYTHON not in program.env:
         return None
-    if program.user or program.confine or program.is_of_a_team or program.limits or program.stop_signal:
+    if program.user or program.confine or program.is_of_a_team or program.limits:
         return None
     if program.chdir or program.input or program.output_files:
         return None

@@ -18,7 +18,7 @@ from tests.strategies import structs
 FAILED = Status(TaskId("t"), TaskState.FAILED, Source.EXECUTOR)
 EXECUTORS_OWN = {
     *("task_id", "state", "source", "reason", "message", "timestamp_us", "data", "healthy", "exit_status", "signal"),
-    *("labels", "check_status", "changed_check"),
+    *("labels", "check_status", "changed_check", "statistics"),
 }
 
 

@@ -1,0 +1,11 @@
+"""`python -m mesos_actor.slurm_node` is the first process of a Slurm job on a node. Do not rename this module:
+submitted jobs use its name."""
+
+import sys
+
+from mesos_actor.features.slurm.shell import node as node  # a zygote comes this far
+from mesos_actor.features.slurm.shell.main import main
+
+if __name__ == "__main__":
+    sys.argv[1:] = ["node"]
+    main()

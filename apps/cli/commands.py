@@ -90,7 +90,7 @@ COMMANDS = {
 }
 """Every command. Each can be called by itself, also if `--help` lists it only in its group."""
 GROUPS = {
-    "batch": "hold release update requeue",
+    "batch": "hold release update requeue slurm",
     "task": "tasks top kill signal attach trace",
     "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
     "cluster": "init invite join context masters keys reload registry events audit endpoints dns",
@@ -99,7 +99,7 @@ GROUPS = {
 }
 """The members of each group. In its group, `tasks` is `list`."""
 COMMANDS |= {
-    "batch": Entry("", "Hold, release, update and requeue a submitted batch."),
+    "batch": Entry("", "Hold, release, update and requeue; install Slurm's commands."),
     "task": Entry("", "List, watch (top), kill, signal and trace single tasks."),
     "host": Entry("", "Drain hosts, plan maintenance, and manage reservations and volumes."),
     "cluster": Entry("", "Invite and join; manage masters, keys, backups, events and DNS."),
@@ -107,7 +107,7 @@ COMMANDS |= {
     "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
 }
 SECTIONS = {
-    "Jobs": "run submit batch service cron actors slurm jobs show logs wait cancel why exec files",
+    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
     "Cluster": "start stop status page hosts history task host cluster team dev",
 }
 """What `--help` lists."""

@@ -13,7 +13,7 @@ from msgspec import Meta
 from ..ids import FrameworkId, OperationId, Principal
 from ..resources.bundle import Resources
 from .base import Message, Value
-from .bounds import MAX_ALL, Few, Id, Many
+from .bounds import Few, Id, Many
 from .values import FrameworkInfo
 
 MAX_CHUNK_BYTES = 512 << 10
@@ -64,8 +64,8 @@ class SubmitJob(Message, frozen=True):
     chunks: Annotated[tuple[Chunk, ...], Meta(min_length=1, max_length=MAX_SUBMITTED_CHUNKS)]
     digest: Id[str]
     """A hash of the chunks, so that the chunks of two submissions are never mixed."""
-    numbers: Annotated[int, Meta(ge=0, le=MAX_ALL)] = 0
-    """Reserves this many consecutive job numbers, none of them 0. The first is the job's own."""
+    numbers: int = 0
+    """Reserves this many consecutive job numbers, none of them 0, up to MAX_ALL. The first is the job's own."""
 
 
 class ReadJob(Message, frozen=True):

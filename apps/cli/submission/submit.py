@@ -217,9 +217,9 @@ def submit(
     if bool(again) + (by_options or len(words or []) == 1) != 1:
         raise BadParameter("give one FILE, or a command after --, or --again JOB")
     raw = b""
-    if words and not by_options:
-        advice.refuse_directives(words[0], raw := spec_files.read_file(Path(words[0])))
-        if words == [FROM_INPUT] and not is_spec(raw):
+    if words == [FROM_INPUT] and not by_options:
+        advice.refuse_directives("standard input", raw := spec_files.read_file(Path(FROM_INPUT)))
+        if not is_spec(raw):
             words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
     spec, predecessor, passed = None, "", own_variables.names_given(given)
     if again:
@@ -233,7 +233,9 @@ def submit(
         from .job_file import JobFile
 
         refuse_task_options(line, given)
-        data, spec = _batch_in(cluster, JobFile(Path((words or [""])[0]), raw))
+        path = Path((words or [""])[0])
+        advice.refuse_directives(str(path), raw := raw or spec_files.read_file(path))
+        data, spec = _batch_in(cluster, JobFile(path, raw))
     if after := [_with_id(cluster, text) for text in after or ()]:
         data = {**data, "after": after if again else [*data.get("after", []), *after]}
     data |= {"hold": True} if hold else {}

@@ -9,6 +9,7 @@ from ....actors.composition import after_commit
 from ....actors.master_parts.leader_term import LeaderTerm
 from ....actors.master_parts.registry_client import Operation, Request, request_of
 from ....protocol.ids import Address, Principal
+from ....protocol.messages.bounds import MAX_ALL
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
 from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
 from ....protocol.messages.scheduler import OperationResult
@@ -62,6 +63,8 @@ class Jobs:
             return "unauthorized", "An executor's key does not let it submit a job"
         if not message.operation_id:
             return "invalid", "SubmitJob.operation_id is empty; choose one, and repeat it on a retry"
+        if not 0 <= message.numbers <= MAX_ALL:
+            return "invalid", f"SubmitJob.numbers is {message.numbers}; reserve from 0 to {MAX_ALL}"
         if problem := framework_error(message.info, (), request.principal):
             return "invalid", problem
         subject = _subject(request, message)

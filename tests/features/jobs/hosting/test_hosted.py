@@ -72,6 +72,13 @@ def test_each_instance_runs_once_while_leaders_and_scheduler_processes_fail(seed
     sim.check()
 
 
+@pytest.mark.parametrize("numbers", [-1, 2**63 - 1])
+def test_a_job_cannot_reserve_numbers_without_bound(numbers: int) -> None:
+    sim = cluster(agents=0)
+
+    assert ask(sim, replace(submission(sim, "batch", batch()), numbers=numbers)).reason == "invalid"
+
+
 def replace_a_hung_process_that_wakes_up(loses_link: bool) -> None:
     sim = cluster(agents=1)
     job = submit(sim, "service", SERVICE)

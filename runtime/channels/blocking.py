@@ -58,6 +58,16 @@ class _Trouble(Exception):
     """The full transport is needed."""
 
 
+def _run(runner: asyncio.Runner, work: Coroutine[Any, Any, T]) -> T:
+    """Only Ctrl-C cancels the work. The runner forgets one that comes just as it has set its handler."""
+    from asyncio import CancelledError
+
+    try:
+        return runner.run(work)
+    except CancelledError:
+        raise KeyboardInterrupt from None
+
+
 class BlockingChannel:
     """A `Channel` whose coroutines never suspend; run them with `complete`."""
 
@@ -86,7 +96,7 @@ class BlockingChannel:
 
     async def sleep(self, seconds: float) -> None:
         if self._full:
-            self._full[0].run(self._full[1].sleep(seconds))
+            _run(self._full[0], self._full[1].sleep(seconds))
         else:
             time.sleep(seconds)
 
@@ -102,7 +112,7 @@ class BlockingChannel:
                 self._full = self._hand_over(node_of(to))
                 if link is not None and link.is_up:
                     return None  # as for any lost link: the caller decides whom to ask again
-        return self._full[0].run(self._full[1].ask(to, message, operation_id, timeout_s))
+        return _run(self._full[0], self._full[1].ask(to, message, operation_id, timeout_s))
 
     def _hand_over(self, node: Node) -> tuple[asyncio.Runner, Channel]:
         import asyncio

@@ -1,4 +1,8 @@
-"""scripts/ledger: a laptop's work (ledger_workload.py) on separate hosts under faults, and the audit of its ledger."""
+"""A laptop's work (ledger_workload.py) on separate hosts under faults, and the audit of its ledger.
+
+Commands, calls, batches and an actor's writes go through partitions, sleep, NAT, power cuts and changes of masters, and
+none may be lost or doubled. As root: python -m tests.cluster.ledger
+"""
 
 from __future__ import annotations
 
@@ -223,7 +227,7 @@ def keep_logs(network: Network) -> Path:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(prog="scripts/ledger", description="Check that no work is lost on a bad network.")
+    parser = argparse.ArgumentParser(prog="ledger", description="Check that no work is lost on a bad network.")
     parser.add_argument("--minutes", type=float, default=20, help="how long faults go on (20)")
     parser.add_argument("--seed", type=int, default=random.randrange(10**6), help="draws the faults (a random one)")
     parser.add_argument("--pause", type=float, default=12, metavar="SECONDS", help="between two faults (12)")
@@ -232,7 +236,7 @@ def main() -> int:
     if options.minutes < 0 or options.pause < 0:
         parser.error("--minutes and --pause cannot be negative")
     if why := why_impossible():
-        parser.exit(3, f"scripts/ledger: {why}\n")
+        parser.exit(3, f"ledger: {why}\n")
     print(f"seed {options.seed}; starting the hosts", flush=True)
     with Network() as network:
         site, troubles = Site(network, random.Random(options.seed)), []

@@ -1,4 +1,4 @@
-"""The laptop's program in scripts/ledger. It works until the file `stop` exists, and writes the file `ledger`.
+"""The laptop's program in ledger.py. It works until the file `stop` exists, and writes the file `ledger`.
 
 Each line there is `KIND NUMBER STATE [TEXT]`. Work is `asked` before it is handed over, and then ends as `ok`, `wrong`
 or `failed`. Independently, whatever runs on an agent adds `KIND NUMBER` to the file `effects` on that host's own disk.

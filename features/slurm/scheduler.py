@@ -24,7 +24,7 @@ from ..jobs.batch.records import Instance
 from ..jobs.batch.scheduler import Batch
 from ..jobs.batch.state import BatchState
 from ..jobs.specs.fields import parse_indexes
-from ..jobs.specs.jobs import BatchSpec, TaskSpec, batch_spec
+from ..jobs.specs.jobs import BatchSpec, batch_spec
 from ..jobs.summary import CANCELLED
 from .allocation import NODES, REQUEST
 from .hosts import natural
@@ -117,9 +117,6 @@ class SlurmJob(Batch):
 
     def _make_state(self, kept: Mapping[str, bytes]) -> JobState:
         return JobState(self.spec, kept, self.request)
-
-    def _needs_details(self, group: TaskSpec) -> bool:
-        return True
 
     def pause_reason(self) -> str:
         return "can never meet its dependency" if self.state.dependency_reason() == NEVER else super().pause_reason()

@@ -241,16 +241,11 @@ class Batch(Framework):
         self.host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
-        instance = self.state.running.get(status.task_id) if lacks_details(status) else None
-        if instance is not None and self._needs_details(self.state.groups[instance[0]].spec):
+        if lacks_details(status) and status.task_id in self.state.running:  # a lost host looks like a failure so far
             self._undetailed[status.task_id] = status
             self.set_timer(DETAILS + status.task_id, DETAILS_WAIT_S)
         else:
             self._note(status)
-
-    def _needs_details(self, group: TaskSpec) -> bool:
-        """Whether what follows a task's end depends on who killed it, or on its exit status."""
-        return group.gang or bool(group.requeues)
 
     def _note(self, status: Status) -> None:
         known = self.state.note(status)

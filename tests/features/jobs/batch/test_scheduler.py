@@ -183,3 +183,16 @@ def test_exclusive_tasks_get_whole_hosts_of_any_size_among_small_tasks(gang: boo
 @given(st.text("v1.", min_size=1, max_size=6), st.integers(0, 11), st.integers(0, 2))
 def test_an_id_names_its_own_instance_whatever_the_group_is_called(name: str, index: int, attempt: int) -> None:
     assert instance_of(task_id_of(f"{name}.{index}", attempt)) == f"{name}.{index}"
+
+
+@pytest.mark.parametrize("nth", range(2, 8))
+def test_a_power_cut_uses_no_retry_whichever_message_of_the_agent_is_lost(nth: int) -> None:
+    """The master may tell that the task has FAILED before the agent tells why."""
+    bench = Bench()
+    job = bench.submit(group("minute"))
+    assert bench.launched_after(1) == 1
+    bench.sim.faults.drop("agent0", "master0", nth=nth)
+    for host in ("agent0", "master0"):
+        bench.sim.faults.crash(host, machine=True, restart_after_s=1)
+
+    assert (outcome(bench.sim, job), len(bench.launches)) == ("finished", 2)

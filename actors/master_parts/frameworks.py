@@ -361,7 +361,7 @@ class Frameworks(TermPart):
         self._arm_failover(ctx, framework)
 
     def _arm_failover(self, ctx: Context, framework: FrameworkEntry) -> None:
-        self.timers.arm(ctx, f"failover:{framework.framework_id}", max(0, framework.deadline_us - ctx.now_us))
+        self.timers.advance(ctx, f"failover:{framework.framework_id}", max(0, framework.deadline_us - ctx.now_us))
 
     @timer("failover")
     def failover_timed_out(self, ctx: Context, rest: str) -> None:

@@ -73,6 +73,17 @@ def test_parents_of_a_role_are_seen_but_not_used() -> None:
     assert not (ACCESS.may_use_role("wendy", "eng") or ACCESS.may_see_role("wendy", "eng/db"))
 
 
+@pytest.mark.parametrize("role", ["*", "eng"])
+def test_a_role_that_is_only_seen_is_refused_to_frameworks_and_tasks(role: str) -> None:
+    access = Access(AccessTable((rule("wendy", users="web", roles="eng/web"),), enforced=True))
+    info, task = replace(framework("wendy", "eng/web", role), user="web"), Task(TaskId("t"), SHARE, Command(("true",)))
+    refusal = f"Principal 'wendy' may not use the role {role!r}; set the role to one of: eng/web"
+
+    assert access.may_see_role("wendy", role)
+    assert access.framework_error("wendy", info) == access.launch_error(info, role, task) == refusal
+    assert access.launch_error(info, "eng/web", task) is None
+
+
 def test_root_and_the_agents_user_must_be_named() -> None:
     assert not any(ACCESS.may_run_as(name, "root") for name in ("alice", "wendy", "olga"))
     assert [ACCESS.default_user(name) for name in ("alice", "bob", "wendy", "cluster")] == ["ads", "bob", "web", ""]

@@ -60,15 +60,16 @@ def test_a_log_that_is_gone_is_missed(store: SqliteStore, tmp_path: Path) -> Non
         SqliteStore(path)
 
 
-def test_yesterdays_file_in_todays_place_is_noticed(store: SqliteStore, tmp_path: Path) -> None:
+@pytest.mark.parametrize("lost", [1, 2])
+def test_yesterdays_file_in_todays_place_is_noticed(store: SqliteStore, lost: int) -> None:
     store.close()
     yesterday = store.path.read_bytes()
     store = SqliteStore(store.path)
-    kept(store, 10, 11)
+    kept(store, *range(10, 10 + lost))
     store.close()
     store.path.write_bytes(yesterday)
 
-    with pytest.raises(StorageError, match="the last 2 of 12 transactions are missing"):
+    with pytest.raises(StorageError, match=f"the last {lost} of {10 + lost} transactions are missing"):
         SqliteStore(store.path)
 
 

@@ -268,6 +268,14 @@ def test_many_messages_stay_bytes_until_their_turn() -> None:
     assert codec.read_envelope(frame.envelopes[0]) == codec.Envelope("master", "a", "", Ping(Term(1)))
 
 
+def test_a_frame_may_have_as_many_messages_as_the_bound_and_no_more() -> None:
+    frame, _ = codec.open_frame(full_frame(codec.MAX_FRAME_MESSAGES))
+
+    assert len(frame.envelopes) == codec.MAX_FRAME_MESSAGES
+    with pytest.raises(codec.FrameTooFull):
+        codec.open_frame(full_frame(codec.MAX_FRAME_MESSAGES + 1))
+
+
 def test_a_message_of_many_that_cannot_be_read_spoils_only_itself() -> None:
     unknown = codec.read_envelope(msgspec.Raw(msgspec.msgpack.encode(("master", "a", "c", {"t": "Future"}))))
 

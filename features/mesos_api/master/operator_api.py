@@ -156,11 +156,9 @@ class OperatorApi:
         """Carry out one of OPERATOR_CALLS. Raises CallError if it is invalid."""
         self._orders.submit(ctx, request, (resource_order(self._facts.state, kind, call),), success=202)
 
-    def _get_operations(self, request: HttpRequest) -> Json:
+    def _get_operations(self, _request: HttpRequest) -> Json:
         states = (agent.row.resource_state for agent in self._facts.state.agents.values())
-        statuses = (one for state in states if state is not None for one in state.finished)
-        sees_all = self._facts.mirror.access.sees_all(request.principal)
-        return operations_message(one for one in statuses if sees_all or one.principal == request.principal)
+        return operations_message(one for state in states if state is not None for one in state.finished)
 
 
 def no_file(_ctx: Context, _request: HttpRequest, _call: Json) -> None:

@@ -207,6 +207,14 @@ def test_a_queue_waits_for_no_sync_and_leaves_no_record() -> None:
     assert not sim.agents[0].actor.workload.run_count
 
 
+def test_a_queued_task_that_is_killed_leaves_no_record() -> None:
+    sim, owner = begun(queue("sleep 999", SHORT, SHORT))
+    owner.post("t1")
+
+    assert ends(sim, owner, 0.5) == ["RUNNING", "KILLED"]
+    assert [key.rpartition("/")[2] for _, key in sim.agents[0].host.disk.rows if "task/" in key] == ["t0", "t2"]
+
+
 def test_planted_bug_a_queue_goes_on_after_a_failure(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(TaskQueues, "_problem", lambda *_: "")
 

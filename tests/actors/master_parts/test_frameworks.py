@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -281,6 +282,24 @@ def test_a_framework_that_returns_while_its_removal_is_written_is_told() -> None
     assert world.one(F, Refused).reason == "unavailable"
     [refused] = subscribe(world, framework_id=framework)
     assert refused.reason == "removed"
+
+
+@pytest.mark.parametrize("timeout_ms", [10_000, 60_000])
+def test_a_return_that_is_cut_short_starts_the_failover_timeout_again(timeout_ms: int) -> None:
+    world = World()
+    framework = world.framework(failover_ms=60_000)
+    world.lose_link("peer:f")
+    world.advance(30_000)
+    with patch.object(world, "_send") as held:
+        subscribe(world, framework_id=framework, info={"failover_timeout_ms": timeout_ms})
+        world.lose_link("peer:f")
+    for proposal in held.call_args_list:
+        world._send(*proposal.args)
+
+    world.advance(timeout_ms - 1)
+    assert not kept(world, framework).removed
+    world.advance(1)
+    assert kept(world, framework).removed
 
 
 # -- the master's restart

@@ -9,7 +9,8 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Annotated
 
 from ...features.commands.shell.exec_session import SIGNALS, DetachKeys, ExecSession, raw_terminal, window
-from ...protocol.errors import InvalidInput, MesosActorError
+from ...features.jobs.shell.orders import signal_number
+from ...protocol.errors import MesosActorError
 from ...protocol.messages.exec_sessions import (
     AttachContainer,
     ControlExec,
@@ -140,14 +141,3 @@ async def _opened(client: Client, task: Row, is_raw: bool) -> AsyncIterator[Exec
         session = ExecSession(client, agent_of(task), shown)
         with loop_signals(SIGNALS, session.signals.put_nowait):
             yield session
-
-
-def signal_number(name: str) -> int:
-    """Return the number of a signal such as `HUP`, `sigusr1` or `15`. Raises InvalidInput."""
-    known = {str(number): number for number in range(1, signal.NSIG)}
-    known |= {full.removeprefix("SIG"): int(number) for full, number in signal.Signals.__members__.items()}
-    if (found := known.get(name.upper().removeprefix("SIG"))) is None:
-        raise InvalidInput(
-            f"signal: {name!r} is no signal; give a name such as HUP, or a number from 1 to {signal.NSIG - 1}"
-        )
-    return found

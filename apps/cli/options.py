@@ -8,11 +8,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from datetime import datetime, timedelta
 from functools import wraps
 from typing import Annotated, Any
 
-from ...protocol.durations import duration_ms, exact_ms
+from ...protocol.durations import exact_ms
 from ...protocol.errors import InvalidInput
 from ...runtime.connection import Connection
 from ..terminal.parameters import Argument, BadParameter, Command, Option, Parameter, declare, parameters_of
@@ -177,19 +176,3 @@ class Group:
     def __init__(self, alone: str | Command, *commands: Command) -> None:
         self.alone = alone
         self.commands = {command.__name__.partition("_")[0]: command for command in commands}
-
-
-def unix_time_s(text: str, option: str) -> int:
-    """Return the time that a date, the next such time of day, or a delay names. Raises InvalidInput."""
-    now = datetime.now().replace(microsecond=0)
-    try:
-        if "-" in text:
-            return int(datetime.fromisoformat(text).timestamp())
-        if ":" not in text:
-            return int(now.timestamp()) + duration_ms(text, option) // 1_000
-        today = datetime.fromisoformat(f"{now.date()}T{text.zfill(5)}")
-        return int((today + timedelta(days=today.timestamp() < now.timestamp())).timestamp())
-    except (ValueError, OverflowError):
-        raise InvalidInput(
-            f"{option}: cannot read {text!r}; write 2030-01-31T22:00, 22:00, or a delay such as 2h"
-        ) from None

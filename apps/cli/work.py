@@ -9,7 +9,8 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated
 
-from ...features.jobs.summary import CANCELLED, has_ended, is_over, kind_of, state_of
+from ...features.jobs.shell.orders import unix_time_s
+from ...features.jobs.summary import CANCELLED, away_s, away_text, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.ids import FrameworkId
@@ -22,10 +23,10 @@ from ...runtime.standard_streams import say
 from ..terminal.parameters import Argument, BadParameter, Option
 from .exit_status import Exit
 from .names import Target, chosen_tasks, find_job, find_task, job_id, label, latest_run, resolve, runs_of
-from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option, unix_time_s
+from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, seconds_option
 from .output import fail, note, printable
 from .submission.jobs import OUTPUT_LABEL, instruct
-from .views.tables import REPORT_AWAY_S, away_s, away_text, ends_in, progress_of
+from .views.tables import REPORT_AWAY_S, ends_in, progress_of
 
 CANCEL_S = 30.0
 """How long `cancel` waits for the tasks to stop."""

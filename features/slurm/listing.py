@@ -18,7 +18,7 @@ from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ..jobs.batch.attempts import Kept
-from ..jobs.batch.records import Records
+from ..jobs.batch.records import CHANGES, END, Records
 from ..jobs.hosting.log import JobLog, chunks_of
 from ..jobs.specs.fields import parse_indexes
 from ..jobs.summary import instance_of
@@ -60,6 +60,7 @@ class _Row(msgspec.Struct):
     outcome: str | None = None
     ended_us: int = 0
     is_stopping: bool = False
+    lacks_log: bool = False
 
 
 class Entry(NamedTuple):
@@ -117,12 +118,14 @@ class Job:
             raise ValueError("its label is no request")
         self.request, self.framework_id, self.number = request, row.framework_id, id_number(row.framework_id)
         self.now_s, self.ended_s = row.now_us // 1_000_000, row.ended_us // 1_000_000
+        #: Whether the log was too long to be sent. Then all tasks seem not to have started.
+        self.lacks_log = row.lacks_log
         self.runs: dict[str, Run] = {}
         self.add_runs(row.tasks)
         log = JobLog()
         log.replay([*chunks_of({}), *row.log])  # in place of the submission
         self._kept = {key.partition("/")[2]: value for key, value in log.state.items()}
-        changes = json.loads(self._kept.get("changes", b"{}"))
+        changes = json.loads(self._kept.get(CHANGES, b"{}"))
         self.is_held, self.begin_s = changes.get("hold", request.is_held), changes.get("start_at", request.begin_s)
         self.max_running = changes.get("max_running", request.max_running)
         self.limit_s = duration_ms(changes.get("time_limit", request.limit_s), "time_limit") // 1_000
@@ -176,10 +179,12 @@ class Job:
         return entry._replace(state=COMPLETING) if record.state == "cancelling" else entry
 
     def _reason(self, running: int) -> str:
-        ends = {key[4:]: value.decode() for key, value in self._kept.items() if key.startswith("end/")}
+        ends = {key.removeprefix(f"{END}/"): end for key, end in self._kept.items() if key.startswith(f"{END}/")}
+        text = self.request.dependency_reason({id_number(FrameworkId(one)): end.decode() for one, end in ends.items()})
         reasons = {
+            "StatesUnknown": self.lacks_log,
             "JobHeldUser": self.is_held,
-            (text := self.request.dependency_reason({id_number(FrameworkId(one)): ends[one] for one in ends})): text,
+            text: text,
             "BeginTime": self.begin_s > self.now_s,
             "JobArrayTaskLimit": 0 < self.max_running <= running,
         }

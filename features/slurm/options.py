@@ -36,6 +36,8 @@ INSTEAD = {
         "container= container-image=": "use `mesos-actor submit --image`",
         "test-only": "use --hold, and `mesos-actor why JOB`",
         "export-file=": "use --export",
+        "verbose|v": "see `scontrol show job` and `mesos-actor why JOB`",
+        "wait|W=": "use --kill-on-bad-exit or --time",
         "multi-prog": "start one `srun … &` for each program",
     }.items()
     for word in words.split()

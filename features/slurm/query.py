@@ -65,7 +65,8 @@ def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntr
     assert job.job is not None
     log = job.job.chunks[job.job.submitted_chunks :]
     row: Row = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": view.now_us}
-    row |= {"log": log if sum(map(len, log)) <= MAX_LOG_BYTES else (), "tasks": [_task(view, one) for one in tasks]}
+    row |= {"log": log} if sum(map(len, log)) <= MAX_LOG_BYTES else {"log": (), "lacks_log": True}
+    row["tasks"] = [_task(view, one) for one in tasks]
     if isinstance(job, FrameworkRecord):
         row |= {"outcome": job.outcome, "ended_us": job.since_us, "is_stopping": is_stopping(view, job)}
     return row

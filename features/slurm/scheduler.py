@@ -59,7 +59,7 @@ class JobState(BatchState):
         """As `Request.dependency_reason`."""
         return self.request.dependency_reason({id_number(FrameworkId(name)): end for name, end in self.ends.items()})
 
-    def _must_wait(self) -> bool:
+    def must_wait(self) -> bool:
         if (reason := self.dependency_reason()) == NEVER and self.request.ends_if_never:
             self.abandon(f"{CANCELLED}: its dependency can never be met")
         return bool(reason)
@@ -70,12 +70,12 @@ class JobState(BatchState):
         need_only_end = not self.request.needs_any and all(kind == "afterany" for kind, _ in self.request.dependencies)
         return awaited[-1:] if need_only_end else awaited
 
-    def _describe(self, status: Status) -> str:
+    def describe(self, status: Status) -> str:
         return f"{ending_of(status)} ({status.message or status.reason})"
 
-    def _on_ended(self, status: Status, instance: Instance, end: End) -> None:
+    def on_ended(self, status: Status, instance: Instance, end: End) -> None:
         group = self.groups[instance[0]]
-        super()._on_ended(status, instance, End.FINISHED if group.ends.get(0) is End.FINISHED else end)
+        super().on_ended(status, instance, End.FINISHED if group.ends.get(0) is End.FINISHED else end)
         if not instance[1]:
             self._release_nodes(group)
 
@@ -83,10 +83,10 @@ class JobState(BatchState):
         if group.ends.get(0) is End.FINISHED:
             self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
 
-    def _conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
+    def conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
         if record.state == "failed" or (record.awaits_retry and record.restarts and not self.request.may_requeue):
             record = Kept("failed", record.attempt, 1, restarts=record.restarts, why=" ".join(why.split()[:2]))
-        super()._conclude(instance, record, why)
+        super().conclude(instance, record, why)
 
     def cancel_all(self, indexes: Iterable[int]) -> None:
         """Cancel these tasks of the array."""

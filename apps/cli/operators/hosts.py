@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated
 
+from ....features.jobs.shell.orders import unix_time_s
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId
@@ -25,7 +26,7 @@ from ...terminal.listing import listing
 from ...terminal.parameters import Argument, Option
 from ..events import holder_text, local_time, poll
 from ..names import agents_named
-from ..options import CLUSTER, AsJson, Group, unix_time_s
+from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, printable
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]

@@ -3,23 +3,21 @@
 from __future__ import annotations
 
 import contextlib
-import json
-import time
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from ....protocol.errors import InvalidInput, Unanswered, Unavailable
+from ....features.jobs.shell import orders
+from ....features.jobs.summary import away_text
+from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import FrameworkId, qualified_name
-from ....protocol.messages.clients import Instruct
 from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
 from ....runtime import client
 from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ..output import note
-from ..views.tables import away_text
 
 if TYPE_CHECKING:
     from ....actors.framework import Framework
@@ -29,9 +27,6 @@ AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
 OUTPUT_LABEL = "mesos-actor/output"
 """The label of a batch that holds its `output_files.Plan`, as JSON. A finished batch has no spec any more."""
-START_TIMEOUT_S = 30.0
-"""How long a command waits for a scheduler that the cluster is starting."""
-RETRY_INTERVAL_S = 0.2
 ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
@@ -71,7 +66,7 @@ async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]
     job = result.data.decode()
     # The job is stored, so the user needs its id in any case.
     with contextlib.suppress(Unavailable), activity("waiting for the cluster to start the scheduler"):
-        if (row := await opened.wait_for(job, "started", START_TIMEOUT_S)) and (text := away_text(row)):
+        if (row := await opened.wait_for(job, "started", orders.START_TIMEOUT_S)) and (text := away_text(row)):
             note(f"mesos-actor: {text}")
     return job, result.reason == "exists"
 
@@ -89,31 +84,11 @@ def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]
 
 
 async def _instruct(opened: client.Client, framework_id: str, instruction: dict[str, Any]) -> Row:
-    message = Instruct(client.new_id(), FrameworkId(framework_id), json.dumps(instruction).encode())
-    deadline_s = time.monotonic() + START_TIMEOUT_S
-    while True:
-        try:
-            return _answer(framework_id, (await opened.order(message)).data)
-        except Unavailable as error:
-            _check_may_retry(error, await opened.query("frameworks", {"framework_id": framework_id}), deadline_s)
-            await opened.sleep(RETRY_INTERVAL_S)
-
-
-def _answer(framework_id: str, data: bytes) -> Row:
+    data = await orders.instruct(opened, framework_id, instruction)
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
     except (ValueError, RecursionError):
         raise InvalidInput(f"{framework_id} did not answer with a JSON object; it is no built-in scheduler") from None
-
-
-def _check_may_retry(error: Unavailable, rows: Sequence[Row], deadline_s: float) -> None:
-    """Raise Unavailable unless the cluster restarts the scheduler of the framework in `rows`, and there is time."""
-    if rows and isinstance(error, Unanswered):  # the leader has just sent `rows`
-        error = Unavailable("the scheduler did not answer in time; it is busy or stopped: raise --timeout")
-    if not rows or "job" not in rows[0] or rows[0]["state"] == "removed":
-        raise error
-    if time.monotonic() > deadline_s:
-        raise Unavailable(away_text(rows[0]) or str(error)) from None
 
 
 def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> list[Row]:

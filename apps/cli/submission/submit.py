@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
 from ....features.jobs.hosting.submission import Submission
+from ....features.jobs.shell.orders import unix_time_s
 from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
@@ -21,7 +22,7 @@ from ....runtime.connection import Connection
 from ...terminal.parameters import Argument, BadParameter, Option, Typed
 from ..exit_status import Exit
 from ..names import job_id
-from ..options import SLOWEST_CLUSTER, unix_time_s
+from ..options import SLOWEST_CLUSTER
 from ..output import note
 from . import advice, jobs, own_variables
 from . import local_files as spec_files
@@ -71,12 +72,14 @@ def _successor(known: dict[str, Row], framework_id: str) -> str:
 
 def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return the spec and the records of an ended batch. `row` is empty if the cluster has forgotten the batch."""
+    from ....features.slurm.request import LABEL as SLURM_LABEL
+
     if not row:
         raise NotFound(f"--again {framework_id}: the cluster knows no such batch, or it ended too long ago; submit it")
     if (kind := row.get("job", {}).get("kind")) != "batch":
         advice = f"see mesos-actor {kind} apply" if kind else "give what submit has printed"
         raise InvalidInput(f"--again {framework_id}: that is not a submitted batch; {advice}")
-    if "slurm/request" in row["labels"]:
+    if SLURM_LABEL in row["labels"]:
         raise InvalidInput(f"--again {framework_id}: that is a job of sbatch or srun; submit it anew with those")
     if row["state"] != "removed":
         raise InvalidInput(f"--again {framework_id}: the batch has not ended; see: mesos-actor wait {framework_id}")

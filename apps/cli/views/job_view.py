@@ -29,7 +29,8 @@ def _progress(job: Shown) -> str:
     """`40/100 done`; of a job that has ended, its tasks' ends, which count every attempt."""
     if not has_ended(job):
         return progress_of(job)
-    return ", ".join(f"{job[end]} {end}" for end in ("finished", "failed") if job.get(end))
+    words = {"finished": "finished", "failed": "failed attempt" + "s" * (job.get("failed") != 1)}
+    return ", ".join(f"{job[end]} {word}" for end, word in words.items() if job.get(end))
 
 
 def _took(job: Shown) -> str:

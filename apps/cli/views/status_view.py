@@ -12,7 +12,7 @@ from ...terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
 from ...terminal.table import Row
 from ..options import CLUSTER, AsJson
 from ..output import print_object
-from .tables import away_text, scalars
+from .tables import scalars
 
 
 def problem_lines(status: Row, style: Style = PLAIN) -> Iterator[str]:
@@ -58,6 +58,8 @@ def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
 
 def _missing(frameworks: Sequence[Row]) -> list[str]:
     """Return advice for the first few disconnected schedulers."""
+    from ....features.jobs.summary import away_text
+
     texts = [text for framework in frameworks if (text := away_text(framework))]
     more = f"{len(texts) - MAX_MISSING} more; see: mesos-actor frameworks --state disconnected"
     return [*texts[:MAX_MISSING], *([more] if len(texts) > MAX_MISSING else ())]

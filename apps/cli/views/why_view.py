@@ -5,11 +5,12 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 
+from ....features.jobs.summary import away_text, count_waiting
 from ...terminal.style import Style
 from ..events import event_texts, holder_text
 from ..output import Row, age, print_rows, printable
 from .status_view import lines_of_problem
-from .tables import REFUSALS, agent_state, away_text, ends_in, progress_of
+from .tables import REFUSALS, agent_state, ends_in, progress_of
 
 MAX_LISTED, EXAMPLES = 10, 2
 """With more refusals than the first, only so many are shown for each reason."""
@@ -61,7 +62,7 @@ def _progress(framework: Row, is_content: bool) -> Iterator[str]:
         return
     counts, left = framework["progress"], ends_in(framework)
     yield f"Progress: {text}, {counts['running']} running." + (f" At this speed it ends in {left}." if left else "")
-    waiting = counts["wanted"] - sum(counts[name] for name in ("running", "done", "failed", "skipped"))
+    waiting = count_waiting(counts)
     if paused := framework.get("paused"):
         yield f"It is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
     elif is_content and waiting > 0 and framework["job"]["kind"] == "batch":

@@ -31,7 +31,7 @@ from ..specs.jobs import BatchSpec, TaskSpec
 from ..summary import CANCELLED, state_of_outcome, task_id_of
 from .attempts import End, Kept
 from .queue_sizer import QueueSizer
-from .records import Instance, Records
+from .records import END, Instance, Records
 
 RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
 """How often the instance has run before; absent in its first run."""
@@ -43,9 +43,6 @@ OVER = frozenset({"done", "failed", "skipped", "cancelled"})
 
 FAILURE = "failure"
 """Record key of the first failure, which becomes the batch's outcome."""
-
-END = "end"
-"""Key prefix of the records that hold other batches' outcomes."""
 
 
 def outcome_without_failure(cancelled: int) -> str:
@@ -342,7 +339,7 @@ class BatchOrder:
 
     def settle(self) -> None:
         """Decide from the results so far which groups start, which never will, and whether the batch has ended."""
-        if self.others and self._must_wait():
+        if self.others and self.must_wait():
             return
         while self.unsettled:
             group = self._ranked[heappop(self.unsettled)]
@@ -368,7 +365,7 @@ class BatchOrder:
         self.changed[f"{END}/{framework_id}"] = outcome.encode()
         self.settle()
 
-    def _must_wait(self) -> bool:
+    def must_wait(self) -> bool:
         """Whether other batches block this one. If they block it permanently, the batch ends."""
         results = {name: state_of_outcome(self.ends[name]) if name in self.ends else "" for name, _ in self.others}
         fate = verdict(self.others, results)

@@ -17,6 +17,10 @@ from .attempts import Kept
 Instance = tuple[str, int]
 """A group's name and an index."""
 
+CHANGES = "changes"
+"""Record key of what operators have changed in the spec."""
+END = "end"
+"""Key prefix of the records that hold other batches' outcomes."""
 _PREFIX = "instance/"
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(Kept | dict[int, Kept])

@@ -31,6 +31,7 @@ from ..specs.sidecars import launches
 from ..summary import CANCELLED, is_over
 from .attempts import DETAILS_WAIT_S, End, lacks_details
 from .order import Line
+from .records import CHANGES
 from .state import BatchState
 
 OUTCOME = "outcome"
@@ -42,8 +43,6 @@ ASK_AGAIN_S = 1.0
 START, LIMITS, DECLARE, DETAILS = "start", "limits", "declare", "details/"
 REPEAT_LIMITS_S = 10.0
 """The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
-CHANGES = "changes"
-"""Record key of what operators have changed in the spec."""
 
 
 class Changes(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):

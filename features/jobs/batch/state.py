@@ -31,9 +31,9 @@ from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
 from .attempts import End, Kept, after_end, end_of, end_of_gang, failure_text, is_lost
-from .order import END, FAILURE, OVER, BatchOrder, Group, Line, attempt_id
+from .order import FAILURE, OVER, BatchOrder, Group, Line, attempt_id
 from .output_names import output_files
-from .records import Instance
+from .records import END, Instance
 
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
 """States of a task whose agent has not returned."""
@@ -259,12 +259,13 @@ class BatchState(BatchOrder):
         if group.queues is not None:
             group.queues.note(status)
         if is_terminal(status.state) or is_lost(status):
-            self._on_ended(status, instance, end_of(status, group.spec, was_queued))
+            self.on_ended(status, instance, end_of(status, group.spec, was_queued))
         if self.unsettled:
             self.settle()
         return True
 
-    def _on_ended(self, status: Status, instance: Instance, end: End) -> None:
+    def on_ended(self, status: Status, instance: Instance, end: End) -> None:
+        """Release what an attempt has held, and conclude it; a rank's, once its whole gang has ended."""
         record, group = self.instances[instance], self.groups[instance[0]]
         del self.running[status.task_id]
         group.running -= 1
@@ -276,18 +277,19 @@ class BatchState(BatchOrder):
             self.lines.update(group)
         if status.state is TaskState.UNREACHABLE:
             remember(self.away, status.task_id, instance)
-        end, why = End.EVICTED if record.state == "requeueing" else end, self._describe(status)
+        end, why = End.EVICTED if record.state == "requeueing" else end, self.describe(status)
         if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
-            self._conclude(instance, Kept("cancelled", record.attempt, record.failures))
+            self.conclude(instance, Kept("cancelled", record.attempt, record.failures))
         elif not group.spec.gang:
-            self._conclude(instance, after_end(record, end, group.spec), why)
+            self.conclude(instance, after_end(record, end, group.spec), why)
         else:
             self.keep(instance, replace(record, end=end, why="" if end in group.ends.values() else why))
             group.ends[instance[1]] = end
             if not group.running:
                 self._end_gang(group)
 
-    def _describe(self, status: Status) -> str:
+    def describe(self, status: Status) -> str:
+        """Return how an attempt has ended, as `conclude` gets it."""
         return f"{status.state}: {status.message or status.reason}"
 
     def _end_gang(self, group: Group) -> None:
@@ -298,9 +300,9 @@ class BatchState(BatchOrder):
         fate = after_end(records[first], end, group.spec)
         group.ends.clear()
         for index in sorted(records, key=lambda one: one != first):
-            self._conclude((name, index), fate, records[first].why)
+            self.conclude((name, index), fate, records[first].why)
 
-    def _conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
+    def conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
         """Store the record that follows an attempt, which ended as `why` says."""
         group = self.groups[instance[0]]
         if (self.outcome or group.given_up) and record.state not in ("done", "cancelled"):

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import getpass
-import json
 import os
 import re
-import signal
-import time
+import sys
 from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
-from ....protocol.errors import InvalidInput, NotFound, Unavailable
-from ....runtime.client import Client, Row, new_id
+from ....protocol.errors import InvalidInput, NotFound
+from ....runtime.client import Client, Row
 from ....runtime.connection import Connection
+from ...jobs.shell import orders
 from ...jobs.summary import has_ended, instance_of
 from ..hosts import Host, hosts_of
 from ..listing import QUERY, Entry, Job, JobId, jobs_of
@@ -24,7 +24,6 @@ MIN_JOB_AGE_S = 300
 """How long `squeue` and `scontrol` list a job that has ended."""
 TIMEOUT_S = 10.0
 """Slurm's MessageTimeout."""
-SCHEDULER_START_S = 30.0
 INVALID_ID = "Invalid job id specified"
 INSECURE = "MESOS_ACTOR_INSECURE"
 
@@ -62,7 +61,12 @@ async def read_jobs(
     """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too."""
     match = {"ids": ",".join(str(one.number) for one in ids)} if 0 < len(ids) < 3_000 else {}
     match |= {} if age_s is None else {"age_s": str(age_s)}
-    return list(jobs_of(await client.query(QUERY, match | ({"ended_tasks": ""} if runs else {}))))
+    jobs = list(jobs_of(await client.query(QUERY, match | ({"ended_tasks": ""} if runs else {}))))
+    for number in (job.number for job in jobs if job.lacks_log):
+        print(
+            f"warning: job {number} is too large to tell its states; see: mesos-actor tasks {number}", file=sys.stderr
+        )
+    return jobs
 
 
 def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[Entry]:
@@ -80,20 +84,10 @@ def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[Entry]:
 
 async def instruct(client: Client, job: Job, instruction: Row) -> None:
     """Instruct a job's scheduler, and wait for one that is starting. Raises InvalidInput, Unavailable."""
-    from ....protocol.messages.clients import Instruct
-
-    message = Instruct(new_id(), job.framework_id, json.dumps(instruction).encode())
-    deadline_s = time.monotonic() + SCHEDULER_START_S
-    while True:
-        try:
-            await client.order(message)
-            return
-        except Unavailable:
-            if (row := await client.wait_for(job.framework_id, "started", 1)) is None or has_ended(row):
-                raise NotFound(f"job {job.number}: Job has already finished") from None
-            if time.monotonic() > deadline_s:
-                raise
-            await client.sleep(0.05)
+    try:
+        await orders.instruct(client, job.framework_id, instruction)
+    except orders.JobEnded:
+        raise NotFound(f"job {job.number}: Job has already finished") from None
 
 
 async def running_tasks(client: Client, framework_id: str, instances: Sequence[str]) -> list[Row]:
@@ -111,10 +105,10 @@ async def running_tasks(client: Client, framework_id: str, instances: Sequence[s
 
 def signal_number(name: str) -> int:
     """Return the number of `USR1`, `SIGUSR1` or `10`. Raises BadOption."""
-    known = {full[3:]: int(number) for full, number in signal.Signals.__members__.items()}
-    if not 0 < (number := int(name) if name.isdecimal() else known.get(name.upper().removeprefix("SIG"), 0)) < 64:
-        raise BadOption(f"Unknown job signal: {name}; give a name such as USR1, or a number below 64")
-    return number
+    with contextlib.suppress(InvalidInput):
+        if (number := orders.signal_number(name)) < 64:
+            return number
+    raise BadOption(f"Unknown job signal: {name}; give a name such as USR1, or a number below 64")
 
 
 def unix_time_s(text: str, is_future: bool = False) -> int:
@@ -125,14 +119,8 @@ def unix_time_s(text: str, is_future: bool = False) -> int:
         return int(now.timestamp()) + int(found[1] or 0) * units_s[found[2] or ""]
     word = {"today": f"{now.date()}", "tomorrow": f"{now.date() + timedelta(1)}"}.get(word, word.upper())
     word = {"MIDNIGHT": "00:00", "NOON": "12:00", "TEATIME": "16:00"}.get(word, word)
-    try:
-        if "-" in word:
-            return int(datetime.fromisoformat(word).timestamp())
-        if ":" in word:
-            today = datetime.fromisoformat(f"{now.date()}T{word.zfill(5)}")
-            return int((today + timedelta(is_future and today < now)).timestamp())
-    except (ValueError, OverflowError):
-        pass  # as any other text
+    if (moment_s := orders.moment_s(word, is_future)) is not None:
+        return moment_s
     raise BadOption(f"Invalid time specification {text!r}; write 2030-01-31[T22:00[:00]], 22:00 or now+2hours")
 
 

@@ -7,8 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from mesos_actor.apps.cli.exec_client import signal_number
 from mesos_actor.features.commands.shell.exec_session import DetachKeys, _write_all
+from mesos_actor.features.jobs.shell.orders import signal_number
 from mesos_actor.protocol.errors import InvalidInput
 
 

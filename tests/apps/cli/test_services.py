@@ -17,6 +17,7 @@ from mesos_actor.apps.cli.operators import access
 from mesos_actor.apps.cli.output import print_rows
 from mesos_actor.apps.cli.services import SERVICES, why_blocked
 from mesos_actor.apps.cli.submission import advice, jobs
+from mesos_actor.features.jobs.shell import orders
 from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
@@ -153,7 +154,7 @@ def test_a_framework_that_only_calls_itself_a_service_gets_a_row_and_a_note(
 
 def test_the_note_on_a_frozen_scheduler_does_not_blame_the_masters(monkeypatch: pytest.MonkeyPatch) -> None:
     use_schedulers(monkeypatch, b"{}")
-    monkeypatch.setattr(jobs, "START_TIMEOUT_S", 0)
+    monkeypatch.setattr(orders, "START_TIMEOUT_S", 0)
 
     (found,) = jobs.describe(Connection("", "", True, 1), [row(framework_id="frozen")])
     assert found["away"].startswith("web: the scheduler did not answer")
@@ -170,8 +171,8 @@ def test_slow_schedulers_are_all_listed_and_are_waited_for_together(monkeypatch:
 
 def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     use_schedulers(monkeypatch, b"{}")
-    monkeypatch.setattr(jobs, "START_TIMEOUT_S", 0.1)
-    monkeypatch.setattr(jobs, "RETRY_INTERVAL_S", 0.01)
+    monkeypatch.setattr(orders, "START_TIMEOUT_S", 0.1)
+    monkeypatch.setattr(orders, "RETRY_INTERVAL_S", 0.01)
 
     began_s = time.monotonic()
     rows = jobs.describe(Connection("", "", True, 1e-9), [row(framework_id="away"), row()])

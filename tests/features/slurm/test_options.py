@@ -7,6 +7,7 @@ import pytest
 from mesos_actor.features.slurm.options import (
     INSTEAD,
     SBATCH,
+    SRUN,
     BadOption,
     directives,
     from_variables,
@@ -53,7 +54,7 @@ def test_an_unsupported_option_is_refused_with_the_nearest_that_works(entry: str
     name = entry.rstrip("=?").partition("|")[0]
 
     with pytest.raises(BadOption) as refusal:
-        parse(SBATCH, [f"--{name}", "1"], True)
+        parse(SRUN if name == "wait" else SBATCH, [f"--{name}", "1"], True)
 
     assert f"--{name} is not supported; {INSTEAD[entry]}" == str(refusal.value)
 

@@ -136,6 +136,16 @@ def test_a_label_that_describes_another_job_hides_no_other_job(real: str, claime
     assert listed(sim)["2"] == "PENDING JobHeldUser"
 
 
+def test_a_job_whose_log_is_too_long_to_send_is_listed_as_unknown(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim = slurm_cluster(lambda _: FOREVER)
+    sbatch(sim, "")
+    sim.run(3)
+    before = listed(sim)
+    monkeypatch.setattr("mesos_actor.features.slurm.query.MAX_LOG_BYTES", 1)
+
+    assert (before, listed(sim)) == ({"1": "RUNNING None"}, {"1": "PENDING StatesUnknown"})
+
+
 def test_a_label_that_is_no_request_hides_no_other_job() -> None:
     sim = slurm_cluster(lambda _: FOREVER)
     request, group, _ = planned("--hold")

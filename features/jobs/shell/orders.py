@@ -1,0 +1,75 @@
+"""Orders to jobs, for the command line and Slurm's commands: sends instructions, and reads signals and times."""
+
+from __future__ import annotations
+
+import json
+import signal
+import time
+from datetime import datetime, timedelta
+
+from ....protocol.durations import duration_ms
+from ....protocol.errors import InvalidInput, Unanswered, Unavailable
+from ....protocol.ids import FrameworkId
+from ....runtime.client import Client, Row, new_id
+from ..summary import away_text, has_ended
+
+START_TIMEOUT_S = 30.0
+"""How long a command waits for a scheduler that the cluster is starting."""
+RETRY_INTERVAL_S = 0.2
+
+
+class JobEnded(Unavailable):
+    """No scheduler took the instruction, and none will."""
+
+
+async def instruct(client: Client, framework_id: str, instruction: Row) -> bytes:
+    """Return the scheduler's answer, waiting for one that the cluster is starting. Raises InvalidInput, Unavailable."""
+    from ....protocol.messages.clients import Instruct
+
+    message = Instruct(new_id(), FrameworkId(framework_id), json.dumps(instruction).encode())
+    deadline_s = time.monotonic() + START_TIMEOUT_S
+    while True:
+        try:
+            return (await client.order(message)).data
+        except Unavailable as error:
+            rows, text = await client.query("frameworks", {"framework_id": framework_id}), str(error)
+            if rows and isinstance(error, Unanswered):  # the leader has just sent `rows`
+                text = "the scheduler did not answer in time; it is busy or stopped: raise --timeout"
+            if not rows or has_ended(rows[0]):
+                raise JobEnded(text) from None
+            if "job" not in rows[0] or time.monotonic() > deadline_s:
+                raise Unavailable(away_text(rows[0]) or text) from None
+            await client.sleep(RETRY_INTERVAL_S)
+
+
+def signal_number(name: str) -> int:
+    """Return the number of a signal such as `HUP`, `sigusr1` or `15`. Raises InvalidInput."""
+    known = {str(number): number for number in range(1, signal.NSIG)}
+    known |= {full.removeprefix("SIG"): int(number) for full, number in signal.Signals.__members__.items()}
+    if (found := known.get(name.upper().removeprefix("SIG"))) is None:
+        raise InvalidInput(
+            f"signal: {name!r} is no signal; give a name such as HUP, or a number from 1 to {signal.NSIG - 1}"
+        )
+    return found
+
+
+def moment_s(text: str, is_future: bool = True) -> int | None:
+    """Return the Unix time of a date, or of a time of day: the next such, or else today's. None for any other text."""
+    now = datetime.now().replace(microsecond=0)
+    try:
+        if "-" in text:
+            return int(datetime.fromisoformat(text).timestamp())
+        today = datetime.fromisoformat(f"{now.date()}T{text.zfill(5)}")
+        is_tomorrow = is_future and today.timestamp() < now.timestamp()
+        return int((today + timedelta(days=is_tomorrow)).timestamp()) if ":" in text else None
+    except (ValueError, OverflowError):
+        return None
+
+
+def unix_time_s(text: str, option: str) -> int:
+    """Return the time that a date, the next such time of day, or a delay names. Raises InvalidInput."""
+    if "-" not in text and ":" not in text:
+        return int(time.time()) + duration_ms(text, option) // 1_000
+    if (found := moment_s(text)) is None:
+        raise InvalidInput(f"{option}: cannot read {text!r}; write 2030-01-31T22:00, 22:00, or a delay such as 2h")
+    return found

@@ -38,7 +38,7 @@ class LocalCluster(ClusterProcesses):
     """Masters and some agents. `masters` and `key_dir` are what a framework needs."""
 
     def __init__(self, directory: Path, masters: int = 1, options: Sequence[str] = ()) -> None:
-        """`options`: more options of the only master."""
+        """`options`: more options for the first start of each master."""
         super().__init__(directory)
         self.masters = ""
         self.pids: dict[str, int] = {}
@@ -49,7 +49,7 @@ class LocalCluster(ClusterProcesses):
         else:
             self.masters = ",".join(f"127.0.0.1:{port}" for port in free_ports(masters))
             for number in range(masters):
-                self.start_master(number, "--initialize")
+                self.start_master(number, "--initialize", *options)
 
     def start_master(self, number: int, *arguments: str) -> None:
         """Start one of several masters (`master0`, `master1`, ...). A restart omits `--initialize`."""

@@ -1,20 +1,19 @@
-"""One copy of a small web service. Listens on PORT0 and answers every GET with its identity."""
+"""One copy of a small web service. Listens on PORT0 and answers every GET with a greeting."""
 
 from __future__ import annotations
 
-import json
 import os
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+BODY = f"{os.environ['GREETING']} from copy {os.environ['MESOS_ACTOR_INDEX']}\n".encode()
 
 
 class Hello(BaseHTTPRequestHandler):
     def do_GET(self) -> None:
-        body = json.dumps({"copy": os.environ["MESOS_ACTOR_INDEX"], "pid": os.getpid()}).encode()
         self.send_response(200)
-        self.send_header("Content-Type", "application/json")
-        self.send_header("Content-Length", str(len(body)))
+        self.send_header("Content-Length", str(len(BODY)))
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(BODY)
 
 
 if __name__ == "__main__":

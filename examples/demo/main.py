@@ -1,0 +1,296 @@
+"""The demo: a tour of a cluster of real processes on this host. It types each command that it shows.
+
+Three masters and three agents are started with `mesos-actor start`, as on six hosts (here they share a file system).
+A service, a batch, a scheduler written for Apache Mesos, a Slurm script and a Python program use them, while an update
+fails and the leading master is killed. The exit status is 0 only if all of them got the right result.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import json
+import math
+import os
+import shutil
+import subprocess
+import sys
+import sysconfig
+import tempfile
+import threading
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from mesos_actor.apps.terminal.style import Style
+from mesos_actor.isolation.selection import possible_here
+from mesos_actor.protocol.errors import Unavailable
+from mesos_actor.runtime.client import Client
+from mesos_actor.runtime.credentials import credentials
+from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
+
+HERE = Path(__file__).resolve().parent
+CHUNKS = 60
+AGENTS, AGENT_CPUS = 3, 4
+MASTERS = 3
+COMMAND_LIMIT_S = 300
+SAMPLE_S = 0.2
+CHART_COLUMNS = 60
+BOLD = "1"
+
+
+def say(text: str) -> None:
+    print(text, flush=True)
+
+
+def check(is_true: bool, claim: str) -> None:
+    if not is_true:
+        sys.exit(f"WRONG: it is not true that {claim}")
+    say(f"checked: {claim}")
+
+
+class Cluster(ClusterProcesses):
+    """The processes of three masters and some agents, started, killed and stopped as an operator would."""
+
+    def __init__(self, directory: Path) -> None:
+        super().__init__(directory)
+        self.masters = ""
+        self.isolation = possible_here()
+        self.processes: list[LocalProcess] = []
+
+    def environment(self) -> dict[str, str]:
+        """Lets the tour and its tasks find this Python, `mesos-actor`, and Slurm's commands."""
+        path = (Path(sys.executable).parent, self.home / "bin", os.environ.get("PATH", os.defpath))
+        return super().environment() | {"PATH": os.pathsep.join(map(str, path))}
+
+    def start(self) -> None:
+        if self.isolation.warning:
+            say(f"agents   with --isolation process: {self.isolation.warning}")
+        self.make_keys()
+        ports = free_ports(MASTERS)
+        self.masters = ",".join(f"127.0.0.1:{port}" for port in ports)
+        for number, port in enumerate(ports, 1):
+            say(f"master   {number} at {self.start_master(number, port, '--initialize')}")
+        for number in range(1, AGENTS + 1):
+            first = 31_000 + 100 * number
+            resources = f"cpus:{AGENT_CPUS};mem:2048;disk:4096;ports:[{first}-{first + 9}]"
+            address = self._start(
+                f"agent-{number}",
+                *("--as", "agent", "--masters", self.masters, "--hostname", f"host-{number}"),
+                *("--resources", resources, "--attributes", f"rack:r{number}"),
+            )
+            say(f"agent    host-{number} at {address}: {resources}")
+
+    def start_master(self, number: int, port: int, *arguments: str) -> str:
+        """Start one of the masters: the first time with `--initialize`, later without."""
+        options = ("--masters", self.masters, "--port", str(port), "--http", "on", *arguments)
+        return self._start(f"master-{number}", *options)
+
+    def kill_master(self, address: str) -> tuple[int, int]:
+        """Send SIGKILL to the master at `host:port`. Returns its number and port."""
+        port = int(address.rpartition(":")[2])
+        number = self.masters.split(",").index(f"127.0.0.1:{port}") + 1
+        process = next(process for process in self.processes if process.name == f"master-{number}")
+        process.kill()
+        self.processes.remove(process)
+        return number, port
+
+    def _start(self, name: str, *arguments: str) -> str:
+        """Start one process and return its `host:port`."""
+        where = ("--work-dir", str(self.directory / name), "--isolation", self.isolation.name)
+        command = self.start_command(name, *arguments, *where)
+        process = LocalProcess(name, self.directory, command, self.environment())
+        self.processes.append(process)
+        process.start()
+        try:
+            process.wait_ready()
+        except Unavailable as error:
+            sys.exit(str(error))
+        return process.address()
+
+    def stop(self) -> bool:
+        """Send SIGTERM to the agents, then to the masters. Returns whether all exited cleanly."""
+        well = True
+        for process in reversed(self.processes):
+            status = process.stop()
+            if status != 0:
+                well = False
+                say(f"{process.name} ended with status {status}:\n{process.tail()}")
+        self.end()  # the tasks of a tour that was interrupted
+        return well
+
+
+class Tour:
+    """The chapters of the demo. They work in the cluster's home directory, which gets a copy of this folder."""
+
+    def __init__(self, cluster: Cluster, clients: str) -> None:
+        self.cluster, self.clients, self.home = cluster, clients, cluster.home
+        self.env = cluster.environment() | {"MESOS_ACTOR_MASTERS": cluster.masters}
+        self.style = Style.of(sys.stdout)
+        shutil.copytree(HERE, self.home, dirs_exist_ok=True)
+        shutil.copy(HERE.parent / "mesos" / "pymesos_scheduler.py", self.home)
+
+    def chapter(self, title: str) -> None:
+        say(f"\n\n{self.style.paint(f'== {title}', BOLD)}")
+
+    def type(self, line: str, status: int = 0) -> None:
+        """Show a line, and let a shell run it. Exits unless it ends with `status`."""
+        say(f"\n{self.style.paint(f'$ {line}', BOLD)}")
+        done = subprocess.run(["sh", "-c", line], cwd=self.home, env=self.env, timeout=COMMAND_LIMIT_S)
+        if done.returncode != status:
+            sys.exit(f"WRONG: that ended with status {done.returncode}, not {status}")
+
+    def output(self, *command: str, **variables: str) -> str:
+        """Run a command without showing it."""
+        env = self.env | variables
+        return subprocess.check_output(command, cwd=self.home, env=env, text=True, timeout=COMMAND_LIMIT_S).strip()
+
+    def leader(self) -> str:
+        address: str = json.loads(self.output("mesos-actor", "status", "--json"))["leader"]
+        return address.removeprefix("tcp://").partition("/")[0]
+
+    def run_a_command(self) -> None:
+        self.chapter("Six processes are one computer")
+        self.type("mesos-actor hosts")
+        self.type("echo hello | mesos-actor run --constraint rack==r2 -- tr a-z A-Z")
+
+    def update_a_service(self) -> None:
+        self.chapter("A service takes back a bad update by itself")
+        self.type("mesos-actor service apply web.toml --wait")
+        self.type("sed -i s/GREETING/GRETING/ web.toml && mesos-actor service apply web.toml --wait", status=1)
+        self.type("mesos-actor service history web")
+
+    def share_and_fail_over(self) -> None:
+        self.chapter("A batch shares the cluster with a scheduler written for Apache Mesos, and the leader dies")
+        files = write_chunks(self.home)
+        say(f"The batch counts the identifiers in {len(files)} files of Python's standard library.")
+        leader = self.leader()
+        self.type("mesos-actor quota set batch --limit cpus:4")
+        with ThreadPoolExecutor(1) as beside:
+            mesos_ends = beside.submit(self.run_pymesos, leader)
+            here = '--role batch --cwd "$PWD"'
+            self.type(f"mesos-actor submit --name count {here} --each -- python3 count.py {{}} {{.}}.json ::: chunk-*")
+            self.type(f"mesos-actor submit --name merge {here} --after count -- python3 merge.py . total.json")
+            self.type("mesos-actor why count")
+            say(f"\nThe leading master, at {leader}, gets a kill -9.")
+            number, port = self.cluster.kill_master(leader)
+            self.type("mesos-actor wait merge && mesos-actor logs merge")
+            ends = mesos_ends.result()
+        same = json.loads((self.home / "total.json").read_text()) == count_here(files)
+        check(same, "a single process counts the same")
+        are_over = "TASK_FINISHED" in ends and ends.keys() <= {"TASK_FINISHED", "TASK_LOST"}  # a launch can be lost
+        check(are_over, f"the unmodified pymesos has run its tasks: {dict(ends)}")
+        self.type("mesos-actor status")
+        self.cluster.start_master(number, port)
+        say(f"\nThe master at {leader} is back.")
+
+    def run_pymesos(self, leader: str) -> Counter[str]:
+        """Returns how its tasks have ended. It talks to a follower, whose gateway outlives the leader."""
+        master = next(one for one in self.cluster.masters.split(",") if one != leader)
+        secret = self.output("mesos-actor", "init", "--http", "pymesos")
+        variables = {"PYTHONPATH": self.clients, "MESOS_PRINCIPAL": "pymesos", "MESOS_SECRET": secret}
+        told = self.output("python3", "pymesos_scheduler.py", master, "20", "sleep 3", **variables)
+        return Counter(states[-1] for states in json.loads(told))
+
+    def run_a_slurm_script(self) -> None:
+        self.chapter("Slurm's scripts run as they are")
+        self.type("cat squares.sbatch")
+        self.type("mesos-actor slurm install bin && sbatch --wait squares.sbatch && cat square-*.txt")
+
+    def run_python(self) -> None:
+        self.chapter("Python calls functions, and keeps state in actors")
+        self.type("python3 calls_and_actor.py")
+
+    def look_back(self) -> None:
+        self.chapter("All of it was jobs of one cluster")
+        self.type("mesos-actor cancel web && mesos-actor jobs")
+
+
+def write_chunks(directory: Path) -> list[str]:
+    """Divide the .py files of the standard library among the lists `chunk-N.list`. Returns all of them."""
+    root = Path(sysconfig.get_path("stdlib"))
+    files = sorted(str(path) for path in root.rglob("*.py") if "site-packages" not in path.parts and path.is_file())
+    for number in range(CHUNKS):
+        (directory / f"chunk-{number}.list").write_text("\n".join(files[number::CHUNKS]))
+    return files
+
+
+def count_here(files: list[str]) -> Counter[str]:
+    """Count the identifiers in this process, to check the cluster's result."""
+    from count import count  # type: ignore[import-not-found]
+
+    counted: Counter[str] = count(files)
+    return counted
+
+
+async def sample_shares(cluster: Cluster, is_over: threading.Event) -> list[dict[str, float]]:
+    """Return the cpus that each job has used, at intervals until `is_over`."""
+    samples = []
+    async with Client(*credentials(cluster.masters, str(cluster.key_dir), False)) as client:
+        while not is_over.is_set():
+            rows = await client.query("frameworks")
+            samples.append({row["name"]: cpus for row in rows if (cpus := row.get("used", {}).get("cpus"))})
+            await asyncio.sleep(SAMPLE_S)
+    return samples
+
+
+def chart(samples: list[dict[str, float]]) -> None:
+    """Draw each job's cpus over time."""
+    bars, width = " ▁▂▃▄▅▆▇█", min(CHART_COLUMNS, len(samples))
+    parts = [samples[i * len(samples) // width : (i + 1) * len(samples) // width] for i in range(width)]
+    most = max(cpus for used in samples for cpus in used.values())
+    say(f"\nthe cpus of each job over time; a full bar is {most:g} of the cluster's {AGENTS * AGENT_CPUS}")
+    for name in dict.fromkeys(name for used in samples for name in used):
+        heights = (max(used.get(name, 0) for used in part) for part in parts)
+        say(f"{name[:16]:>16} |{''.join(bars[math.ceil(8 * cpus / most)] for cpus in heights)}|")
+
+
+def show(cluster: Cluster, clients: str, page: bool) -> None:
+    tour, is_over, began_s = Tour(cluster, clients), threading.Event(), time.monotonic()
+    with ThreadPoolExecutor(1) as beside:
+        samples = beside.submit(asyncio.run, sample_shares(cluster, is_over))
+        try:
+            tour.run_a_command()
+            tour.update_a_service()
+            tour.share_and_fail_over()
+            tour.run_a_slurm_script()
+            tour.run_python()
+            tour.look_back()
+        finally:
+            is_over.set()
+    chart(samples.result())
+    say(f"\nThe tour took {time.monotonic() - began_s:.0f} s.")
+    if page:
+        say("Open this address to see the cluster in a browser. Ctrl-C ends the demo.")
+        with contextlib.suppress(KeyboardInterrupt):
+            subprocess.run(["mesos-actor", "page"], env=tour.env, check=True)
+    else:
+        say("With --page, the cluster would now stay, and serve its web page.")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--keep", action="store_true", help="keep the work directory with logs and sandboxes")
+    parser.add_argument("--page", action="store_true", help="at the end, serve the cluster's web page until Ctrl-C")
+    parser.add_argument("--clients", required=True, help="the directory with pymesos, as printed by scripts/clients")
+    options = parser.parse_args()
+    directory = Path(tempfile.mkdtemp(prefix="mesos-actor-demo-"))
+    cluster, well = Cluster(directory), False
+    try:
+        cluster.start()
+        show(cluster, options.clients, options.page)
+        well = True
+    finally:
+        stopped = cluster.stop()
+        say(f"{'Every' if stopped else 'Not every'} process ended cleanly.")
+        if options.keep or not (well and stopped):
+            say(f"Logs and sandboxes are in {directory}")
+        else:
+            shutil.rmtree(directory)
+    return 0 if stopped else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -19,6 +19,7 @@ from ...allocator.interface import Refusal
 from ...allocator.quota_rules import KEPT_FOR
 from ...conditions import obstacles
 from ...problems import listing
+from ...problems.problem import counted
 from ...reservations import listings
 from ...sharing.consumption import limit_in_the_way, quota_rows
 from ...sharing.principal_limits import PrincipalLimits
@@ -349,7 +350,7 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
         return "It has suppressed offers for all its roles: it must revive to get some"
     offers = view.offers.count_of(framework.framework_id)
     if offers:
-        return f"It has {offers} offers to answer"
+        return f"It has {counted(offers, 'offer')} to answer"
     limits = PrincipalLimits(view.cluster, view.offers)
     if not limits.offer_room(framework.info.principal):
         return limits.text(framework.info.principal)

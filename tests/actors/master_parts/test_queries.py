@@ -284,7 +284,7 @@ def test_why_tells_what_stands_in_a_frameworks_way() -> None:
 
     assert standing == [
         "No host is connected",
-        "It has 1 offers to answer",
+        "It has 1 offer to answer",
         "It asks for more resources",
         "It has suppressed offers for all its roles: it must revive to get some",
         "It is not connected: nothing is offered until it subscribes again",

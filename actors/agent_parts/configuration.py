@@ -166,7 +166,7 @@ class Configuration:
         assert launch is not None
         pairs = list(zip(entry.command.templates, texts, strict=True))
         _change(entry, templates=tuple(one.with_digest_of(text) for one, text in pairs))
-        ctx.persist(run.record_key, run.record())
+        run.save(ctx)
         files = (Uri(one.path.rpartition("/")[2], one.path, data=text.encode()) for one, text in pairs)
         uris = (*launch.command.uris, *files)
         command = replace(launch.command, argv=entry.command.argv, env=entry.command.env, uris=uris, templates=())
@@ -295,7 +295,7 @@ class Configuration:
         if not all(one.restarts for one in changed):
             kept = (old if old.restarts else new for old, new in zip(before, rendered, strict=True))
             _change(entry, templates=tuple(kept))
-            ctx.persist(run.record_key, run.record())
+            run.save(ctx)
 
         def on_signalled(ctx: Context, result: ExecResult) -> None:
             if result.error and run.container_id in self._entries:

@@ -139,7 +139,7 @@ class Recovery:
     def _join_array(self, array: Array) -> None:
         for index in array.open:
             if (run := self._workload.run(array.framework_id, array.task_id(index))) is not None:
-                run.array, run.index = array, index
+                run.array, run.index, run.may_be_saved = array, index, True
 
     def _join_executor(self, framework: HostedFramework, run: TaskRun) -> None:
         """Attach a task to its executor. If that was removed at the crash, the task ends after container recovery."""

@@ -300,7 +300,8 @@ class StatusUpdates:
     def forget(self, ctx: Context, framework: HostedFramework, run: TaskRun) -> None:
         """Delete an ended run and its record, and the framework's record after its last run. The stream's record
         remains as history."""
-        ctx.persist(run.record_key, None)
+        if run.array is None or run.may_be_saved:
+            ctx.persist(run.record_key, None)
         self._workload.remove_run(framework, run)
         stream = run.stream
         is_outdated = stream.is_bulky

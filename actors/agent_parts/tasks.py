@@ -235,7 +235,7 @@ class Tasks:
         run.gpus = choose_gpus(task.resources, self._workload, self._settings)
         recorded = None if run.gpus else recorded  # a queued task's record lacks them
         if not recorded:
-            ctx.persist(run.record_key, run.record())
+            run.save(ctx)
         command = as_user(task.command, framework.info)
         agent_id = self._registration.identity.agent_id
         launch = command_container(framework_id, task, command, name, agent_id)
@@ -276,7 +276,7 @@ class Tasks:
         executor.add_task(run)
         self._workload.add_run(framework, run)
         self._reports.extensions.emit("task_launched", ctx, run, order)
-        ctx.persist(run.record_key, run.record())
+        run.save(ctx)
         self.start_time_limit(ctx, run)
         return executor
 
@@ -335,7 +335,7 @@ class Tasks:
             if run is None or run.stream.terminal or run.overdue or run.task.max_completion_ms == limit_ms:
                 continue
             run.task, run.is_warned = replace(run.task, max_completion_ms=limit_ms), False
-            ctx.persist(run.record_key, run.record())
+            run.save(ctx)
             if self._workload.limited.pop(run.stream.run_id, None) or run.stream.running_since_us:
                 self.start_time_limit(ctx, run)
 

@@ -226,6 +226,8 @@ class TaskRun(msgspec.Struct, eq=False):
     array: Array | None = None
     index: int = 0
     """Its index in `array`, whose record stands for its own."""
+    may_be_saved: bool = False
+    """For an instance of an array: it may have a record of its own all the same."""
     overdue: bool = False
     """Its `max_completion_ms` has passed."""
     is_warned: bool = False
@@ -241,10 +243,10 @@ class TaskRun(msgspec.Struct, eq=False):
     def record_key(self) -> str:
         return task_key(self.framework_id, self.task.task_id)
 
-    def record(self) -> TaskRecord:
+    def save(self, ctx: Context) -> None:
         history = self.stream.history
         launched_us = history[0][0] if history else 0
-        return TaskRecord(
+        record = TaskRecord(
             self.framework_id,
             self.role,
             self.task,
@@ -255,6 +257,8 @@ class TaskRun(msgspec.Struct, eq=False):
             self.origin,
             gpus=self.gpus,
         )
+        ctx.persist(self.record_key, record)
+        self.may_be_saved = True
 
     def report(self, whole: bool = False) -> TaskReport:
         """Build the task's report for the master; `whole` includes the full history."""

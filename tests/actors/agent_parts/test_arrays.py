@@ -17,7 +17,7 @@ from mesos_actor.protocol.environment import INDEX
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.records import ArrayRecord, StreamRecord, TaskRecord
+from mesos_actor.protocol.messages.records import ArrayRecord, StreamRecord, TaskRecord, task_key
 from mesos_actor.protocol.messages.scheduler import AcknowledgeArray, ArrayFinished
 from mesos_actor.protocol.messages.values import Command, Launch, Offer, Status, Task
 from mesos_actor.protocol.resources.bundle import Resources
@@ -89,6 +89,43 @@ def test_each_index_runs_once_and_quick_successes_share_their_messages_and_one_r
     assert (kinds[ArrayRecord], kinds[TaskRecord], kinds[StreamRecord]) == (1, 0, 30 - together)
     assert together >= 24
     assert not sim.in_use()
+
+
+def test_only_records_that_exist_are_deleted(monkeypatch: pytest.MonkeyPatch) -> None:
+    sim, owner, _ = begun(array(SHORT, SHORT))
+    persist, deleted = Process._persist, list[str]()
+
+    def watching(process: Process, cell: Any, writes: list[Any]) -> None:
+        deleted.extend(key for _, key, record in writes if record is None)
+        persist(process, cell, writes)
+
+    monkeypatch.setattr(Process, "_persist", watching)
+
+    assert ends(sim, owner) == {"FINISHED": 30}
+    keys = [task_key(owner.framework_id, TaskId(f"t.{index}")) for index in range(30)]
+    assert [key for key in keys if key in deleted] == keys[:2]
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_instance_that_got_a_record_of_its_own_leaves_none(restarts: bool) -> None:
+    class Limiter(Owner):
+        def on_posted(self, value: str) -> None:
+            self._driving().set_time_limits({TaskId(value): 3_600_000})
+
+    def recorded() -> set[str]:
+        return {one.task.task_id for one in agent.host.disk.load("agent").values() if isinstance(one, TaskRecord)}
+
+    sim = cluster(1, resources="cpus:2;mem:64")
+    agent, owner = sim.agents[0], sim.spawn(Limiter(array("sleep 0.5", "sleep 0.5", last=2)))
+    sim.until(lambda: agent.actor.workload.run(owner.framework_id, TaskId("t.2")) is not None)
+    owner.post("t.2")
+    sim.until(lambda: "t.2" in recorded())
+    if restarts:
+        agent.crash()
+        agent.start()
+
+    assert ends(sim, owner, 40) == {"FINISHED": 3}
+    assert not recorded()
 
 
 def test_the_leader_and_a_restarted_agent_know_every_instance_as_an_ordinary_task() -> None:

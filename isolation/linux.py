@@ -11,9 +11,9 @@ import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from ..protocol.messages.values import UNLIMITED
 from .cgroups.cpu_sets import ProcessorsIsolator
 from .cgroups.isolator import CgroupIsolator, TeamWeightsIsolator
-from .cgroups.limits import UNLIMITED
 from .cgroups.tree import TREE, make_tree
 from .confinement.isolator import RootIsolator
 from .containerizer import ContainerizerConfig

@@ -51,8 +51,7 @@ class MemoryFiles:
         self._removed: list[tuple[str, _File]] = []
         #: name -> the previous file (or None), for replacements whose rename is not durable yet
         self._renamed: dict[str, _File | None] = {}
-        self._marks = [b"", b""]
-        """The mark at the last sync, and the latest mark."""
+        self._mark = b""
 
     # -- the contract -------------------------------------------------------------------------------------------------
 
@@ -82,7 +81,6 @@ class MemoryFiles:
                 self._discard_unsynced()
                 raise
         self.syncs += 1
-        self._marks[0] = self._marks[1]
         for file in self._files.values():
             if file.durable_bytes is None:  # so the directory is synced too
                 self._removed.clear()
@@ -121,10 +119,10 @@ class MemoryFiles:
             self._removed.append((name, file))
 
     def mark(self, data: bytes) -> None:
-        self._marks[1] = data
+        self._mark = data
 
     def marked(self) -> bytes:
-        return self._marks[1]
+        return self._mark
 
     def close(self) -> None:
         """Simulate a process exit without a host crash: written data remains, and the next process may write."""
@@ -137,15 +135,13 @@ class MemoryFiles:
         torn: Mapping[str, bytes] | None = None,
         undo_removals: int = 0,
         holes: Mapping[str, Collection[int]] | None = None,
-        keep_mark: bool = True,
     ) -> None:
         """Simulate a power failure: each file keeps its durable data, plus `keep_bytes` of its unsynced tail.
 
         `torn` is appended to that, per file: blocks that were allocated but never written. `holes` are the numbers of
         sectors (SECTOR_BYTES) whose unsynced part was not written. The last `undo_removals` removals are undone where
-        possible. Without `keep_mark`, the mark reverts to that of the last sync.
+        possible.
         """
-        self._marks = [self._marks[keep_mark]] * 2
         for name, file in self._renamed.items():
             if file is None:
                 del self._files[name]

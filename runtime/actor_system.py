@@ -36,13 +36,11 @@ from ..actors.actor import (
     WatchLink,
 )
 from ..protocol.errors import ConfigError, InternalError, LocalError, MesosActorError, StorageError
-from ..protocol.ids import Address, Node, Principal, local
+from ..protocol.ids import Address, Node, local
 from ..protocol.messages.base import Message, Record
 from ..protocol.messages.http import ActorFailed
+from ..protocol.ownership import LOCAL
 from .supervisor import RestartType, Supervisor
-
-LOCAL = Principal("local")
-"""The principal of all senders within one process."""
 
 Factory = Callable[[], ActorLike]
 Write = tuple[str, str, Record | None]

@@ -23,10 +23,10 @@ from ..protocol.errors import ConfigError, InternalError, MesosActorError, Stora
 from ..protocol.ids import Address, Node, Principal, actor_of, address, local, node_of
 from ..protocol.messages.base import Message
 from ..protocol.messages.scheduler import Refused
-from ..protocol.ownership import TRUSTED
+from ..protocol.ownership import LOCAL, TRUSTED
 from ..protocol.ports import Batching, LinkListener, Port, Urgent
 from ..transport.transport import Regulated, Transport
-from .actor_system import LOCAL, ActorSystem, Cell
+from .actor_system import ActorSystem, Cell
 from .logs import Log
 from .supervisor import Supervisor
 

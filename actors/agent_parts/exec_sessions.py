@@ -39,6 +39,7 @@ from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import DOCKER
+from ...protocol.validation.templates import MAX_SIGNAL
 from ..access.exec_audit import ExecAudit
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
@@ -54,7 +55,6 @@ MAX_SESSIONS = 64
 MAX_SESSIONS_PER_PRINCIPAL = 16
 MAX_ENDED = 1_000
 """Ended sessions whose exit status is kept."""
-MAX_SIGNAL = 64
 MAX_PENDING_SIGNALS = 1_000
 LEASE_TIMER = "exec:"
 LEASE_US = 30 * SECOND_US

@@ -101,12 +101,10 @@ class StatusUpdates:
     def use_settings(self, _ctx: Context, settings: AgentSettings) -> None:
         self._max_streams = settings.max_tasks * MAX_STREAMS_PER_TASK
 
-    def send_state(
-        self, ctx: Context, run: TaskRun, state: TaskState, reason: Reason = Reason.NONE, message: str = ""
-    ) -> None:
+    def send_state(self, ctx: Context, run: TaskRun, state: TaskState, message: str = "") -> None:
         """Send a reliable, non-terminal update, unless the task's framework was removed."""
         if not self._workload.frameworks[run.framework_id].leaving:
-            self._send_outcome(ctx, run, TaskOutcome(state, reason, message))
+            self._send_outcome(ctx, run, TaskOutcome(state, Reason.NONE, message))
 
     def note_start(self, ctx: Context, run: TaskRun) -> None:
         """Send RUNNING. For an instance of an array, do so only if it has not finished by the next batch."""

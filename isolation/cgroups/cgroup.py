@@ -225,8 +225,8 @@ def failed(path: str, content: str, error: OSError) -> CgroupError:
 
 
 @contextlib.contextmanager
-def explained(path: str, content: str = "") -> Iterator[None]:
+def explained(path: str) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise failed(path, content, error) from None
+        raise failed(path, "", error) from None

@@ -24,7 +24,8 @@ from msgspec.structs import replace
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer, Usage
-from ...protocol.messages.values import HugePages, Statistics
+from ...protocol.messages.values import UNLIMITED, HugePages, Statistics
+from ...protocol.resources.bundle import MIB
 from ...protocol.validation.team_limits import default_pids
 from ..disk.block_device import Disk, NoDisk, disk_for, disk_of
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError, Limitation
@@ -34,7 +35,6 @@ from .files import CgroupTotals
 from .limits import (
     MEM_MIN_BYTES,
     MILLICPUS_PER_WEIGHT,
-    UNLIMITED,
     WEIGHT_MAX,
     DeviceLimit,
     Limits,
@@ -122,7 +122,6 @@ def weighted_millicpus(launch: LaunchContainer) -> int:
     return (launch.resources - launch.resources.revocable()).millicpus()
 
 
-MIB = 1 << 20
 WATCH_AFTER_S = 1.0
 """Age at which a container starts being watched for events. Most exit sooner and are not worth two inotify
 watches."""

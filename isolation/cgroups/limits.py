@@ -25,17 +25,11 @@ from typing import Final, NamedTuple
 import msgspec
 
 from ...protocol.errors import InvalidInput
-from ...protocol.messages.values import HugePages
+from ...protocol.messages.values import UNLIMITED, HugePages
+from ...protocol.validation.limits import MAX_BYTES, MAX_CPUS_MILLI, MAX_IOPS, MAX_PAGE_SIZES, MAX_PIDS, PERIOD_US
 
-UNLIMITED: Final = -1
-"""An explicit "no limit", for fields whose default means something else. (Mesos: infinity)"""
-
-PERIOD_US: Final = 100_000
-"""The period of cpu.max, the kernel's own default and Mesos' CPU_CFS_PERIOD."""
 QUOTA_MIN_US: Final = 1_000
 """The kernel takes no quota below a millisecond; a smaller limit is raised to it (Mesos: MIN_CPU_CFS_QUOTA)."""
-MAX_CPUS_MILLI: Final = 8_192_000
-"""The maximum processor count of Linux on x86-64 (NR_CPUS)."""
 
 MILLICPUS_PER_WEIGHT: Final = 10
 WEIGHT_MIN: Final = 1
@@ -44,16 +38,10 @@ WEIGHT_MAX: Final = 10_000
 
 MEM_MIN_BYTES: Final = 32 << 20
 """A smaller request or limit is raised to it, so that a program can load its libraries (Mesos: MIN_MEMORY)."""
-MAX_BYTES: Final = 1 << 60
-"""Larger than any real memory size or rate, and well within the kernel's 64 bits."""
 
-MAX_PIDS: Final = 4_194_304
-"""The kernel's PID_MAX_LIMIT on 64 bits."""
-MAX_IOPS: Final = 1 << 31
 MAX_DEVICE_MAJOR: Final = (1 << 12) - 1
 MAX_DEVICE_MINOR: Final = (1 << 20) - 1
 MAX_CPU: Final = 8_191
-MAX_PAGE_SIZES: Final = 8
 
 NOT_EVERYWHERE: Final = frozenset({"memory.swap.max"})
 """Files that may be absent because there is nothing to limit (a kernel without swap). Any other missing file is an

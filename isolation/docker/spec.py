@@ -23,15 +23,16 @@ from ...protocol import environment
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
-from ...protocol.messages.values import NO_LIMITS, Command, ContainerSpec, RLimit, TaskLimits, Volume
+from ...protocol.messages.values import NO_LIMITS, UNLIMITED, Command, ContainerSpec, RLimit, TaskLimits, Volume
 from ...protocol.resources.bundle import Resources
 from ...protocol.validation import capabilities
 from ...protocol.validation.container import container_error
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
+from ...protocol.validation.limits import PERIOD_US
 from ...protocol.validation.network import BRIDGE, ports_text, published_error
 from ...protocol.validation.rlimits import rlimits_error
 from ...protocol.validation.team_limits import default_pids
-from ..cgroups.limits import MEM_MIN_BYTES, PERIOD_US, QUOTA_MIN_US, UNLIMITED
+from ..cgroups.limits import MEM_MIN_BYTES, QUOTA_MIN_US
 from ..pipeline.command import CommandError, directory_of, launch_environment
 from ..pipeline.paths import SANDBOX_INSIDE
 from ..pipeline.volumes import hand_over, sandbox_owner

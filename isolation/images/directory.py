@@ -20,11 +20,10 @@ _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 
 
 class NotADirectory(Exception):
-    """A path component exists but is not a directory. `parts` is its path; `is_link` is true for a symlink."""
+    """A path component exists but is not a directory. `is_link` is true for a symlink."""
 
     def __init__(self, parts: Parts, is_link: bool) -> None:
         super().__init__("/".join(parts))
-        self.parts = parts
         self.is_link = is_link
 
 

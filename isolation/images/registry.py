@@ -43,7 +43,6 @@ from .manifest import (
     MAX_JSON_BYTES,
     Descriptor,
     Manifest,
-    Platform,
     choose,
     decoded,
     own_platform,
@@ -188,15 +187,10 @@ class RegistrySource:
     """One image of a registry. Use it on one thread."""
 
     def __init__(
-        self,
-        reference: ImageReference,
-        options: RegistryOptions | None = None,
-        own: Platform | None = None,
-        login: Login | None = None,
+        self, reference: ImageReference, options: RegistryOptions | None = None, login: Login | None = None
     ) -> None:
         self._reference = reference
         self._options = options or RegistryOptions()
-        self._own = own or own_platform()
         self._login = login
         self._what = f"image {str(reference)!r}"
         host = reference.registry
@@ -235,7 +229,7 @@ class RegistrySource:
             document = parse_document(self._manifest(name), self._what)
             if isinstance(document, Manifest):
                 return resolved(self._config(document.config), document.layers, self._what)
-            name = choose(document, self._own, self._what).digest
+            name = choose(document, own_platform(), self._what).digest
         raise ImageError(f"{self._what}: more than {MAX_INDEX_DEPTH} indexes inside each other")
 
     def _manifest(self, name: str) -> bytes:

@@ -55,7 +55,6 @@ class Entry(msgspec.Struct, frozen=True, gc=False):
     gid: int = 0
     mtime_s: int = 0
     link: str = ""
-    device: tuple[int, int] = (0, 0)
     xattrs: tuple[tuple[str, bytes], ...] = ()
     is_sparse: bool = False
     """The archive omits the file's holes; `TarReader.read` returns them as zeros."""
@@ -185,9 +184,6 @@ class TarReader:
             self._extents = self._checked(name, size, extents)
         self._position, self._end = 0, size
         mtime = self._decimal(pax["mtime"], "mtime") if "mtime" in pax else self._number(header[136:148], "mtime")
-        device = (0, 0)
-        if known in (CHARACTER, BLOCK):
-            device = self._number(header[329:337], "devmajor"), self._number(header[337:345], "devminor")
         return Entry(
             name,
             known,
@@ -197,7 +193,6 @@ class TarReader:
             self._id(name, "gid", header[116:124], pax),
             mtime,
             self._text(long.get("linkpath") or pax.get("linkpath") or header[157:257].partition(b"\0")[0]),
-            device,
             tuple((key.removeprefix(_XATTR), value) for key, value in pax.items() if key.startswith(_XATTR)),
             is_sparse,
         )

@@ -18,15 +18,18 @@ from ..messages.values import NO_LIMITS, UNLIMITED, HugePages, TaskLimits
 from ..resources.bundle import Resource, Resources
 
 MAX_CPUS_MILLI = 8_192_000
+"""The maximum processor count of Linux on x86-64 (NR_CPUS)."""
 MIN_BYTES = 1
 MAX_BYTES = 1 << 60
+"""Larger than any real memory size or rate, and well within the kernel's 64 bits."""
 MAX_PIDS = 4_194_304
+"""The kernel's PID_MAX_LIMIT on 64 bits."""
 MAX_IO_WEIGHT = 10_000
 MAX_IOPS = 1 << 31
 PERIOD_US = 100_000
+"""The period of cpu.max, the kernel's own default and Mesos' CPU_CFS_PERIOD."""
 MAX_PAGE_SIZES = 8
 MIN_PAGE_BYTES, MAX_PAGE_BYTES = 1 << 14, 1 << 40
-"""The kernel's bounds, explained in isolation/cgroups/limits.py."""
 
 
 class Limit(NamedTuple):

@@ -18,7 +18,7 @@ from ...actors.master import Master
 from ...actors.master_parts.tables.entries import AgentEntry
 from ...protocol import arrays
 from ...protocol.errors import DiskFull, InternalError
-from ...protocol.ids import AgentId, FrameworkId, TaskId
+from ...protocol.ids import Address, AgentId, FrameworkId, TaskId
 from ...protocol.messages.agents import AcknowledgeUpdate, RegisterAgent, RunTasks
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainersRecovered, LaunchContainer
@@ -166,7 +166,7 @@ class NothingPromisedTwice(ClusterInvariant):
                 if entry is not None:
                     yield cluster.agents[entry.agent_id]
         elif isinstance(message, RegisterAgent | Update):
-            agent = cluster.agent_at.get(event.sender)  # type: ignore[call-overload]
+            agent = cluster.agent_at.get(Address(event.sender))
             if agent is not None:
                 yield agent
 

@@ -12,8 +12,9 @@ from ...protocol.errors import ConfigError, MesosActorError, StorageError
 from ...protocol.ids import Address, Node, Principal, node_of
 from ...protocol.messages.base import Message, Record
 from ...protocol.messages.scheduler import Refused
+from ...protocol.ownership import LOCAL
 from ...protocol.ports import Port
-from ...runtime.actor_system import LOCAL, ActorSystem, Cell, Write
+from ...runtime.actor_system import ActorSystem, Cell, Write
 from ...runtime.supervisor import Supervisor
 from ...transport.codec import decode_message, encode_message
 from .machine import Machine
@@ -40,7 +41,6 @@ class Process(ActorSystem):
         self.host = host
         self.over = False
         self.ports: dict[str, Port] = {}
-        self.started = False
         self._kernel = host.kernel
         self._schedule = host.kernel.schedule
         self.node = node
@@ -62,7 +62,6 @@ class Process(ActorSystem):
 
     def begin(self) -> None:
         """Start the actors; the ports have been started."""
-        self.started = True
         self._start_all()
         self._finish()
 

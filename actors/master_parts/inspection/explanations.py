@@ -276,12 +276,12 @@ def _refused(framework: FrameworkEntry, task_id: str = "") -> Iterator[Row]:
 
 
 def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
-    framework_id = match.get("framework_id")
+    framework_id = FrameworkId(match.get("framework_id", ""))
     if framework_id and not view.viewer.sees(framework_id):
         return
-    framework = view.cluster.frameworks.get(framework_id) if framework_id else None  # type: ignore[call-overload]
+    framework = view.cluster.frameworks.get(framework_id)
     if framework is None:
-        removed = view.cluster.removed.get(framework_id) if framework_id else None  # type: ignore[call-overload]
+        removed = view.cluster.removed.get(framework_id)
         if removed is not None:
             yield {"kind": "framework", "text": f"It has ended: {removed.outcome or 'no outcome was given'}"} | (
                 framework_row(view, removed)

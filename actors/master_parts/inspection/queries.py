@@ -12,6 +12,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from operator import attrgetter
 from typing import Any
 
@@ -19,7 +20,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from ....protocol.errors import InvalidInput
-from ....protocol.ids import Address, ClusterId, FrameworkId, MasterId, Term, id_number
+from ....protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, id_number
 from ....protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ....protocol.messages.registry import AgentRecord, FrameworkRecord
 from ....protocol.messages.values import Condition, TaskSummary
@@ -178,7 +179,7 @@ def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
     known = [(number, agent) for agent in everyone if (number := id_number(agent.agent_id)) > after]
     known.sort(key=lambda pair: pair[0])
     for number, agent in known:
-        yield str(number), lambda agent=agent: agent_row(view, agent), 1  # type: ignore[misc]
+        yield str(number), partial(agent_row, view, agent), 1
 
 
 def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
@@ -228,7 +229,7 @@ def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Ca
     known.sort(key=lambda pair: pair[0])
     for number, framework in known:
         work = 1 + len(framework.tasks) // TASKS_PER_CANDIDATE if isinstance(framework, FrameworkEntry) else 1
-        yield str(number), lambda framework=framework: framework_row(view, framework), work  # type: ignore[misc]
+        yield str(number), partial(framework_row, view, framework), work
 
 
 def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Row:
@@ -294,16 +295,16 @@ def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candida
     """Every role in use, with its weight and dominant share in millionths."""
     found, seen = view.allocator.shares(view.viewer.top_roles), view.viewer.frameworks()
     shares = {role: share for role, framework, share in found if framework is None}
-    members: Counter[str] = Counter(role for framework in seen for role in framework.info.roles)
+    members = Counter(role for framework in seen for role in framework.info.roles)
     for role in sorted({*shares, *members, *view.cluster.weights, *view.cluster.quotas}):
         if role > after:
             row = {
                 "role": role,
-                "weight_milli": view.cluster.weights.get(role, MILLI),  # type: ignore[call-overload]
-                "share_millionths": shares.get(role, 0),  # type: ignore[call-overload]
+                "weight_milli": view.cluster.weights.get(role, MILLI),
+                "share_millionths": shares.get(role, 0),
                 "frameworks": members[role],
             }
-            yield role, lambda row=row: row, 1  # type: ignore[misc]
+            yield role, row.copy, 1
 
 
 def _access(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
@@ -334,7 +335,7 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
                     task = tasks[at]
                     place = f"{section}.{framework.number}.{group}.{task.number}"
                     if all(str(read(task)) == value for read, value in wanted):
-                        yield place, lambda task=task: task_row(view, task), 1  # type: ignore[misc]
+                        yield place, partial(task_row, view, task), 1
                     else:
                         yield place, None, 1
 
@@ -343,7 +344,7 @@ def task_groups(framework: FrameworkEntry, task_id: str | None) -> Iterator[Sequ
     """The framework's groups of tasks, each ordered by task number."""
     if task_id is not None:
         for group in (framework.tasks, framework.unreachable):
-            task = group.get(task_id)  # type: ignore[call-overload]
+            task = group.get(TaskId(task_id))
             yield [] if task is None else [task]
     else:
         yield list(framework.tasks.values())  # entered in this order
@@ -393,7 +394,7 @@ def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
             "resources": amounts(offer.resources),
             "expires_us": outstanding.expires_us,
         }
-        yield offer.offer_id, lambda row=row: row, 1  # type: ignore[misc]
+        yield offer.offer_id, row.copy, 1
 
 
 SOURCES: Sources = {

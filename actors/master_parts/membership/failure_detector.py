@@ -47,11 +47,6 @@ class FailureDetector:
         if at is not None:
             self._slices[at][agent] = 0
 
-    def missed(self, agent: AgentId) -> int:
-        """Pings since its last answer."""
-        at = self._slice_of.get(agent)
-        return 0 if at is None else self._slices[at][agent]
-
     def tick(self) -> tuple[list[AgentId], list[AgentId]]:
         """Return (agents to ping now, agents that missed too many pings). The latter recur until forgotten."""
         current = self._slices[self._next_slice]

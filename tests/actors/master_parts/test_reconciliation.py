@@ -210,7 +210,6 @@ def test_windows_pass_in_the_order_they_opened() -> None:
 
     assert liveness.overdue(2, 1) == ["a"]
     assert liveness.overdue(2, 9) == ["a", "c"]
-    assert liveness.missed(AgentId("a")) == 0
 
 
 def test_one_client_has_half_of_the_operations_that_may_wait() -> None:

@@ -11,12 +11,8 @@ from hypothesis import strategies as st
 from mesos_actor.isolation.cgroups import limits as limits_module
 from mesos_actor.isolation.cgroups.limits import (
     DEFAULTS,
-    MAX_BYTES,
-    MAX_CPUS_MILLI,
     MEM_MIN_BYTES,
-    PERIOD_US,
     QUOTA_MIN_US,
-    UNLIMITED,
     WEIGHT_MAX,
     WEIGHT_MIN,
     DeviceLimit,
@@ -28,7 +24,8 @@ from mesos_actor.isolation.cgroups.limits import (
     writes_of,
 )
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.messages.values import HugePages
+from mesos_actor.protocol.messages.values import UNLIMITED, HugePages
+from mesos_actor.protocol.validation.limits import MAX_BYTES, MAX_CPUS_MILLI, PERIOD_US
 
 MIB = 1 << 20
 MILLI = st.integers(0, MAX_CPUS_MILLI)

@@ -13,7 +13,7 @@ import shutil
 import signal
 import time
 from collections import Counter
-from collections.abc import Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
@@ -276,19 +276,15 @@ class Faults:
         self.done[f"{fault} {kind}"] += 1
         part.away = True
         if fault == "kill":
-            self._kill(part)
+            self._kill(part, self._start_again)
         elif fault == "pause":
             self._repair(self._pause(part))
         elif fault == "cut":
             self._repair(self._cut(part))
         elif fault == "bit-rot":
-            self.killed += 1
-            part.kill()
-            self._repair(self._rot(part))
+            self._kill(part, self._rot)
         elif fault == "clone":
-            self.killed += 1
-            part.kill()
-            self._repair(self._clone(part))
+            self._kill(part, self._clone)
         else:
             self._repair(self._fill_disk(part))
         return True
@@ -313,13 +309,13 @@ class Faults:
         self.done["kill-all-masters"] += 1
         for master in self.masters:
             master.away = True
-            self._kill(master)
+            self._kill(master, self._start_again)
         return True
 
-    def _kill(self, part: ManagedProcess) -> None:
+    def _kill(self, part: ManagedProcess, repair: Callable[[ManagedProcess], Coroutine[None, None, None]]) -> None:
         self.killed += 1
         part.kill()
-        self._repair(self._start_again(part))
+        self._repair(repair(part))
 
     def _is_full(self, part: ManagedProcess) -> bool:
         return part.name in self.disk_of and (self.disk_of[part.name] / hosts.FILLER).exists()

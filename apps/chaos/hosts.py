@@ -18,8 +18,6 @@ from ...protocol.errors import InvalidInput
 
 NETWORK = "10.213.0."
 """Seen inside the run's own namespace only."""
-MAX_HOSTS = 200
-"""Number of host addresses available in the network."""
 DISK_BYTES = 64 * 1024 * 1024
 """Size of the tmpfs of each master and agent when disk-full faults are enabled."""
 FILLER = "filler"

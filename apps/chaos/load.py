@@ -103,10 +103,6 @@ class TaskRecord(msgspec.Struct):
         return next((told for told in self.told if told.settles), None)
 
 
-def encode_record(record: TaskRecord) -> bytes:
-    return msgspec.json.encode(record)
-
-
 def decode_record(data: bytes | str) -> TaskRecord:
     return msgspec.json.decode(data, type=TaskRecord)
 
@@ -183,7 +179,7 @@ class Ledger(Framework):
         return command_task(task_id, line, share)
 
     def keep(self, task_id: str, record: TaskRecord) -> None:
-        self.persist(f"task/{task_id}", encode_record(record))
+        self.persist(f"task/{task_id}", msgspec.json.encode(record))
 
     def on_update(self, status: Status) -> None:
         task_id, told = str(status.task_id), told_of(status)
@@ -286,7 +282,7 @@ def _keep_told(framework: Batch | Service, status: Status) -> None:
     told = told_of(status)
     if told not in record.told:
         record.told.append(told)
-        framework.persist(key, encode_record(record))
+        framework.persist(key, msgspec.json.encode(record))
 
 
 # -- histories --------------------------------------------------------------------------------------------------------

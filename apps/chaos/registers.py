@@ -71,14 +71,15 @@ class Weights:
         value = 0
         while not self.over:
             value += 1
-            start_s, outcome, end_s = time.monotonic(), "unknown", math.inf
+            start_s, end_s = time.monotonic(), math.inf
+            outcome: Literal["ok", "fail", "unknown"]
             try:
                 await self.rng.choice(self.clients).order(SetRoleWeight(new_id(), Role(role), value))
                 outcome, end_s = "ok", time.monotonic()
             except MesosActorError as error:
                 # A validation error is final; after a timeout or without a leader the outcome is unknown.
                 outcome = "fail" if "must be" in str(error) else "unknown"
-            self.history.append(Op("write", role, value, start_s, end_s, outcome))  # type: ignore[arg-type]
+            self.history.append(Op("write", role, value, start_s, end_s, outcome))
             await asyncio.sleep(self.rng.random() * 0.1)
 
     async def read(self) -> None:

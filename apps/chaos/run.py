@@ -282,7 +282,7 @@ class Chaos:
         began_s = time.monotonic()
         (self.directory / STOP_FILE).touch()
         try:
-            await self._until(self._frameworks_ended, "every task has ended")
+            await self._until(lambda: all(map(has_history, self.frameworks)), "every task has ended")
         except Trouble as trouble:
             raise Trouble(f"{trouble}\n{await open_tasks(Connection(self.addresses, self.keys))}") from None
         await self.weights.finish()
@@ -292,9 +292,6 @@ class Chaos:
         await self._await_none("the masters do not agree", self._disagreement)
         await self._await_none("", self._left)
         self.findings.order_s = time.monotonic() - began_s
-
-    def _frameworks_ended(self) -> bool:
-        return all(map(has_history, self.frameworks))
 
     async def _disagreement(self) -> str:
         return await disagreement(

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated
 
 from msgspec import to_builtins
 
 from ...protocol.durations import duration_ms
 from ...runtime.progress import activity
 from ..chaos.hosts import enter
+from ..chaos.processes import Kind
 from ..chaos.report import lines
 from ..chaos.run import Options
 from ..chaos.run import chaos as run
@@ -18,7 +19,6 @@ from ..terminal.parameters import BadParameter, Option
 from .options import AsJson, number_option
 from .output import note
 
-Kind = Literal["master", "agent", "framework"]
 KINDS: dict[str, Kind] = {"masters": "master", "agents": "agent", "frameworks": "framework"}
 MAX_DURATION_S = 7 * 24 * 3_600
 

@@ -65,22 +65,13 @@ def in_sandbox(cluster: Connection, task: str, job: str, work: Callable[[Sandbox
 
 def read_pieces(sandbox: SandboxClient, path: str, offset_bytes: int, follow: bool) -> AsyncIterator[bytes]:
     """Yield a file's content, and write notices of gaps to standard error."""
-    return _pieces(sandbox, path, offset_bytes, follow, lambda: note(truncated_text(sandbox.task_id, path)), [])
-
-
-def _pieces(
-    sandbox: SandboxClient,
-    path: str,
-    offset_bytes: int,
-    follow: bool,
-    on_truncated: Callable[[], None],
-    gaps: list[int],
-) -> AsyncIterator[bytes]:
-    def on_dropped(count: int) -> None:
-        gaps.append(count)
-        note(dropped_text(sandbox.task_id, path, count))
-
-    return sandbox.pieces(path, offset_bytes, follow, on_dropped, on_truncated)
+    return sandbox.pieces(
+        path,
+        offset_bytes,
+        follow,
+        lambda count: note(dropped_text(sandbox.task_id, path, count)),
+        lambda: note(truncated_text(sandbox.task_id, path)),
+    )
 
 
 async def print_file(
@@ -147,6 +138,10 @@ async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path,
     if target.is_symlink() or (target.exists() and not target.is_file()):
         raise MesosActorError(f"{str(target)!r} is not a regular file; name another, or use `files cat`")
 
+    def dropped(count: int) -> None:
+        gaps.append(count)
+        note(dropped_text(sandbox.task_id, path, count))
+
     def truncated() -> None:
         raise MesosActorError(f"{' or '.join(map(repr, paths))} was truncated during the copy; copy it again")
 
@@ -157,7 +152,7 @@ async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path,
             activity(f"copying {paths[0]}") as shown,
         ):
             for path in paths:
-                async for piece in _pieces(sandbox, path, 0, False, truncated, gaps):
+                async for piece in sandbox.pieces(path, 0, False, dropped, truncated):
                     file.write(piece)
                     shown.text = f"copying {path}: {size(file.tell())}"
         partial.replace(target)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import time
 from collections.abc import Callable, Sequence
 from datetime import UTC, datetime
@@ -26,7 +25,7 @@ from ..terminal.table import WIDE, Column, Row
 from .events import Since, Until, period_us
 from .names import find_task
 from .options import SLOWEST_CLUSTER, AsJson, OfJob, TaskName, choice, number_option
-from .output import note, print_rows
+from .output import note, print_object, print_rows
 
 TIMELINE_CELLS = 24
 HEADINGS = {"hostname": "HOST", "framework_name": "JOB", "framework_id": "FRAMEWORK", "task_id": "TASK"}
@@ -256,7 +255,7 @@ def trace(
     row = msgspec.convert([rows[0][name] for name in TaskHistory.__struct_fields__], TaskHistory)
     steps = [step._asdict() for step in spans(row, row.launched_us + rows[0]["elapsed_us"])]
     if as_json:
-        print(json.dumps({**rows[0], "trace_id": trace_id(row), "steps": steps}, indent=2, sort_keys=True))
+        print_object({**rows[0], "trace_id": trace_id(row), "steps": steps}, True)
         return
     print(printable(f"{row.task_id} of {row.framework_name} ({row.framework_id}) on {row.hostname}"))
     print(printable(": ".join(filter(None, (row.state, row.message or row.reason)))))

@@ -399,8 +399,6 @@ def import_file(
     \b
     Example: mesos-actor service import app.json > app.toml
     """
-    import json
-
     import tomli_w
 
     from ...features.jobs.marathon import import_marathon

@@ -130,7 +130,7 @@ def replay(
         calm = _play(replace(found.trial, faults=()), until, False)
         difference = first_difference(calm.sim.world.trace() if calm.sim is not None else [], lines)
         print(difference or "it is the same run as without faults")
-    _show(run, found.trial, file, mermaid, svg, quiet=trace or bool(diff))
+    _show(run, found.trial, mermaid, svg, quiet=trace or bool(diff))
     if run.broken is not None:
         raise SystemExit(1 if run.broken.what == found.broken.what else 3)
     if until is None:
@@ -162,7 +162,7 @@ def _play(trial: Trial, until_s: float | None, pdb: bool) -> TrialRun:
     return run
 
 
-def _show(run: TrialRun, trial: Trial, file: Path, mermaid: bool, svg: Path | None, quiet: bool) -> None:
+def _show(run: TrialRun, trial: Trial, mermaid: bool, svg: Path | None, quiet: bool) -> None:
     if run.sim is None:
         print(run.error)
         return

@@ -26,12 +26,13 @@ from ...protocol import environment
 from ...protocol.errors import ConfigError
 from ...protocol.ids import ContainerId, Node
 from ...runtime.loop import Runtime
+from ...transport.routes import split
 from ...transport.security import Keys
+from .listener import LOOPBACK
 from .process_metrics import of_agent
 from .start_config import StartConfig
 
 DEFAULT_PORT = 5051
-LOOPBACK = "127.0.0.1"
 
 
 def http_port_of(config: StartConfig) -> int:
@@ -68,7 +69,7 @@ class AgentHttp:
         if keys is None:
             self._server = AgentServer(LOOPBACK, port, others, queue=FairQueue())
         else:
-            host = _host_of(listen).strip("[]")
+            host = split(listen)[0].strip("[]")
             holders, tls = SocketHolders(self._executors, partial(routed_address, work_dir)), None
             if config.http_tls != "off" and keys.directory is not None:
 
@@ -85,7 +86,7 @@ class AgentHttp:
 
     def agent(self, settings: AgentSettings, node: Node) -> Agent:
         """Return a new incarnation of the agent, whose process is `node`."""
-        self.endpoint = f"{LOOPBACK if self._keys is None else _host_of(node)}:{self._server.port}"
+        self.endpoint = f"{LOOPBACK if self._keys is None else split(node)[0]}:{self._server.port}"
         self._server.disconnect_clients()
         self._agent = Agent(
             replace(settings, http_endpoint=self.endpoint), (Accountant, partial(AgentApis, str(self._work_dir)))
@@ -98,7 +99,3 @@ class AgentHttp:
 
     def _executors(self) -> Mapping[ContainerId, int]:
         return {} if self._agent is None else self._agent.workload.executor_pids()
-
-
-def _host_of(endpoint: str) -> str:
-    return endpoint.removeprefix("tcp://").rpartition(":")[0]

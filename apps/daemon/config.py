@@ -369,7 +369,7 @@ def _variable(name: str) -> str:
 def _from_options(given: Mapping[str, object]) -> dict[str, _Given]:
     layer: dict[str, _Given] = {}
     for written, value in given.items():
-        name = "as" if written in ("role_as", "as_") else written
+        name = "as" if written == "role_as" else written
         option = "--" + name.replace("_", "-")
         table, _, inner = name.rpartition(".")
         if table in _TABLES and inner in _names_of(table):

@@ -70,18 +70,12 @@ class Recorder:
     def __init__(self, term: LeaderTerm) -> None:
         tables = term.tables
         self._enabled = tables.term.keeps_history
-        self._term = tables.term
         self._cluster = tables.cluster
         self._timers = tables.timers
         self._replies = tables.replies
         self._waiting: deque[FrameworkRecord] = deque(maxlen=MAX_WAITING)
         self._sent: StoreHistory | None = None
         term.registry.commit_listeners.append(self._committed)
-
-    @property
-    def is_settled(self) -> bool:
-        """Whether a majority has stored all frameworks."""
-        return not (self._waiting or self._sent)
 
     def _committed(self, ctx: Context, command: Command, records: ClusterRecords) -> None:
         if isinstance(command, AdmitFramework | CreateJob | RemoveFramework):

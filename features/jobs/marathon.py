@@ -10,7 +10,7 @@ import copy
 import math
 import re
 from collections.abc import Iterator
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 from ...protocol.errors import InvalidInput
 from ...protocol.variables import ESCAPE
@@ -54,7 +54,7 @@ class _Field:
         if type(self.value) not in kinds:
             return default
         self._is_read = True
-        return self.value  # type: ignore[no-any-return]
+        return cast(T, self.value)
 
     def accept(self, *same: object) -> None:
         """Count it as read if it has one of the values that we behave like anyway."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
 import tempfile
@@ -26,8 +25,6 @@ from ..options import CLUSTER, SLOW_CLUSTER, AsJson, Group
 from ..output import Column, Row, age, fail, note, print_object, print_rows
 
 WORK_DIR_MODE = 0o711
-BACKUP_MODE = 0o600
-"""A backup is private because it contains framework labels."""
 
 Stale = Annotated[bool, Option("--stale", help="Take what any one master has, even if none leads; it may be behind.")]
 MEMBERS = (
@@ -237,7 +234,7 @@ def _summary(backup: Backup) -> str:
 
 
 def _write(file: str, data: bytes) -> None:
-    """Write the file atomically."""
+    """Write the file atomically. Only its owner can read it, because it contains framework labels."""
     if file == "-":
         sys.stdout.buffer.write(data)
         sys.stdout.buffer.flush()
@@ -253,12 +250,9 @@ def _write(file: str, data: bytes) -> None:
                 opened.write(data)
                 opened.flush()
                 os.fsync(opened.fileno())
-            Path(partial).chmod(BACKUP_MODE)
             Path(partial).replace(path)
-        except BaseException:
-            with contextlib.suppress(OSError):
-                Path(partial).unlink()
-            raise
+        finally:
+            Path(partial).unlink(missing_ok=True)
     except OSError as error:
         fail(f"{path}: {error.strerror or error}")
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ....actors.access.visibility import restricted_agent
 from ....protocol.access import Access
-from ....protocol.ids import OperationId, Term
+from ....protocol.ids import OperationId
 from ....protocol.messages.watching import AgentRow, Changes, FrameworkRow, TaskRow, Watch
 from .mirrored_state import MirroredAgent, MirroredState
 
@@ -133,8 +133,6 @@ class Mirror:
         """Whether a full synchronisation has completed."""
         self.question = Watch(OperationId("watch-0"), as_client=as_client)
         """The Watch to send to the leader; unchanged until it is answered."""
-        self.term = Term(0)
-        """The term of the leader from which `state` was copied."""
         self.principal = ""
         """The principal of this process's key, as the leader has told it."""
         self._next: MirroredState | None = None
@@ -170,7 +168,7 @@ class Mirror:
         _apply(self._next, changes)
         if changes.copied:
             return []
-        self._state, self._next, self.whole, self.term = self._next, None, True, changes.term
+        self._state, self._next, self.whole = self._next, None, True
         return [Restarted()]
 
 

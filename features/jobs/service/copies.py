@@ -364,7 +364,7 @@ class ServiceCopies:
             and not (copy.successor is not None and copy.successor.is_alone)
         ]
 
-    def _launch(self, copy: Copy, version: Version, resources: Resources, agent_id: AgentId, now_us: int) -> Task:
+    def _launch(self, copy: Copy, version: Version, resources: Resources, agent_id: AgentId) -> Task:
         """Fill an empty slot."""
         task, copy.ports = self._next_task(copy, version, resources)
         copy.task_id, copy.agent_id, copy.version = task.task_id, agent_id, version.number

@@ -196,11 +196,7 @@ class DesiredService(ServiceCopies):
         if spec.every_host:
             first = {copy.agent_id: copy.index for copy in reversed(places) if copy.agent_id in self.hosts}
             places.sort(key=lambda copy: first.get(copy.agent_id) != copy.index)
-        elif spec.instances < len(places) and (spec.scale_down, spec.placement, spec.volume) == (
-            "spread",
-            SPREAD,
-            None,
-        ):
+        elif spec.instances < len(places) and spec.scale_down == spec.placement == SPREAD and spec.volume is None:
             places = [*self._spread(filter(is_ready, places)), *(copy for copy in places if not is_ready(copy))]
         return places[: spec.instances]
 

@@ -274,7 +274,7 @@ class Service(Framework):
         for at, (offer, share, refusal) in enumerate(zip(offers, plan.shares, plan.refusals, strict=True)):
             refuse_s = (self.spread_wait.until_us - now_us) / 1_000_000 if at in plan.deferred else DEFAULT_REFUSE_S
             if has_volume:
-                operations = list(self.volumes.place(offer, now_us, [*at_home[at], *share]))
+                operations = list(self.volumes.place(offer, [*at_home[at], *share]))
                 refusal = refusal or next(filter(None, map(self.volumes.waits_for, self.state.watched())), "")
             else:
                 operations = list(launches(tasks)) if (tasks := self.state.place(offer, now_us, share)) else []

@@ -38,7 +38,7 @@ class Missing(NamedTuple):
 
     version: Version
     copies: list[Copy]
-    launch: Callable[[Copy, Version, Resources, AgentId, int], Task]
+    launch: Callable[[Copy, Version, Resources, AgentId], Task]
 
 
 class ServiceState(DesiredService):
@@ -348,12 +348,10 @@ class ServiceState(DesiredService):
             if version.refusal(offer) is None:
                 bundles, available, room_bytes = version.fit(available, len(copies), room_bytes)
                 for copy, bundle in zip(copies, bundles, strict=False):
-                    tasks.append(launch(copy, version, bundle, offer.agent_id, now_us))
+                    tasks.append(launch(copy, version, bundle, offer.agent_id))
         return tasks
 
-    def _launch_successor(
-        self, copy: Copy, version: Version, resources: Resources, agent_id: AgentId, now_us: int
-    ) -> Task:
+    def _launch_successor(self, copy: Copy, version: Version, resources: Resources, agent_id: AgentId) -> Task:
         successor = copy.successor
         assert successor is not None
         task, successor.ports = self._next_task(copy, version, resources)

@@ -121,7 +121,7 @@ class ServiceVolumes:
         at_home = [_only(missing, lambda copy, at=offer.agent_id: self.homes.get(copy.index) == at) for offer in offers]  # type: ignore[misc]
         return at_home, _only(missing, lambda copy: copy.index in self.may_create and copy.index not in self.homes)
 
-    def place(self, offer: Offer, now_us: int, share: Sequence[Missing]) -> Iterator[Launch]:
+    def place(self, offer: Offer, share: Sequence[Missing]) -> Iterator[Launch]:
         """Launch the copies of `share` that fit, each after the operations that create or resize its volume."""
         free, room_bytes = offer.resources, MAX_TASKS_BYTES
         for version, copies, launch in share:
@@ -145,7 +145,7 @@ class ServiceVolumes:
                 yield from (Launch((), preceded_by=operation) for operation in (*named, *plan[1:]))
                 if is_early:
                     continue  # the task would fail with the operation, and count against the update
-                task = launch(copy, version, bundles[0] + volume, offer.agent_id, now_us)
+                task = launch(copy, version, bundles[0] + volume, offer.agent_id)
                 yield from launches([task])
 
     def _volume(self, offer: Offer, free: Resources, version: Version, index: int) -> tuple[plans.Plan, Resources]:

@@ -25,11 +25,12 @@ from ....protocol.messages.records import ExecutorRecord
 from ....protocol.messages.scheduler import FromExecutor
 from ....protocol.messages.values import Status
 from ....protocol.senders import Sender
+from ....protocol.validation.network import MAX_PORT
 from ...gateway.answers import CallError, answer, check_method
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, write_protobuf
 from ..master.operator_messages import framework_info
-from ..scheduler.event_channels import LIBPROCESS, MAX_PORT
+from ..scheduler.event_channels import LIBPROCESS
 from .executor_api import ExecutorApi
 from .executor_events import EventBacklog, events_of, status_of
 from .view import AgentView

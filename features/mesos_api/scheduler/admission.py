@@ -9,9 +9,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable
 
-from msgspec.msgpack import encode
-
 from ....actors.actor import SECOND_US, Context, handles
+from ....protocol.decoded_size import decoded_bytes
 from ....protocol.ids import Address, OperationId, Principal
 from ....protocol.messages.clients import Leader, WhoLeads
 from ....protocol.messages.http import HttpRequest
@@ -27,8 +26,6 @@ MAX_BACKLOG_BYTES = 20 << 20
 """Limit on one principal's unprocessed calls: the largest call fits, and the link's queue holds three times as much."""
 CALL_COST_BYTES = 1 << 10
 """Added to the size of each call, which limits their number too."""
-OBJECT_BYTES = 75
-"""About the memory of a short string, with the reference to it."""
 PROBE_ABOVE_BYTES = 1 << 20
 PROBE_TIMEOUT_US = SECOND_US
 
@@ -55,7 +52,7 @@ class Admission:
         principal = request.principal
         if self._subscriptions[principal] >= MAX_SUBSCRIPTIONS:
             raise CallError(503, f"Principal '{principal}' has {MAX_SUBSCRIPTIONS} subscriptions; close one first")
-        self._keep(principal, size_bytes := _decoded_bytes(call))
+        self._keep(principal, size_bytes := decoded_bytes(call))
         self._subscriptions[principal] += 1
         self.subscribers[mailbox], self._sizes_bytes[mailbox] = principal, (size_bytes, 0)
 
@@ -63,7 +60,7 @@ class Admission:
         """Count an UPDATE_FRAMEWORK in place of the subscription's last. Raises CallError (503) at the limit."""
         if mailbox in self.subscribers:
             subscribe_bytes, update_bytes = self._sizes_bytes[mailbox]
-            size_bytes = _decoded_bytes(call)
+            size_bytes = decoded_bytes(call)
             self._keep(self.subscribers[mailbox], size_bytes - update_bytes)
             self._sizes_bytes[mailbox] = subscribe_bytes, size_bytes
 
@@ -100,15 +97,3 @@ class Admission:
             self._backlog_bytes -= self._probed_bytes
             self._probed_bytes.clear()
             self._next_probe_us = 0
-
-
-def _decoded_bytes(call: Json) -> int:
-    """Estimate the memory of a call. Many short strings take twenty times their encoded size."""
-    return len(encode(call)) + OBJECT_BYTES * _count_objects(call)
-
-
-def _count_objects(value: object) -> int:
-    """Field names are shared, and a dict is as large as two other objects."""
-    if isinstance(value, dict):
-        return 2 + sum(map(_count_objects, value.values()))
-    return 1 + sum(map(_count_objects, value)) if isinstance(value, list) else 1

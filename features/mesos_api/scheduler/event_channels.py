@@ -19,7 +19,6 @@ from ..encoding.recordio import record
 
 LIBPROCESS = local("libprocess")
 """The port that sends to native drivers."""
-MAX_PORT = 65_535
 AWAY = "slave(1)@0.0.0.0:1"
 """Placeholder pid of an agent that was never offered to this driver. Drivers only acknowledge updates with a pid."""
 

@@ -58,7 +58,7 @@ from ....protocol.messages.scheduler import (
     Unsubscribe,
     Update,
 )
-from ....protocol.messages.values import DEFAULT_REFUSE_MS, Filters, Launch, Offer, Status, Task
+from ....protocol.messages.values import DEFAULT_REFUSE_MS, MAX_REFUSE_MS, Filters, Launch, Offer, Status, Task
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.operations import ResourceOperation
 from ....protocol.senders import Sender
@@ -553,7 +553,6 @@ class UpdateQueue:
 
 # -- the client's calls ------------------------------------------------------------------------------------------------
 
-MAX_REFUSE_MS = 365 * 24 * 3_600 * 1_000
 MAX_GROUPS = MAX_FEW - 1
 """Each group is one operation of an Accept, and the other tasks are one more."""
 MAX_ERROR_CHARS = 500

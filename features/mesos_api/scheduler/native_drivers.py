@@ -16,12 +16,13 @@ from ....protocol.ids import Address
 from ....protocol.messages.http import ClosePeer, FrameworkCall, HttpGone, HttpRequest, PeerGone
 from ....protocol.ownership import may_act_for
 from ....protocol.senders import Sender
+from ....protocol.validation.network import MAX_PORT
 from ...gateway.answers import CallError, answer
 from ...gateway.routes import SCHEDULER, Route
 from ..conversion.translation import Json
 from ..encoding.codec import check_call, read_protobuf
 from .admission import Admission
-from .event_channels import LIBPROCESS, MAX_PORT, DriverMessages
+from .event_channels import LIBPROCESS, DriverMessages
 from .http_framework import HttpFramework
 from .subscription_rules import SubscribeRequest, owner_of, subscription_error
 

@@ -25,6 +25,7 @@ import msgspec
 
 from ....protocol.ids import Principal
 from ....protocol.messages.http import ClosePeer, HttpResponse, PeerGone, PeerMessage
+from ....protocol.validation.network import MAX_PORT
 from ....transport.security import ANONYMOUS
 from ...gateway.answers import HTTP, CallError
 from ...gateway.shell.credentials import PROXY_HEADERS, SASL_SUFFIX, Credentials
@@ -34,7 +35,7 @@ from ...gateway.shell.http_connection import HttpConnection, Request
 from ...gateway.shell.http_server import HttpServer
 from ..conversion.translation import Json
 from ..encoding.codec import read_protobuf, write_protobuf
-from ..scheduler.event_channels import LIBPROCESS, MAX_PORT
+from ..scheduler.event_channels import LIBPROCESS
 from ..scheduler.native_drivers import PEER as DRIVER
 
 PREFIX = b"/master/mesos.internal.Authenticat"

@@ -146,10 +146,10 @@ def test_everything_there_is_comes_in_pages(monkeypatch: pytest.MonkeyPatch) -> 
 def test_a_question_that_comes_again_is_answered_at_once() -> None:
     world, mirror = World(), Mirror()
     follow(world, mirror)
-    world.deliver(GATEWAY, Watch(OperationId("next"), mirror.term, mirror.question.position))
+    world.deliver(GATEWAY, Watch(OperationId("next"), mirror.question.term, mirror.question.position))
     assert world.take(GATEWAY, Changes) == []
 
-    world.deliver(GATEWAY, Watch(OperationId("next"), mirror.term, mirror.question.position))
+    world.deliver(GATEWAY, Watch(OperationId("next"), mirror.question.term, mirror.question.position))
 
     assert world.one(GATEWAY, Changes).operation_id == "next"
 
@@ -176,12 +176,12 @@ def test_another_leader_tells_everything_anew() -> None:
     world, mirror = World(), Mirror()
     world.run()
     follow(world, mirror)
-    assert mirror.term == Term(1)
+    assert mirror.question.term == Term(1)
 
     world.start()
     follow(world, mirror)
 
-    assert mirror.term == Term(2)
+    assert mirror.question.term == Term(2)
 
 
 def among_teams() -> World:

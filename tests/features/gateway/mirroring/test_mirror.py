@@ -140,7 +140,7 @@ def test_an_answer_to_another_question_changes_nothing() -> None:
     follow(world, mirror)
     before = dict(mirror.state.frameworks)
 
-    stale = Changes(OperationId("watch-0"), mirror.term, 7, no_frameworks=(FrameworkId(next(iter(before))),))
+    stale = Changes(OperationId("watch-0"), mirror.question.term, 7, no_frameworks=(FrameworkId(next(iter(before))),))
 
     assert mirror.take(stale) == []
     assert mirror.state.frameworks == before

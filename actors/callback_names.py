@@ -28,7 +28,7 @@ def check_callbacks(kind: type, base: type, may_be_async: bool = False) -> None:
                 raise LocalError(f"{owner.__name__}.{name}: callbacks of {base.__name__} are not awaited; {fix}")
         elif name.startswith("on") and (meant := _closest(name, callbacks)) and meant not in vars(owner):
             others = (getattr(inspect.unwrap(one), "__code__", None) for _, other, one in methods if other != name)
-            if _fits(method, getattr(base, meant)) and not any(name in _names_in(code) for code in others if code):
+            if _fits(method, getattr(base, meant)) and not any(name in names_in(code) for code in others if code):
                 fix = f"rename it to {meant}, or to _{name} if it is a helper"
                 raise LocalError(f"{owner.__name__}.{name}: {base.__name__} has no such callback; {fix}")
 
@@ -48,8 +48,9 @@ def _fits(method: Callable[..., object], callback: Callable[..., object]) -> boo
     return True
 
 
-def _names_in(code: CodeType) -> Iterator[str]:
+def names_in(code: CodeType) -> Iterator[str]:
+    """Yield the names in a function and its nested functions: a superset of the globals that they use."""
     yield from code.co_names
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
-            yield from _names_in(constant)
+            yield from names_in(constant)

@@ -7,7 +7,7 @@ import pickle
 import sys
 import time
 from collections import ChainMap
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from functools import lru_cache, partial
 from operator import attrgetter, is_
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
@@ -15,6 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 
 import cloudpickle
 
+from ....actors.callback_names import names_in
 from ....protocol.errors import InvalidInput
 from .content import CallContent, Content
 from .handles import ClusterHandle
@@ -116,19 +117,11 @@ class Snapshot:
         return not any(f"{name}.".startswith(f"{package}.") for package in self._by_value)
 
     def _function_parts(self, function: FunctionType) -> list[Any]:
-        names, cells = set(_global_names(function.__code__)), function.__closure__ or ()
+        names, cells = set(names_in(function.__code__)), function.__closure__ or ()
         self._functions.append(function)
         self._variables += [(function.__globals__, name) for name in names]
         self._cells += cells
         return [*_ATTRIBUTES(function), *map(function.__globals__.get, names), *(cell.cell_contents for cell in cells)]
-
-
-def _global_names(code: CodeType) -> Iterator[str]:
-    """Yield the names in a function and its nested functions: a superset of the globals that they use."""
-    yield from code.co_names
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _global_names(constant)
 
 
 MAX_PLAIN_BYTES = 64 << 10

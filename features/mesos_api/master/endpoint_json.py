@@ -95,7 +95,7 @@ def attributes_json(attributes: Attributes) -> Json:
     }
 
 
-def by_role(resources: Resources) -> dict[str, list[Resource]]:
+def by_role(resources: Iterable[Resource]) -> dict[str, list[Resource]]:
     """Return the reserved resources, by role."""
     found: dict[str, list[Resource]] = {}
     for one in resources:

@@ -7,7 +7,7 @@ lists are as in Mesos.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from functools import partial
 from typing import Any
 from urllib.parse import parse_qsl
@@ -21,7 +21,7 @@ from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.quotas import Quota
 from ....protocol.messages.watching import TaskRow
 from ....protocol.resources import ranges
-from ....protocol.resources.bundle import MILLI, Resources
+from ....protocol.resources.bundle import MILLI, Resources, total
 from ...gateway.answers import JSON, CallError, answer, check_method, only_reading
 from ...gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from ...gateway.routes import READONLY, READWRITE, Route, query_of
@@ -32,6 +32,7 @@ from .endpoint_json import (
     EndpointJson,
     agent_in_full,
     agent_json,
+    by_role,
     framework_summary,
     more,
     recovered_agent_json,
@@ -192,7 +193,8 @@ class Endpoints:
 
     def _roles(self, request: HttpRequest) -> Json:
         state = self._facts.state
-        held, reserved = held_by_role(state), _reserved(agent.row.total for agent in self._agents())
+        held, entries = held_by_role(state), (one for agent in self._agents() for one in agent.row.total)
+        reserved = {role: total(Resources((one,)) for one in own) for role, own in by_role(entries).items()}
         none = (Resources(), Resources())
         found, roles = [], roles_of(state)
         consumed = consumption(roles, ((role, used) for role, (used, _) in held.items()), reserved.values())
@@ -237,16 +239,6 @@ def _amounts(resources: Resources) -> dict[str, float]:
     for one in resources:
         amount = one.scalar / MILLI if one.scalar else float(ranges.size(one.ranges) or len(one.items))
         found[one.name] = found.get(one.name, 0.0) + amount
-    return found
-
-
-def _reserved(bundles: Iterable[Resources]) -> dict[str, Resources]:
-    """Return the total reserved resources, by role."""
-    found: dict[str, Resources] = {}
-    for bundle in bundles:
-        for one in bundle:
-            if one.role != "*":
-                found[one.role] = found.get(one.role, Resources()) + Resources((one,))
     return found
 
 

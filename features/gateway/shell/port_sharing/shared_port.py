@@ -75,11 +75,6 @@ class SharedPort:
         self._started_s = 0.0
         self._again: asyncio.TimerHandle | None = None
 
-    @property
-    def pid(self) -> int:
-        """The process's id; 0 when there is none."""
-        return self._process.pid if self._process is not None else 0
-
     def start(self, directory: Path, relay_pass: str = "", decide: Decide | None = None) -> None:
         """Start serving, with the gateway's socket in `directory`. Peers that show `relay_pass` are relayed as `decide`
         says. Needs a running event loop. Raises OSError."""

@@ -65,6 +65,10 @@ def is_answer(text: bytes) -> bool:
     return bool(who) and who == asked
 
 
+def pid_of(port: SharedPort) -> int:
+    return port._process.pid if port._process else 0
+
+
 @pytest.mark.slow
 def test_the_gateway_gets_requests_before_and_after_the_process_was_killed(tmp_path: Path) -> None:
     deep = tmp_path / ("long" * 30)  # a unix socket's path may have 107 bytes
@@ -74,14 +78,14 @@ def test_the_gateway_gets_requests_before_and_after_the_process_was_killed(tmp_p
         async with served(deep) as (port, log):
             gateway = asyncio.create_task(answer(deep))
             assert is_answer(await ask(port.port))
-            first = port.pid
+            first = pid_of(port)
             os.kill(first, signal.SIGTERM)  # as a service manager does with all processes of a master: not its business
             assert is_answer(await ask(port.port))
-            assert port.pid == first
+            assert pid_of(port) == first
 
             os.kill(first, signal.SIGKILL)
             assert is_answer(await ask(port.port))
-            assert port.pid != first
+            assert pid_of(port) != first
             (event,) = log.events("port_sharing_ended")
             assert event["status"] == -signal.SIGKILL
         await asyncio.wait_for(gateway, PATIENCE_S)  # the master has ended

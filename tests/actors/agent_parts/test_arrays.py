@@ -120,6 +120,7 @@ def test_an_instance_that_got_a_record_of_its_own_leaves_none(restarts: bool) ->
     sim.until(lambda: agent.actor.workload.run(owner.framework_id, TaskId("t.2")) is not None)
     owner.post("t.2")
     sim.until(lambda: "t.2" in recorded())
+    sim.run(0.05)  # until the record is durable
     if restarts:
         agent.crash()
         agent.start()

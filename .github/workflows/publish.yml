@@ -1,0 +1,98 @@
+# Publishes the tagged commit on PyPI and as a GitHub release. See "Releasing" in CONTRIBUTING.md.
+name: publish
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  version:
+    runs-on: ubuntu-latest
+    timeout-minutes: 5
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: The tag is the version, and the changes have a section for it
+        run: |
+          version=$(python3 -c 'import runpy; print(runpy.run_path("mesos_actor/_version.py")["__version__"])')
+          [ "$GITHUB_REF_NAME" = "v$version" ] || { echo "::error::the tag is $GITHUB_REF_NAME, the version $version"; exit 1; }
+          awk -v version="$version" '/^## / {inside = $2 == version && !/unreleased/; next} inside' CHANGELOG.md >notes.md
+          [ -s notes.md ] || { echo "::error::CHANGELOG.md has no released section $version"; exit 1; }
+      - uses: actions/upload-artifact@v4
+        with:
+          name: notes
+          path: notes.md
+
+  test:
+    needs: version
+    uses: ./.github/workflows/test.yml
+
+  python:
+    needs: version
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: pipx run build
+      - run: pipx run twine check --strict dist/*
+      - uses: actions/upload-artifact@v4
+        with:
+          name: python
+          path: dist/
+
+  # The package uses the system's Python, so each release of Debian gets its own.
+  debian:
+    needs: version
+    runs-on: ubuntu-latest
+    timeout-minutes: 20
+    strategy:
+      matrix:
+        suite: [bookworm, trixie]
+    container: debian:${{ matrix.suite }}
+    steps:
+      - run: apt-get update -q && apt-get install -y -q --no-install-recommends ca-certificates git python3-venv
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: package=$(scripts/deb) && mv "$package" "${package%.deb}_${{ matrix.suite }}.deb"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: debian-${{ matrix.suite }}
+          path: dist/
+
+  # Trusted publishing: PyPI accepts this job's identity, so no token is stored. It runs none of the project's code.
+  pypi:
+    needs: [test, python, debian]
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    environment: pypi
+    permissions:
+      id-token: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          name: python
+          path: dist/
+      - uses: pypa/gh-action-pypi-publish@release/v1
+
+  github:
+    needs: pypi
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    steps:
+      - uses: actions/download-artifact@v5
+        with:
+          merge-multiple: true
+      - run: gh release create "$GITHUB_REF_NAME" --verify-tag --notes-file notes.md ./*.whl ./*.tar.gz ./*.deb
+        env:
+          GH_TOKEN: ${{ github.token }}
+          GH_REPO: ${{ github.repository }}

@@ -1,0 +1,316 @@
+"""A rolling upgrade from the previous release to the checkout, under running work, as docs/operate/maintenance.md says.
+
+    python -m tests.release.upgrade [--base REVISION] [--cgroups]
+
+Every host has an installation of its own. As with the Debian package, an upgrade replaces it at the same path, under
+the processes that keep running. Three masters and two agents are upgraded, taken back, and upgraded again. With
+--cgroups the tasks are confined containers in the slow machine of scripts/vm: one master and one agent, upgraded once.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+from typing import Any
+
+import psutil
+
+from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
+from tests.cluster.real_cluster import LIMIT_S, until
+from tests.release.building import ROOT, UV, build, output_of
+
+BASE = "c710572f"
+"""The previous release: its tag or commit."""
+PATIENCE_S = 4 * LIMIT_S
+SMALL = ("--cpus", "0.1", "--mem", "32", "--shell")
+JOBS = ("service", "batch", "command", "sbatch")
+COUNTER = """
+import os, sys
+from mesos_actor import Actor, Cluster
+
+class Counter(Actor):
+    def add(self) -> tuple[int, int]:
+        self.persist("count", count := self.persisted("count", 0) + 1)
+        return count, os.getpid()
+
+with Cluster(timeout_s=float(sys.argv[1])) as cluster:
+    print(*cluster.spawn(Counter, name="counter", detached=True).ask("add").result())
+"""
+
+
+def waiting(job: str) -> str:
+    """A line of shell that waits, without forking, for `release`. `$0` makes its process easy to find."""
+    return f"""exec sh -c 'cd "$MESOS_SANDBOX"; mkfifo go; echo begun; read x <go; echo ended' waiting-{job}"""
+
+
+def tell(text: str) -> None:
+    print(time.strftime("%H:%M:%S"), text, flush=True)
+
+
+class Host:
+    """An installation that can be replaced, and the master or agent that runs from it, if any."""
+
+    def __init__(self, site: Site, name: str, release: str) -> None:
+        self.site, self.name = site, name
+        self.installation, self.config = site.directory / f"{name}-opt", site.directory / f"{name}.toml"
+        self.program = str(self.installation / "bin/python"), "-m", "mesos_actor"
+        self.daemon: LocalProcess | None = None
+        self.install(release)
+
+    def install(self, release: str) -> None:
+        """What `dpkg -i` does: replace the files, and restart the service."""
+        draft = self.installation.with_suffix(".new")
+        draft.symlink_to(self.site.releases / release)
+        draft.replace(self.installation)
+        self.version = (self.installation / "version").read_text()
+        if self.daemon is not None:
+            assert self.daemon.stop() == 0, self.daemon.tail()
+            self.daemon.start()
+            self.daemon.wait_ready(PATIENCE_S)
+            assert json.loads(self.daemon.ready.read_text())["version"] == self.version
+
+    def start(self, settings: str, *once: str) -> None:
+        self.config.write_text(f'work_dir = "{self.site.directory / self.name}"\n{settings}\n')
+        command = [*self.program, "start", "--config", str(self.config), "--ready-file", f"{self.name}.ready"]
+        self.daemon = LocalProcess(self.name, self.site.directory, command, self.site.environment())
+        self.daemon.start(*once)
+
+    def execute(self, *command: str, given: str = "") -> str:
+        """The standard output of a command that must end well."""
+        cwd, env = self.site.directory, self.site.environment()
+        ended = subprocess.run(
+            command, input=given, cwd=cwd, env=env, capture_output=True, text=True, timeout=PATIENCE_S
+        )
+        assert ended.returncode == 0, f"on {self.name}: {ended}"
+        return ended.stdout
+
+    def ok(self, *arguments: str, given: str = "") -> str:
+        """Run a command that asks the cluster, with patience for a busy machine."""
+        at = arguments.index("--") if "--" in arguments else len(arguments)
+        return self.execute(*self.program, *arguments[:at], "--timeout", f"{LIMIT_S}s", *arguments[at:], given=given)
+
+    def rows(self, *arguments: str) -> Any:
+        return json.loads(self.ok(*arguments, "--json"))
+
+
+class Site(ClusterProcesses):
+    """The hosts, two users' laptops with one release each, and the work that must not notice the upgrade."""
+
+    def __init__(self, directory: Path, releases: Path, *, has_cgroups: bool) -> None:
+        super().__init__(directory)
+        self.releases, self.has_cgroups = releases, has_cgroups
+        self.ports = free_ports(1 if has_cgroups else 3)
+        self.masters = {f"127.0.0.1:{port}": Host(self, f"m{n}", "old") for n, port in enumerate(self.ports, 1)}
+        self.agents = [Host(self, name, "old") for name in (["a1"] if has_cgroups else ["a1", "a2"])]
+        self.old, self.new = Host(self, "old-laptop", "old"), Host(self, "new-laptop", "new")
+        self.m1 = next(iter(self.masters.values()))
+        self.command = LocalProcess("command", directory, self.old.program, self.environment(), apart=True)
+        self.count = self.actor_pid = 0
+
+    def environment(self) -> dict[str, str]:
+        env = super().environment() | {"MESOS_ACTOR_MASTERS": ",".join(self.masters), "PYTHONPATH": ""}
+        return env | {"MESOS_ACTOR_MASTER_MAX_MISSED_PINGS": "100"} if self.has_cgroups else env
+
+    def has(self, pid: int) -> bool:
+        """Also the tasks, which have another HOME."""
+        try:
+            return super().has(pid) or Path(f"/proc/{pid}/cwd").readlink().is_relative_to(self.directory)
+        except OSError:
+            return False
+
+    # -- the operator -------------------------------------------------------------------------------------------------
+
+    def form(self) -> None:
+        self.m1.execute(*self.m1.program, "init")
+        for port, master in zip(self.ports, self.masters.values(), strict=True):
+            master.start(f'as = "master"\nport = {port}', "--initialize")
+        isolation = '"cgroups"\nconfine_all = true' if self.has_cgroups else '"process"'
+        for agent in self.agents:
+            agent.start(
+                f'as = "agent"\nhostname = "{agent.name}"\nresources = "cpus:4;mem:1500"\nisolation = {isolation}'
+            )
+        for host in (*self.masters.values(), *self.agents):
+            assert host.daemon is not None
+            host.daemon.wait_ready(PATIENCE_S)
+        self.await_order()
+
+    def await_order(self) -> None:
+        """Wait until all masters have the whole registry, and all agents are back with their installed versions."""
+
+        def is_in_order() -> bool:
+            masters, agents = self.m1.rows("masters"), self.m1.rows("agents")
+            found = sorted((row["hostname"], row["state"], row["version"]) for row in agents)
+            caught_up = [row for row in masters if row["state"] in ("leader", "follower") and row["lag"] == 0]
+            return len(caught_up) == len(self.masters) and found == [(a.name, "active", a.version) for a in self.agents]
+
+        until(is_in_order, "masters and agents are back", PATIENCE_S)
+
+    def install(self, host: Host, release: str) -> None:
+        if len(self.masters) > 1 and host is self.leader():
+            self.m1.ok("masters", "transfer")
+        host.install(release)
+        self.await_order()
+        self.check()
+        tell(f"{host.name} runs {host.version}; the work goes on, and both clients start more")
+
+    def leader(self) -> Host:
+        return next(self.masters[row["master"]] for row in self.m1.rows("masters") if row["state"] == "leader")
+
+    def hold_registry(self) -> None:
+        self.m1.ok("registry", "export", "before-upgrade.json")
+        (setting,) = re.findall(r"max_registry_version = \d+", (ROOT / "docs/operate/maintenance.md").read_text())
+        self.m1.config.write_text(f"{self.m1.config.read_text()}[master]\n{setting}\n")
+
+    def upgrade(self) -> None:
+        leader = self.leader()
+        for host in (*sorted(self.masters.values(), key=lambda master: master is leader), *self.agents):
+            self.install(host, "new")
+
+    def go_back(self) -> None:
+        for host in (*self.agents, *reversed(self.masters.values())):
+            self.install(host, "old")
+
+    def finish(self) -> None:
+        self.m1.config.write_text(re.sub(r"max_registry_version.*", "", self.m1.config.read_text()))
+        assert self.m1.daemon is not None
+        self.m1.daemon.signal(signal.SIGHUP)
+        self.m1.ok("status")
+        self.check()
+
+    # -- the users ----------------------------------------------------------------------------------------------------
+
+    def start_work(self) -> None:
+        old = self.old
+        old.ok("quota", "set", "ads", "--limit", "cpus:3")
+        old.ok("secret", "set", "token", given="hush")
+        service = {"name": "service", "instances": 2, "cpus": 0.1, "mem": 32, "shell": waiting("service")}
+        old.ok(
+            "service",
+            "apply",
+            "-",
+            given=json.dumps(service | {"health_check": {"shell": "true", "interval": "20s", "timeout": "60s"}}),
+        )
+        old.ok("submit", "--name", "batch", "--instances", "3", "--max-running", "2", *SMALL, "--", waiting("batch"))
+        self.command.start("run", "--timeout", f"{LIMIT_S}s", "--name", "command", *SMALL, "--", waiting("command"))
+        old.execute(*old.program, "slurm", "install", "bin")
+        old.execute("bin/sbatch", "-J", "sbatch", "--mem=200", "-o", "/dev/null", "--wrap", waiting("sbatch"))
+        until(lambda: len(self.waiters()) == 6, "all tasks have begun", PATIENCE_S)
+        self.pids, self.quotas = self.waiters(), old.ok("quota", "list")
+        until(lambda: len(self.tasks()) == 6, "all tasks are known to run", PATIENCE_S)
+        self.containers = self.tasks()
+        self.check()
+
+    def waiters(self) -> dict[int, str]:
+        """The pid and the job of each process that waits."""
+        found = (one.info for one in psutil.process_iter(["pid", "cmdline"]))
+        words = {one["pid"]: one["cmdline"][-1] for one in found if one["cmdline"] and self.has(one["pid"])}
+        return {pid: word.removeprefix("waiting-") for pid, word in words.items() if word.startswith("waiting-")}
+
+    def tasks(self) -> dict[str, str]:
+        """The container and the job of each such task that the leader calls running."""
+        rows = self.m1.rows("tasks", "--state", "RUNNING")
+        return {row["container_id"]: row["framework_name"] for row in rows if row["framework_name"] in JOBS}
+
+    def check(self) -> None:
+        """Nothing has been restarted or lost, and clients of both releases can start work."""
+        assert self.waiters() == self.pids, f"{self.waiters()} were {self.pids}"
+        until(lambda: self.tasks() == self.containers, f"the leader knows {self.containers}", PATIENCE_S)
+        assert self.command.is_alive(), self.command.tail()
+        for laptop in (self.old, self.new):
+            assert laptop.ok("run", *SMALL, "--", "echo new work") == "new work\n"
+            count, pid = map(int, laptop.execute(laptop.program[0], "-c", COUNTER, str(PATIENCE_S)).split())
+            self.count, self.actor_pid = self.count + 1, self.actor_pid or pid
+            assert (count, pid) == (self.count, self.actor_pid), f"the actor's count and pid are {count, pid}"
+
+    def release(self, laptop: Host, job: str, task: str) -> None:
+        laptop.ok("exec", "--job", job, task, "--", "sh", "-c", 'echo >"$MESOS_SANDBOX/go"')
+
+    def end_work(self) -> None:
+        """Read, enter, kill and finish the containers that the old release has started."""
+        old, new = self.old, self.new
+        assert new.ok("quota", "list") == self.quotas
+        assert new.ok("run", "--secret", "token", *SMALL, "--", "cat $MESOS_ACTOR_SECRETS/token") == "hush"
+        for laptop, copy in ((old, "service.0"), (new, "service.1")):
+            assert laptop.ok("logs", "--stdout", copy) == "begun\n"
+            laptop.ok("kill", copy)
+        for laptop, job, task in ((old, "batch", "batch.0"), (new, "batch", "batch.1"), (new, "sbatch", "batch.0")):
+            self.release(laptop, job, task)
+        self.release(new, "command", "command.0")
+        until(lambda: not self.waiters().keys() & self.pids.keys(), "the old processes have ended", PATIENCE_S)
+        successors = ["batch", "service", "service"]
+        until(
+            lambda: sorted(self.waiters().values()) == sorted(self.tasks().values()) == successors, "more", PATIENCE_S
+        )
+        self.release(old, "batch", "batch.2")
+        new.ok("wait", "batch", "sbatch")
+        assert new.ok("logs", "--stdout", "batch").count("ended") == 3
+        assert [row["state"] for row in new.rows("tasks", "batch")] == ["FINISHED"] * 3
+        assert old.execute("bin/sacct", "-nXP", "--name=sbatch", "--format=State") == "COMPLETED\n"
+        assert self.command.popen is not None
+        assert (self.command.popen.wait(PATIENCE_S), self.command.output.read_text()) == (0, "begun\nended\n")
+        assert [log.name for log in self.directory.glob("*.log") if "Traceback" in log.read_text()] == []
+
+
+def install_releases(directory: Path, base: str) -> None:
+    """Make the environments `old` and `new`, each from its wheel."""
+    for release, revision in (("old", base), ("new", "")):
+        _, wheel = build(directory / f"{release}-dist", revision)
+        output_of(*UV, "venv", "--python", sys.executable, directory / release)
+        output_of(*UV, "pip", "install", "--compile-bytecode", "--python", directory / release, wheel)
+        (directory / release / "version").write_text(wheel.name.split("-")[1])
+
+
+def rehearse(releases: Path, *, has_cgroups: bool) -> None:
+    """Raises AssertionError, and then leaves the cluster's directory."""
+    site = Site(Path(tempfile.mkdtemp(prefix="upgrade-", dir="/var/tmp")), releases, has_cgroups=has_cgroups)
+    try:
+        site.form()
+        site.start_work()
+        tell(f"{len(site.pids)} tasks and an actor run on {site.old.version}, in {site.directory}")
+        site.hold_registry()
+        site.upgrade()
+        if not has_cgroups:
+            site.go_back()
+            site.upgrade()
+        site.finish()
+        site.end_work()
+    except BaseException:
+        for host in (*site.masters.values(), *site.agents):
+            print(f"--- {host.name}\n{host.daemon.tail() if host.daemon else ''}")
+        raise
+    finally:
+        site.end()
+    if not has_cgroups:  # the machine's files go with it
+        shutil.rmtree(site.directory)
+    kind = "containers with cgroups" if has_cgroups else "processes"
+    print(f"From {site.old.version} to {site.new.version}: {len(site.pids)} {kind} and an actor kept their pids.")
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--base", default=BASE, metavar="REVISION", help=f"the release to start from ({BASE})")
+    parser.add_argument("--cgroups", action="store_true", help="with real containers, in a virtual machine")
+    parser.add_argument("--releases", type=Path, metavar="DIR", help="use the two environments that are there already")
+    options = parser.parse_args()
+    with tempfile.TemporaryDirectory(prefix="releases-", dir="/var/tmp") as temporary:
+        releases = options.releases or Path(temporary)
+        if not options.releases:
+            install_releases(releases, options.base)
+        if options.cgroups and not os.environ.get("MESOS_ACTOR_IN_VM"):
+            inside = ["python", "-m", "tests.release.upgrade", "--cgroups", "--releases", str(releases)]
+            return subprocess.call([ROOT / "scripts/vm", "--timeout", "7200", "--memory", "3072", "--", *inside])
+        rehearse(releases, has_cgroups=options.cgroups)
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -49,7 +49,7 @@ with Cluster(timeout_s=float(sys.argv[1])) as cluster:
 
 def waiting(job: str) -> str:
     """A line of shell that waits, without forking, for `release`. `$0` makes its process easy to find."""
-    return f"""exec sh -c 'cd "$MESOS_SANDBOX"; mkfifo go; echo begun; read x <go; echo ended' waiting-{job}"""
+    return f"""exec sh -c 'cd "$MESOS_SANDBOX"; mkfifo go; echo begun; read x <go; cat last-word' waiting-{job}"""
 
 
 def tell(text: str) -> None:
@@ -207,6 +207,9 @@ class Site(ClusterProcesses):
         self.pids, self.quotas = self.waiters(), old.ok("quota", "list")
         until(lambda: len(self.tasks()) == 6, "all tasks are known to run", PATIENCE_S)
         self.containers = self.tasks()
+        if self.has_cgroups:
+            assert len({Path(f"/proc/{pid}/cgroup").read_text() for pid in self.pids}) == 6
+            assert len({Path(f"/proc/{pid}/ns/mnt").readlink() for pid in self.pids}) == 6
         self.check()
 
     def waiters(self) -> dict[int, str]:
@@ -231,8 +234,12 @@ class Site(ClusterProcesses):
             self.count, self.actor_pid = self.count + 1, self.actor_pid or pid
             assert (count, pid) == (self.count, self.actor_pid), f"the actor's count and pid are {count, pid}"
 
-    def release(self, laptop: Host, job: str, task: str) -> None:
-        laptop.ok("exec", "--job", job, task, "--", "sh", "-c", 'echo >"$MESOS_SANDBOX/go"')
+    def release(self, laptop: Host, job: str) -> None:
+        """Leave their last word in the containers of the job's running tasks, and let them end."""
+        for row in laptop.rows("tasks", job, "--state", "RUNNING"):
+            laptop.ok("exec", "--job", job, row["task_id"], "--", "sh", "-c", 'echo ended >"$MESOS_SANDBOX/last-word"')
+        for pid in [pid for pid, its_job in self.waiters().items() if its_job == job]:
+            Path(f"/proc/{pid}/cwd/go").write_text("\n")
 
     def end_work(self) -> None:
         """Read, enter, kill and finish the containers that the old release has started."""
@@ -242,15 +249,14 @@ class Site(ClusterProcesses):
         for laptop, copy in ((old, "service.0"), (new, "service.1")):
             assert laptop.ok("logs", "--stdout", copy) == "begun\n"
             laptop.ok("kill", copy)
-        for laptop, job, task in ((old, "batch", "batch.0"), (new, "batch", "batch.1"), (new, "sbatch", "batch.0")):
-            self.release(laptop, job, task)
-        self.release(new, "command", "command.0")
+        for laptop, job in ((old, "batch"), (new, "sbatch"), (new, "command")):
+            self.release(laptop, job)
         until(lambda: not self.waiters().keys() & self.pids.keys(), "the old processes have ended", PATIENCE_S)
         successors = ["batch", "service", "service"]
         until(
             lambda: sorted(self.waiters().values()) == sorted(self.tasks().values()) == successors, "more", PATIENCE_S
         )
-        self.release(old, "batch", "batch.2")
+        self.release(new, "batch")
         new.ok("wait", "batch", "sbatch")
         assert new.ok("logs", "--stdout", "batch").count("ended") == 3
         assert [row["state"] for row in new.rows("tasks", "batch")] == ["FINISHED"] * 3

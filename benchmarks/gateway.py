@@ -24,6 +24,8 @@ from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
+
 from control_plane import start_agents, stop_agents
 from local_cluster import LocalCluster, cpu_s, local_cluster, memory_mib, quiet
 from tasks import Trues, throughput
@@ -33,7 +35,7 @@ from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.credentials import credentials
 from mesos_actor.runtime.local_processes import read_process
 from mesos_actor.runtime.session import running
-from mesos_actor.simulation.cluster.gateways import task_info
+from tests.simulation.gateways import task_info
 
 ROOT = Path(__file__).resolve().parents[1]
 SCHEDULER = "/api/v1/scheduler"

@@ -11,10 +11,10 @@ from mesos_actor.actors.agent_parts.tasks import Tasks
 from mesos_actor.actors.live_settings import LIVE
 from mesos_actor.actors.master_parts.tables.term_tables import TermTables
 from mesos_actor.protocol.messages.reload import ApplySettings
-from mesos_actor.simulation.checks.gateways import check_pages
-from mesos_actor.simulation.cluster.gateways import SimPage, page_server
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import outcome, submit
+from tests.simulation.gateway_checks import check_pages
+from tests.simulation.gateways import SimPage, page_server
 
 OLD, NEW = 777_773, 888
 

@@ -14,10 +14,10 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.gateway.shell.credentials import SASL_SUFFIX, create_secret
-from mesos_actor.simulation.cluster.gateways import task_info
 from tests.cluster import libprocess_peer
 from tests.cluster.libprocess_peer import Peer
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
+from tests.simulation.gateways import task_info
 
 SUBSCRIBE = {"type": "SUBSCRIBE", "subscribe": {"framework_info": {"user": "", "name": "native"}}}
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from mesos_actor.features.gateway.mirroring.mirror import Event, Mirror
 from mesos_actor.protocol.messages.watching import Changes
-from mesos_actor.simulation.checks.gateways import differences
 from tests.actors.master_world import World
+from tests.simulation.gateway_checks import differences
 
 GATEWAY = "peer:gateway/gateway"
 

@@ -13,12 +13,12 @@ from mesos_actor.features.page import reads
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.ownership import LOCAL
-from mesos_actor.simulation.cluster.gateways import page_server
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import ask, submit
 from tests.features.page.test_server import SHOP, make_teams
 from tests.features.user_actors.samples import Ledger
+from tests.simulation.gateways import page_server
 
 
 class Bench:

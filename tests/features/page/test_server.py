@@ -21,14 +21,14 @@ from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.protocol.messages.watching import HIDDEN, Changes, UsageRow
-from mesos_actor.simulation.checks.gateways import check_pages
-from mesos_actor.simulation.cluster.gateways import SimPage, page_server
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, submit
 from tests.repetitions import seeds
 from tests.simulation.chaos import blows, strike
+from tests.simulation.gateway_checks import check_pages
+from tests.simulation.gateways import SimPage, page_server
 
 SHOP = {"name": "shop", "role": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
 SECRET = SHOP | {"name": "secret-plan", "role": "ads"}

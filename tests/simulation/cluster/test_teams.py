@@ -41,14 +41,14 @@ from mesos_actor.protocol.messages.watching import Watch
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import ResourceOperation, create_volume, reserve
 from mesos_actor.simulation.cluster.cluster import SimCluster
-from mesos_actor.simulation.cluster.gateways import JSON, SimGateway
-from mesos_actor.simulation.cluster.rival import Rival
 from mesos_actor.simulation.world.containers import FakeSandbox
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
 from tests.features.jobs.job_cluster import submission, submit
 from tests.protocol.test_access import rule
 from tests.repetitions import thorough
+from tests.simulation.gateways import JSON, SimGateway
+from tests.simulation.rival import Rival
 from tests.simulation.workloads import One, Worker, worker
 
 RULES = (

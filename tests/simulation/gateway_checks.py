@@ -7,15 +7,20 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-from ...actors.master import Master
-from ...features.gateway.mirroring.mirror import Mirror
-from ...features.gateway.mirroring.mirrored_state import Holder, MirroredAgent, MirroredFramework, MirroredState
-from ...protocol.ids import Term, id_number
-from ...protocol.messages.watching import Changes
-from ...protocol.resources.bundle import MILLI
-from ..cluster.cluster import SimCluster
-from ..cluster.gateways import HttpScheduler, SimGateway, SimPage
-from ..world.world import InvariantViolation
+from mesos_actor.actors.master import Master
+from mesos_actor.features.gateway.mirroring.mirror import Mirror
+from mesos_actor.features.gateway.mirroring.mirrored_state import (
+    Holder,
+    MirroredAgent,
+    MirroredFramework,
+    MirroredState,
+)
+from mesos_actor.protocol.ids import Term, id_number
+from mesos_actor.protocol.messages.watching import Changes
+from mesos_actor.protocol.resources.bundle import MILLI
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.world import InvariantViolation
+from tests.simulation.gateways import HttpScheduler, SimGateway, SimPage
 
 STEP_S = 5
 

@@ -9,18 +9,18 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 from urllib.parse import urlencode
 
-from ...actors.actor import Actor
-from ...features.mesos_api.conversion.translation import Json
-from ...features.mesos_api.gateway import GatewaySettings, MasterGateway
-from ...features.page.local import PageServer
-from ...protocol.ids import Address, Principal
-from ...protocol.messages.base import Message
-from ...protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
-from ...protocol.ownership import LOCAL
-from ...protocol.ports import Outlet
-from ..world.http import Exchange
-from ..world.world import World
-from .cluster import SimCluster
+from mesos_actor.actors.actor import Actor
+from mesos_actor.features.mesos_api.conversion.translation import Json
+from mesos_actor.features.mesos_api.gateway import GatewaySettings, MasterGateway
+from mesos_actor.features.page.local import PageServer
+from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.http import HostLoad, HttpChunks, HttpGone, HttpRequest, HttpResponse, MeasureHost
+from mesos_actor.protocol.ownership import LOCAL
+from mesos_actor.protocol.ports import Outlet
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.world.http import Exchange
+from mesos_actor.simulation.world.world import World
 
 HERE, CLIENT_IP = "10.0.0.1:5050", "10.0.3.1"
 JSON = {"content-type": "application/json"}

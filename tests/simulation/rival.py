@@ -8,19 +8,19 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from ...actors.actor import Actor, Context
-from ...actors.master_parts.inspection.explanations import SOURCES
-from ...protocol.ids import Address, FrameworkId, OperationId, Principal, Role, TaskId, Term
-from ...protocol.messages.access import AccessRule, AccessTable, ChangeAccess, RemoveSecret
-from ...protocol.messages.agents import UpdateAccess
-from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Instruct, KillByOperator, OnBehalf, Query, SetRoleWeight
-from ...protocol.messages.containers import ReadFile
-from ...protocol.messages.scheduler import Accept, Acknowledge, Offers, Subscribe, Subscribed, Teardown, Update
-from ...protocol.messages.values import Command, FrameworkInfo, Launch, Task
-from ...protocol.resources.bundle import Resources
-from .cluster import SimCluster
-from .intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
+from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.master_parts.inspection.explanations import SOURCES
+from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal, Role, TaskId, Term
+from mesos_actor.protocol.messages.access import AccessRule, AccessTable, ChangeAccess, RemoveSecret
+from mesos_actor.protocol.messages.agents import UpdateAccess
+from mesos_actor.protocol.messages.base import Message
+from mesos_actor.protocol.messages.clients import Instruct, KillByOperator, OnBehalf, Query, SetRoleWeight
+from mesos_actor.protocol.messages.containers import ReadFile
+from mesos_actor.protocol.messages.scheduler import Accept, Acknowledge, Offers, Subscribe, Subscribed, Teardown, Update
+from mesos_actor.protocol.messages.values import Command, FrameworkInfo, Launch, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from mesos_actor.simulation.cluster.cluster import SimCluster
+from mesos_actor.simulation.cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
 
 PACE_US = 50_000
 ORDER = OperationId(MARK)

@@ -318,7 +318,7 @@ def _spec(kind: type[Actor], arguments: bytes, group: str | None, owner: str, op
     if not all(isinstance(text, str) for pair in options.get("env", {}).items() for text in pair):
         raise InvalidInput("env: names and values must be strings; convert them with str()")
     ports = options.get("lane_ports")
-    if ports is not None and (not ports or ports.step != 1):
+    if ports is not None and (not isinstance(ports, range) or not ports or ports.step != 1):
         raise InvalidInput(f"lane_ports: {ports!r} is not a range of ports; give one such as range(7000, 7100)")
     amounts: dict[str, Any] = {"cpus": options.get("cpus", 0.1), "mem": options.get("mem_mb", 128)}
     amounts.update(options.get("resources", {}))

@@ -173,6 +173,7 @@ def test_groups(actors: BaseCluster) -> None:
         ((), {"strategy": "one_for_all"}, "only to a group"),
         ((), {"constraints": ["hostname:UNIQUE"]}, "is a relation"),
         ((), {"constraints": ["?"]}, "constraint"),
+        ((), {"lane_ports": (7000, 7100)}, "is not a range of ports"),
         ((), {"cpus": -1}, "cpus"),
     ],
 )

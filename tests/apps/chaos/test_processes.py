@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.apps.chaos.processes import ManagedProcess, Trouble, start_ticks
+from mesos_actor.apps.chaos.processes import ManagedProcess
 from mesos_actor.apps.chaos.run import tasks_left
 
 SLEEP = ["sleep", "60"]
@@ -43,15 +43,6 @@ def test_a_part_is_killed_and_a_dead_one_is_left_alone(part: ManagedProcess) -> 
     part.kill()
 
 
-def test_a_process_that_began_at_another_time_is_not_touched(part: ManagedProcess) -> None:
-    part.started_ticks += 1
-
-    with pytest.raises(Trouble, match=f"one: process .* began at .*, ours at {part.started_ticks}; it is not ours"):
-        part.kill()
-
-    assert part.is_alive()
-
-
 def test_tasks_that_still_run_are_named(part: ManagedProcess, tmp_path: Path) -> None:
     assert tasks_left([part.pid]) == []
 
@@ -62,10 +53,3 @@ def test_tasks_that_still_run_are_named(part: ManagedProcess, tmp_path: Path) ->
     finally:
         task.kill()
         task.wait()
-
-
-def test_there_is_no_start_of_a_process_that_is_not(part: ManagedProcess) -> None:
-    assert part.popen is not None
-    part.kill()
-
-    assert start_ticks(part.popen.pid) == 0

@@ -11,7 +11,7 @@ from collections.abc import Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple
 
-from msgspec import convert, msgpack
+from msgspec import msgpack
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.agent import Agent
@@ -91,8 +91,7 @@ class Accountant:
         for key, record in sorted(pair for pair in records.items() if pair[0].startswith(KEY)):
             assert isinstance(record, UserRecord)
             if key.startswith(TASK_PREFIX):
-                last, found = int(key.removeprefix(TASK_PREFIX)), msgpack.decode(record.data)
-                rows = convert(found if isinstance(found[0], list) else [found], list[TaskHistory])  # or an older one
+                last, rows = int(key.removeprefix(TASK_PREFIX)), msgpack.decode(record.data, type=list[TaskHistory])
                 self.ended.update(enumerate(rows, last + 1 - len(rows)))
                 self._stored.add(last)
             elif key.startswith(USAGE_PREFIX):

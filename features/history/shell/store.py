@@ -108,7 +108,6 @@ class HistoryStore:
             db.execute("INSERT OR IGNORE INTO cursors VALUES ('', ?, 0)", (new_id,))
             for table in TABLES:
                 self._create(table)
-            db.execute("DROP INDEX IF EXISTS tasks_of_framework")  # of older files
             db.execute("CREATE INDEX IF NOT EXISTS tasks_by_framework ON tasks (framework_id, launched_us)")
             # A file that was restored from a backup must not reuse positions that others have already passed.
             db.execute("UPDATE cursors SET position = max(position, ?) WHERE member = ''", (now_us,))

@@ -53,26 +53,15 @@ _OF_FRAMEWORK = {
 _ROUTINE = {"framework-subscribed", "framework-removed", "task-killed"}
 
 
-class Step(Struct):
-    """Events of one kind in a story."""
-
-    first: Event
-    last: Event
-    count: int = 1
-
-
 class Story(Struct):
-    """The first step is the cause. `events` has all events in order."""
+    """A step is the events of one kind, and the first step is the cause. `events` has all events in order."""
 
-    steps: dict[str, Step] = {}
+    steps: dict[str, list[Event]] = {}
     events: list[Event] = []
 
     def add(self, event: Event) -> None:
         self.events.append(event)
-        if (step := self.steps.get(event["kind"])) is None:
-            self.steps[event["kind"]] = Step(event, event)
-        else:
-            step.last, step.count = event, step.count + 1
+        self.steps.setdefault(event["kind"], []).append(event)
 
     @property
     def last_us(self) -> int:
@@ -118,7 +107,7 @@ class _Teller:
         if recent := [one for one in causes if one is not None and time_us - one.last_us < QUIET_US]:
             return max(recent, key=lambda one: one.events[0]["time_us"])
         same = self._latest.get(("", kind)) if event["agent_id"] and not framework_id else None
-        return same if same and time_us - same.steps[kind].last["time_us"] < TOGETHER_US else None
+        return same if same and time_us - same.steps[kind][-1]["time_us"] < TOGETHER_US else None
 
     def _first(self) -> Story | None:
         """The story of the cluster's first election, after which no framework returns."""

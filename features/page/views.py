@@ -29,7 +29,7 @@ from ..jobs import summary as jobs
 from ..jobs.scoring import Placement
 from .polls import STALE_US
 from .scene import MAX_ROWS, Parts, Query, Row, Scene, limit_of, number
-from .stories import Event, Step, Story, stories
+from .stories import Event, Story, stories
 from .tiles import KINDS, Load, Tile, add, amounts, by_role, host_state, load_of
 from .visibility import OTHERS, Visibility
 
@@ -404,19 +404,18 @@ def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id
     scene.scanned += ROWS_PER_EVENT * len(scene.polls.events)
     known = (one for one in scene.visible(scene.polls.events) if not agent_id or one["agent_id"] in ("", agent_id))
     chosen = sorted(islice(filter(wanted, stories(known)), limit), key=lambda story: -story.events[0]["time_us"])
-    return [[_step(scene, story, step) for step in story.steps.values()] for story in chosen]
+    return [[_step(scene, step) for step in story.steps.values()] for story in chosen]
 
 
-def _step(scene: Scene, story: Story, step: Step) -> Row:
-    shown = step.last if step.first["task_id"] else step.first  # the newest task is the one whose output is wanted
-    same = [event for event in story.events if event["kind"] == shown["kind"]]
+def _step(scene: Scene, same: list[Event]) -> Row:
+    shown = same[-1] if same[0]["task_id"] else same[0]  # the newest task is the one whose output is wanted
     return shown | {
         "framework": shown["framework_id"] and scene.visibility.name_of(shown["framework_id"]),
-        "count": step.count,
+        "count": len(same),
         "hosts": len({event["agent_id"] for event in same}),
         "frameworks": len({event["framework_id"] for event in same}),
-        "time_us": step.first["time_us"],
-        "last_us": step.last["time_us"],
+        "time_us": same[0]["time_us"],
+        "last_us": same[-1]["time_us"],
     }
 
 

@@ -45,23 +45,18 @@ class Holder(Struct, eq=False, kw_only=True):
 
     def allocated(self) -> dict[Role, Resources]:
         """Return the resources of tasks and executors, by allocation role."""
-        held: dict[Role, list[Resources]] = {}
-        for task in self.tasks.values():
-            if task.state not in TERMINAL:
-                held.setdefault(task.role, []).append(task.resources)
-        for executor in self.executors.values():
-            held.setdefault(executor.role, []).append(executor.resources)
-        return _sums(held)
+        live = (task for task in self.tasks.values() if task.state not in TERMINAL)
+        return _by_role((*live, *self.executors.values()))
 
     def offered(self) -> dict[Role, Resources]:
         """Return the offered resources, by role."""
-        held: dict[Role, list[Resources]] = {}
-        for offer in self.offers.values():
-            held.setdefault(offer.role, []).append(offer.resources)
-        return _sums(held)
+        return _by_role(self.offers.values())
 
 
-def _sums(held: dict[Role, list[Resources]]) -> dict[Role, Resources]:
+def _by_role(rows: Iterable[TaskRow | ExecutorRow | OfferRow]) -> dict[Role, Resources]:
+    held: dict[Role, list[Resources]] = {}
+    for row in rows:
+        held.setdefault(row.role, []).append(row.resources)
     return {role: resources for role, bundles in held.items() if (resources := total(bundles))}
 
 

@@ -33,6 +33,7 @@ from ..conversion.translation import (
     check_status_of,
     discovery_json,
     labels_json,
+    labels_of,
     present,
 )
 from ..encoding.schema import INTEGERS
@@ -53,7 +54,7 @@ def executor_info(executor: Executor) -> Json:
         "framework_id": {"value": executor.framework_id},
         "command": _command_info(info.command),
         "resources": plain(info.resources, executor.role),
-        **present(labels=labels_json(info.labels), data=info.data, name=info.name, source=info.source),
+        **present(labels=labels_json(info.labels.items()), data=info.data, name=info.name, source=info.source),
         **present(container=info.command.container and container_json(info.command.container)),
     }
 
@@ -88,7 +89,7 @@ def _task_info(task: Task, executor: Executor, described: Json, agent_id: Json) 
     if task.kill_grace_ms != DEFAULT_KILL_GRACE_MS:
         found["kill_policy"] = _kill_policy(task.kill_grace_ms)
     discovery = task.discovery and discovery_json(task.discovery)
-    found |= present(data=task.data, discovery=discovery, labels=labels_json(task.labels))
+    found |= present(data=task.data, discovery=discovery, labels=labels_json(task.labels.items()))
     return found | {purpose: check_json(check, purpose) for purpose, check in task.checks().items()}
 
 
@@ -144,7 +145,7 @@ def status_of(status: Json, executor: Executor) -> Status:
         healthy=status.get("healthy"),
         check_status=check_status_of(status.get("check_status", {})),
         changed_check=CHANGED_CHECKS.get(status.get("reason", ""), ""),
-        labels=tuple((one["key"], one.get("value", "")) for one in status.get("labels", {}).get("labels", ())),
+        labels=labels_of(status),
     )
 
 

@@ -21,7 +21,7 @@ from ....protocol.validation.mounts import mount_of
 from ...gateway.answers import CallError
 from ...gateway.mirroring.mirror import COUNTED_OUT
 from ...gateway.mirroring.mirrored_state import MirroredState
-from .translation import Json, resources_of
+from .translation import Json, present, resources_of
 
 OPERATOR_CALLS: dict[str, Kind] = {
     "RESERVE_RESOURCES": "RESERVE",
@@ -110,15 +110,13 @@ def resource_order(state: MirroredState, name: str, call: Json) -> ChangeResourc
 
 def status_json(status: OperationStatus) -> Json:
     """A mesos.v1.OperationStatus. Its uuid is the 16 characters of the status' version."""
-    found: Json = {"operation_id": {"value": status.operation_id}} if status.operation_id else {}
-    found["state"] = f"OPERATION_{status.state}"
-    if status.text:
-        found["message"] = status.text
-    if status.version:
-        found["uuid"] = {"value": status.version.encode()}
-    if status.agent_id:
-        found["agent_id"] = {"value": status.agent_id}
-    return found
+    return present(
+        operation_id=present(value=status.operation_id),
+        state=f"OPERATION_{status.state}",
+        message=status.text,
+        uuid=present(value=status.version.encode()),
+        agent_id=present(value=status.agent_id),
+    )
 
 
 def status_event(status: OperationStatus) -> Json:

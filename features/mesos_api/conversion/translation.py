@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 import ipaddress
 import math
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from functools import lru_cache
 from typing import Any, NamedTuple
 
@@ -58,19 +58,7 @@ MAX_LIMIT = 1e12
 """A limit of this many cpus or MiB counts as infinite."""
 ORDER = {"ports": 0, "cpus": 1, "mem": 2, "disk": 3}
 """Mesos' order of resources in an offer; other resources follow."""
-RESOURCE_FIELDS = (
-    "name",
-    "type",
-    "role",
-    "scalar",
-    "ranges",
-    "set",
-    "reservation",
-    "reservations",
-    "disk",
-    "shared",
-    "revocable",
-)
+UNUSED_RESOURCE_FIELDS = ("allocation_info", "provider_id")
 LOST_STATES = frozenset(
     {TaskState.DROPPED, TaskState.GONE, TaskState.GONE_BY_OPERATOR, TaskState.UNKNOWN, TaskState.UNREACHABLE}
 )
@@ -116,7 +104,7 @@ def framework_info(info: Json, principal: str) -> FrameworkInfo:
         failover_timeout_ms=round(max(0.0, info.get("failover_timeout", 0.0)) * 1_000),
         hostname=info.get("hostname", ""),
         webui_url=info.get("webui_url", ""),
-        labels=labels_of(info),
+        labels=dict(labels_of(info)),
         principal=Principal(principal),
         capabilities=tuple(dict.fromkeys(one["type"] for one in info.get("capabilities", ()) if "type" in one)),
     )
@@ -127,12 +115,14 @@ def present(**fields: object) -> Json:
     return {name: value for name, value in fields.items() if value}
 
 
-def labels_of(message: Json) -> dict[str, str]:
-    return {one["key"]: one.get("value", "") for one in message.get("labels", {}).get("labels", ())}
+def labels_of(message: Json) -> tuple[tuple[str, str], ...]:
+    """Return the keys and values of a message's `labels`. A key may repeat."""
+    return tuple((one["key"], one.get("value", "")) for one in message.get("labels", {}).get("labels", ()))
 
 
-def labels_json(labels: Mapping[str, str]) -> Json:
-    return present(labels=[{"key": key, "value": value} for key, value in labels.items()])
+def labels_json(labels: Iterable[tuple[str, str]]) -> Json:
+    """Return a mesos.v1.Labels; empty without labels."""
+    return present(labels=[{"key": key, "value": value} for key, value in labels])
 
 
 # -- resources --------------------------------------------------------------------------------------------------------
@@ -166,7 +156,7 @@ def _resources_in(packed: bytes) -> Resources:
         value = one.get("scalar", {}).get("value", 1.0)
         if value < 0 or value != value:
             raise InvalidInput(f"Resource '{one['name']}:{value:g}' is invalid: Invalid scalar resource: value <= 0")
-        entry = {name: one[name] for name in RESOURCE_FIELDS if name in one}
+        entry = {name: field for name, field in one.items() if name not in UNUSED_RESOURCE_FIELDS}
         if "scalar" in entry:
             entry["scalar"] = {"value": round(value, 3)}  # as Mesos does; Toil asks for bytes divided by 2**20
         if one.get("reservations"):
@@ -251,7 +241,7 @@ def task_of(info: Json) -> Task:
         data=info.get("data", b""),
         kill_grace_ms=DEFAULT_KILL_GRACE_MS if grace is None else duration_ms(grace),
         max_completion_ms=duration_ms(info["max_completion_time"]) if "max_completion_time" in info else 0,
-        labels=labels_of(info),
+        labels=dict(labels_of(info)),
         limits=limits_of(info.get("limits", {})),
         health_check=check_of(info, "health_check"),
         check=check_of(info, "check"),
@@ -288,7 +278,7 @@ def executor_of(info: Json) -> ExecutorInfo:
         data=info.get("data", b""),
         name=info.get("name", ""),
         source=info.get("source", ""),
-        labels=labels_of(info),
+        labels=dict(labels_of(info)),
     )
 
 
@@ -381,7 +371,7 @@ def status_json(status: Status, has: Capabilities) -> Json:
     if status.update_id or status.executor_id:
         found["executor_id"] = {"value": status.executor_id or status.group_executor or status.task_id}
     if status.labels:
-        found["labels"] = {"labels": [{"key": key, "value": value} for key, value in status.labels]}
+        found["labels"] = labels_json(status.labels)
     if status.container_id:
         found["container_status"] = {"container_id": {"value": status.container_id}}
     if status.unreachable_since_us:
@@ -439,8 +429,8 @@ def is_remote(attributes: Attributes, master: Json) -> bool:
 
 def discovery_of(info: Json) -> Discovery:
     """Convert a mesos.v1.DiscoveryInfo. Raises InvalidInput."""
-    ports = tuple(NamedPort(**_discovery_fields(port)) for port in info.get("ports", {}).get("ports", ()))
-    discovery = Discovery(**_discovery_fields(info | {"ports": ports}))
+    ports = (NamedPort(**port | {"labels": labels_of(port)}) for port in info.get("ports", {}).get("ports", ()))
+    discovery = Discovery(**info | {"ports": tuple(ports), "labels": labels_of(info)})
     if problem := discovery_error(discovery):
         raise InvalidInput(problem)
     return discovery
@@ -452,16 +442,9 @@ def discovery_json(discovery: Discovery) -> Json:
     return _discovery_message(discovery) | ports
 
 
-def _discovery_fields(message: Json) -> Json:
-    labels = message.get("labels", {}).get("labels", ())
-    return message | {"labels": tuple((one["key"], one.get("value", "")) for one in labels)}
-
-
 def _discovery_message(value: Discovery | NamedPort) -> Json:
     found = {name: field for name, field in msgspec.structs.asdict(value).items() if field not in ("", ())}
-    if value.labels:
-        found["labels"] = {"labels": [{"key": key, "value": text} for key, text in value.labels]}
-    return found
+    return found | present(labels=labels_json(value.labels))
 
 
 # -- checks ------------------------------------------------------------------------------------------------------------

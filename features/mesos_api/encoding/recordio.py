@@ -20,28 +20,19 @@ class RecordReader:
     def __init__(self, max_bytes: int = MAX_RECORD_BYTES) -> None:
         self._max_bytes = max_bytes
         self._buffer = bytearray()
-        self._length: int | None = None
 
     def feed(self, data: bytes) -> list[bytes]:
         """Return the records that `data` completes. Raises CallError for invalid framing, which ends the stream."""
         self._buffer += data
-        records = []
-        start = 0
-        while True:
-            if self._length is None:
-                end = self._buffer.find(b"\n", start, start + MAX_LENGTH_DIGITS + 1)
-                if end < 0:
-                    if len(self._buffer) - start > MAX_LENGTH_DIGITS:
-                        raise _no_length(self._buffer[start : start + MAX_LENGTH_DIGITS])
-                    break
-                self._length = _length(self._buffer[start:end], self._max_bytes)
-                start = end + 1
-            if len(self._buffer) - start < self._length:
-                break
-            records.append(bytes(self._buffer[start : start + self._length]))
-            start += self._length
-            self._length = None
-        del self._buffer[:start]
+        records: list[bytes] = []
+        while (newline := self._buffer.find(b"\n", 0, MAX_LENGTH_DIGITS + 1)) >= 0:
+            end = newline + 1 + _length(self._buffer[:newline], self._max_bytes)
+            if len(self._buffer) < end:
+                return records
+            records.append(bytes(self._buffer[newline + 1 : end]))
+            del self._buffer[:end]  # a bytearray drops its beginning without moving the rest
+        if len(self._buffer) > MAX_LENGTH_DIGITS:
+            raise _no_length(self._buffer[:MAX_LENGTH_DIGITS])
         return records
 
 

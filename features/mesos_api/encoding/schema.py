@@ -136,12 +136,9 @@ def decoder(kind: str) -> msgspec.json.Decoder[msgspec.Struct]:
 def struct(name: str, is_output: bool, above: int = 0) -> type[msgspec.Struct]:
     """Return the class for message type `name` at recursion depth `above`. The lists of output have no limit.
     Raises KeyError for an unknown name."""
-    message = definition(name)
-    if isinstance(message, Enum):
-        raise KeyError(name)
     fields = [
         _declared(field, name, is_output, above)
-        for field in message.by_name.values()
+        for field in message(name).by_name.values()
         if field.type != name or above < MAX_LIKE_THEMSELVES
     ]
     # Refusing unknown fields reveals our own typos. Requests with unknown fields fall back to the lenient decoder.

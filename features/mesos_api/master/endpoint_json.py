@@ -34,7 +34,7 @@ from ..conversion.terms import (
     transitions,
     used_by,
 )
-from ..conversion.translation import Json, add_address, discovery_json, domain_field
+from ..conversion.translation import Json, add_address, discovery_json, domain_field, labels_json
 from .hosts_and_quotas import cordon_fields
 from .message_parts import KeptTexts, json_list
 
@@ -269,13 +269,7 @@ class EndpointJson:
             "executors": json_list(encode(executor_json(one)) for one in executors_for(framework, reader)),
             "offer_constraints": {},
         }
-        if row.info.labels:
-            summary["labels"] = labels_json(row.info.labels)
-        return encode(summary)
-
-
-def labels_json(labels: Mapping[str, str]) -> list[Json]:
-    return [{"key": key, "value": value} for key, value in labels.items()]
+        return encode(summary | labels_json(row.info.labels.items()))
 
 
 def task_json(row: TaskRow, agent_address: str) -> Json:
@@ -300,7 +294,7 @@ def task_json(row: TaskRow, agent_address: str) -> Json:
         "statuses": statuses,
     }
     if row.labels:
-        found["labels"] = labels_json(row.labels)
+        found |= labels_json(row.labels.items())
     if row.discovery is not None:
         found["discovery"] = discovery_json(row.discovery)
     return found

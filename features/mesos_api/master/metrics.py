@@ -28,7 +28,7 @@ from ....actors.sharing.consumption import consumption
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.http import HostLoad
 from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow
-from ....protocol.resources.bundle import MILLI, Resources
+from ....protocol.resources.bundle import MILLI
 from ....protocol.task_state import TERMINAL, TaskState
 from ...gateway.metrics.traffic import COUNTERS, with_sums
 from ...gateway.mirroring.mirror import (
@@ -169,11 +169,9 @@ def _agents(state: MirroredState, counts: Counts) -> Metrics:
 
 def _resources(state: MirroredState) -> Metrics:
     listed = [agent for agent in state.agents.values() if is_listed(agent.row)]
-    have = amounts(agent.row.total + agent.row.revocable for agent in listed)
-    used: Counter[str] = Counter()
-    for (_, name), milli in allocated(state).items():
-        used[name] += milli
-    offered = amounts(offer.resources for offer in state.offers.values())
+    have = _by_name(scalar_sums(((), agent.row.total + agent.row.revocable) for agent in listed))
+    used = _by_name(allocated(state))
+    offered = _by_name(scalar_sums(((), offer.resources) for offer in state.offers.values()))
     found = {"master/outstanding_offers": float(len(state.offers))}
     for name in (*MEASURED, *(f"{name}_revocable" for name in MEASURED)):
         found[f"master/{name}_total"] = have[name] / MILLI
@@ -185,13 +183,11 @@ def _resources(state: MirroredState) -> Metrics:
     return found
 
 
-def amounts(bundles: Iterable[Resources]) -> Counter[str]:
-    """Thousandths of each scalar resource, of all bundles and roles together."""
+def _by_name(milli: Mapping[tuple[str, ...], int]) -> Counter[str]:
+    """Add up a result of `scalar_sums` by resource."""
     found: Counter[str] = Counter()
-    for bundle in bundles:
-        for one in bundle.entries:
-            if one.scalar:
-                found[one.kind_name] += one.scalar
+    for key, amount in milli.items():
+        found[key[-1]] += amount
     return found
 
 

@@ -47,8 +47,7 @@ class OperatorApi:
         self._facts = facts
         self._orders = orders
         self._streams = streams
-        self._reads: dict[str, OperatorReads] = {}
-        """By media type."""
+        self._reads = {media_type: OperatorReads(facts.mirror, PartWriter(media_type)) for media_type in READERS}
         self._of_process = facts.process.reads | {"GET_MASTER": lambda request: facts.master_message(request.here)}
         self._of_cluster: dict[str, Callable[[HttpRequest], Json]] = {
             "GET_WEIGHTS": lambda _request: weights_message(facts.state),
@@ -84,7 +83,7 @@ class OperatorApi:
         if kind in self._of_process:
             reply(ctx, self._of_process[kind](request))
             return
-        reads = self._reads_in(accepted_kind(request))
+        reads = self._reads[accepted_kind(request)]
         if kind not in self._of_cluster and kind not in reads.calls:
             raise CallError(501)
         self._facts.check_known()
@@ -94,13 +93,8 @@ class OperatorApi:
             else:
                 answer_data(ctx, request, reads.response(kind, request.principal), reads.writer.media_type)
 
-    def _reads_in(self, media_type: str) -> OperatorReads:
-        if media_type not in self._reads:
-            self._reads[media_type] = OperatorReads(self._facts.mirror, PartWriter(media_type))
-        return self._reads[media_type]
-
     def _subscribe(self, ctx: Context, request: HttpRequest, _call: Json) -> None:
-        reads = self._reads_in(accepted_kind(request))
+        reads = self._reads[accepted_kind(request)]
         with only_reading():
             state = reads.state(request.principal)
         self._streams.begin(ctx, request.exchange, request.principal, reads.writer, state)

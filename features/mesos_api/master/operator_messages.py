@@ -110,7 +110,7 @@ def framework_info(framework_id: str, info: FrameworkInfo) -> Json:
     known = definition("FrameworkInfo.Capability.Type")
     assert isinstance(known, Enum)
     capabilities = [{"type": name} for name in capabilities_of(info) if name in known.numbers]
-    return found | present(capabilities=capabilities, labels=labels_json(info.labels))
+    return found | present(capabilities=capabilities, labels=labels_json(info.labels.items()))
 
 
 def framework_facts(row: FrameworkRow) -> Json:
@@ -189,7 +189,9 @@ def task_message(row: TaskRow, agent_address: str, history: Sequence[Transition]
         found["status_update_state"] = f"TASK_{known[-1][1]}"
         if history is None and row.healthy is not None:
             found["statuses"][-1]["healthy"] = row.healthy
-    return found | present(labels=labels_json(row.labels), discovery=row.discovery and discovery_json(row.discovery))
+    return found | present(
+        labels=labels_json(row.labels.items()), discovery=row.discovery and discovery_json(row.discovery)
+    )
 
 
 def status_message(row: TaskRow, agent_address: str, transition: Transition) -> Json:

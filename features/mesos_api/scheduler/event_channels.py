@@ -7,7 +7,6 @@ and the message type, and whose body is protobuf.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol
 
 from ....actors.actor import Context
 from ....protocol.ids import local
@@ -21,16 +20,6 @@ LIBPROCESS = local("libprocess")
 """The port that sends to native drivers."""
 AWAY = "slave(1)@0.0.0.0:1"
 """Placeholder pid of an agent that was never offered to this driver. Drivers only acknowledge updates with a pid."""
-
-
-class EventChannel(Protocol):
-    """A channel that delivers mesos.v1.scheduler.Event messages to a framework."""
-
-    def begin(self, ctx: Context) -> None:
-        """Open the channel, before the first event."""
-
-    def send(self, ctx: Context, events: Sequence[Json], last: bool) -> None:
-        """Send `events`; `last` closes the channel."""
 
 
 class EventStream:
@@ -113,6 +102,10 @@ class DriverMessages:
             return {"update": update}
         update |= {name: status[name] for name in ("uuid", "agent_id", "executor_id")}
         return {"update": update, "pid": self._pids.get(status["agent_id"]["value"], AWAY)}
+
+
+EventChannel = EventStream | DriverMessages
+"""Delivers mesos.v1.scheduler.Event messages: `begin` precedes the first `send`, whose `last` closes the channel."""
 
 
 def _pid(offer: Json) -> str:

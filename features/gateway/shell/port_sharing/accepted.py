@@ -73,16 +73,9 @@ def opened_directory(directory: Path) -> Iterator[str]:
 
 
 async def _readable(link: socket.socket) -> None:
-    loop = asyncio.get_running_loop()
-    ready: asyncio.Future[None] = loop.create_future()
-
-    def is_readable() -> None:
-        loop.remove_reader(link)
-        if not ready.done():
-            ready.set_result(None)
-
-    loop.add_reader(link, is_readable)
+    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    loop.add_reader(link, ready.set)
     try:
-        await ready
+        await ready.wait()
     finally:
         loop.remove_reader(link)

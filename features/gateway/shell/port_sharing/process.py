@@ -14,6 +14,7 @@ import signal
 import socket
 import sys
 import time
+from collections import Counter
 
 from .....transport import socks
 from .....transport.handshakes import Handshakes
@@ -91,7 +92,7 @@ class SharingProcess:
         #: When to resume accepting after descriptors ran out; 0 while accepting.
         self._accept_again_s = 0.0
         #: Number of closed newcomers by reason, for the next report.
-        self._closed: dict[str, int] = {}
+        self._closed: Counter[str] = Counter()
         self._report_s = 0.0
         for one in (public, gateways, control):
             one.setblocking(False)
@@ -180,7 +181,7 @@ class SharingProcess:
         if request is not None:
             self._epoll.unregister(newcomer.socket)
             if not self._requests.add(self._forget(newcomer), request):
-                self._count("relays")
+                self._closed["relays"] += 1
 
     def _read_control(self) -> bool:
         """Handle a line from the master. Returns False if the master has exited."""
@@ -220,7 +221,7 @@ class SharingProcess:
         try:
             self._relay.join(connection, self._connect_to_master(connection))
         except OSError:  # its peer connects again
-            self._count("master")
+            self._closed["master"] += 1
             connection.close()
 
     def _connect_to_master(self, connection: socket.socket) -> socket.socket:
@@ -301,16 +302,13 @@ class SharingProcess:
     def _close_oldest(self, count: int) -> None:
         """Close the `count` oldest newcomers to free descriptors."""
         for newcomer in list(self._newcomers.values())[:count]:
-            self._count("crowded")
+            self._closed["crowded"] += 1
             self._forget(newcomer).close()
-
-    def _count(self, why: str) -> None:
-        self._closed[why] = self._closed.get(why, 0) + 1
 
     def _close_timed_out(self, newcomer: Newcomer) -> None:
         """Close a connection that timed out. An HTTP client gets 503 first."""
         if newcomer.first not in (b"", socks.VERSION):
-            self._count("master" if newcomer.first == ZMTP else "gateway")
+            self._closed["master" if newcomer.first == ZMTP else "gateway"] += 1
         self._answer(newcomer, *_UNAVAILABLE)
 
     def _answer(self, newcomer: Newcomer, status: bytes, text: bytes) -> None:

@@ -48,13 +48,20 @@ MAX_FRAMES_IN_FLIGHT = 8
 CONFIRM_AT_ONCE_BYTES = 256 << 10
 
 
-class CallerHost(Protocol):
-    """What a caller needs from its process. Frames and questions may be lost."""
+class Dialer(Protocol):
+    """A process's links to workers, and its log. Frames may be lost."""
 
     def send(self, address: LaneAddress, frame: bytes) -> None: ...
+
     def hang_up(self, address: LaneAddress) -> None: ...
-    def look_up(self, number: int, names: tuple[str, ...]) -> None: ...
+
     def log(self, text: str) -> None: ...
+
+
+class CallerHost(Dialer, Protocol):
+    """What a caller needs from its process. Questions may be lost too."""
+
+    def look_up(self, number: int, names: tuple[str, ...]) -> None: ...
 
 
 class Call(msgspec.Struct, eq=False):

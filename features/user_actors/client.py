@@ -19,9 +19,9 @@ from ...protocol.messages.clients import Instruct
 from ...protocol.messages.scheduler import ASK_ELSEWHERE, OperationResult, Refused
 from ...protocol.senders import Sender
 from ..jobs.hosting.submission import Submission
-from .caller import IDLE_S, TICK_S, Call, Caller
+from .caller import IDLE_S, TICK_S, Call, Caller, Dialer
 from .directory import HEARTBEAT_S
-from .frames import REPLIES, LaneAddress, Locate, Location, Order, OrderResult, Printed, Spawn
+from .frames import REPLIES, Locate, Location, Order, OrderResult, Printed, Spawn
 from .supervisor import ActorSupervisor, NamespaceSpec
 
 ANSWER_US = SECOND_US
@@ -46,14 +46,6 @@ class ClientHost(Protocol):
     def now_s(self) -> float: ...
     def set_timer(self, name: str, delay_s: float) -> None: ...
     def order(self, order: Order, timeout_s: float, on_answer: OnAnswer) -> None: ...
-
-
-class Dialer(Protocol):
-    """A program's links to workers, and its log."""
-
-    def send(self, address: LaneAddress, frame: bytes) -> None: ...
-    def hang_up(self, address: LaneAddress) -> None: ...
-    def log(self, text: str) -> None: ...
 
 
 class Client:

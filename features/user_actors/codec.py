@@ -12,15 +12,7 @@ import msgspec
 from msgspec.msgpack import Decoder, Encoder, Ext
 
 from ...protocol.errors import InvalidInput
-from .api import (
-    Actor,
-    Group,
-    Handler,
-    Ref,
-    Sender,
-    checked_name,
-    error_of,
-)
+from .api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
 from .frames import MAX_MESSAGE_BYTES, Outcome, encode
 
 MAX_CACHED = 1_024

@@ -40,11 +40,10 @@ from ....transport.lane import LaneDialer
 from ....transport.routes import Routes, relay_pass
 from ...jobs.shell.watchdog import Watchdog
 from ..lane import MAX_FRAME_BYTES
-from .content import CallContent
 from .environments import Packages, describe_environment
 from .framework import CallableFramework
 from .futures import TERMINATION_GRACE_S, CallFuture, Calls
-from .pickling import FunctionCache, PickledFunction, apply_to_chunk, check_size, pickled_initializer
+from .pickling import FunctionCache, PickleCall, apply_to_chunk, check_size, pickled_initializer
 from .results import RemoteError, RemoteTraceback, WorkerLost
 from .wire import WorkerSettings
 
@@ -57,8 +56,6 @@ WORKER_MEM_MB = 64
 
 P = ParamSpec("P")
 R = TypeVar("R")
-_Pickle = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
-"""Pickles a call of one function with these arguments."""
 
 
 class ClusterExecutor(Executor):
@@ -192,7 +189,7 @@ class ClusterExecutor(Executor):
         """
         return self._submit(partial(self._functions.call, fn), args, kwargs)
 
-    def _submit(self, function: _Pickle, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
+    def _submit(self, function: PickleCall, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallFuture[Any]:
         try:
             content = function(args, kwargs)
             check_size(content.size_bytes)
@@ -226,7 +223,7 @@ class ClusterExecutor(Executor):
     def _submit_ahead(
         self, fn: Callable[..., Any], items: Iterator[tuple[Any, ...]], end_s: float | None, buffersize: int | None
     ) -> Iterator[Any]:
-        function = PickledFunction(fn, self._functions.modules).call
+        function = self._functions.for_map(fn)
         futures = deque(self._submit(function, args, {}) for args in itertools.islice(items, buffersize))
         return _results(weakref.ref(self), function, items, futures, end_s)
 
@@ -302,7 +299,7 @@ def _unchunked(chunks: Iterator[list[R]]) -> Iterator[R]:
 
 def _results(
     executor: weakref.ref[ClusterExecutor],
-    function: _Pickle,
+    function: PickleCall,
     items: Iterator[tuple[Any, ...]],
     futures: deque[CallFuture[Any]],
     end_s: float | None,

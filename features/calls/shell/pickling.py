@@ -8,7 +8,7 @@ import sys
 import time
 from collections import ChainMap
 from collections.abc import Callable, Iterable
-from functools import lru_cache, partial
+from functools import cache, lru_cache, partial
 from operator import attrgetter, is_
 from types import BuiltinFunctionType, CellType, CodeType, FunctionType, GenericAlias, ModuleType, UnionType
 from typing import Any, NamedTuple, TypeVar
@@ -136,6 +136,8 @@ CACHE_S = 0.1
 """A cached function is pickled again after this time, which also notices reloaded modules."""
 
 R = TypeVar("R")
+PickleCall = Callable[[tuple[Any, ...], dict[str, Any]], CallContent]
+"""Pickles a call of one function with these arguments."""
 
 
 class _Cached(NamedTuple):
@@ -150,7 +152,7 @@ class FunctionCache:
     """Pickles the calls of `submit`. Each call gets the function's state at that moment. Thread-safe."""
 
     def __init__(self) -> None:
-        self.modules = OwnModules()
+        self._modules = OwnModules()
         #: By the function's id, which stays unique because the snapshot refers to the function.
         self._cached: dict[int, _Cached] = {}
 
@@ -158,35 +160,30 @@ class FunctionCache:
         """Pickle a call. Raises pickling errors, InvalidInput and OSError."""
         if arguments := _plain_arguments(args, kwargs):
             return self._without_arguments(function).with_arguments(arguments)
-        return _content(function, args, kwargs, self.modules)
+        return _content(function, args, kwargs, self._modules)
+
+    def for_map(self, function: Callable[..., Any]) -> PickleCall:
+        """Return `call` for one `map`. Its calls with plain arguments share the first pickle of the function."""
+        shared = cache(partial(_content, function, (), {}, self._modules))
+
+        def call(args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
+            if arguments := _plain_arguments(args, kwargs):
+                return shared().with_arguments(arguments)
+            return _content(function, args, kwargs, self._modules)
+
+        return call
 
     def _without_arguments(self, function: Callable[..., Any]) -> CallContent:
         cached, now_s, modules = self._cached.get(id(function)), time.monotonic(), len(sys.modules)
         if cached and now_s < cached.expires_s and cached.modules == modules and cached.snapshot.is_current():
             return cached.content
         snapshot = Snapshot(function)
-        content = _content(function, (), {}, self.modules)
+        content = _content(function, (), {}, self._modules)
         if content.size_bytes <= MAX_CACHED_BYTES and snapshot.is_current():
             if len(self._cached) >= MAX_CACHED_FUNCTIONS:
                 self._cached.clear()
             self._cached[id(function)] = _Cached(content, snapshot, modules, now_s + CACHE_S)
         return content
-
-
-class PickledFunction:
-    """Pickles the calls of one `map`. Calls with plain arguments share the first pickle of the function."""
-
-    def __init__(self, function: Callable[..., Any], modules: OwnModules) -> None:
-        self._function = function
-        self._modules = modules
-        self._shared: CallContent | None = None
-
-    def call(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> CallContent:
-        """Pickle a call. Raises pickling errors, InvalidInput and OSError."""
-        if arguments := _plain_arguments(args, kwargs):
-            self._shared = self._shared or _content(self._function, (), {}, self._modules)
-            return self._shared.with_arguments(arguments)
-        return _content(self._function, args, kwargs, self._modules)
 
 
 def _plain_arguments(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bytes:

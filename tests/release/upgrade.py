@@ -269,6 +269,7 @@ class Site(ClusterProcesses):
 def install_releases(directory: Path, base: str) -> None:
     """Make the environments `old` and `new`, each from its wheel."""
     for release, revision in (("old", base), ("new", "")):
+        tell(f"building and installing {revision or 'the checkout'}")
         _, wheel = build(directory / f"{release}-dist", revision)
         output_of(*UV, "venv", "--python", sys.executable, directory / release)
         output_of(*UV, "pip", "install", "--compile-bytecode", "--python", directory / release, wheel)
@@ -280,6 +281,7 @@ def rehearse(releases: Path, *, has_cgroups: bool) -> None:
     site = Site(Path(tempfile.mkdtemp(prefix="upgrade-", dir="/var/tmp")), releases, has_cgroups=has_cgroups)
     try:
         site.form()
+        tell("the cluster is up")
         site.start_work()
         tell(f"{len(site.pids)} tasks and an actor run on {site.old.version}, in {site.directory}")
         site.hold_registry()
@@ -307,8 +309,9 @@ def main() -> int:
     parser.add_argument("--cgroups", action="store_true", help="with real containers, in a virtual machine")
     parser.add_argument("--releases", type=Path, metavar="DIR", help="use the two environments that are there already")
     options = parser.parse_args()
-    with tempfile.TemporaryDirectory(prefix="releases-", dir="/var/tmp") as temporary:
-        releases = options.releases or Path(temporary)
+    (ROOT / "build").mkdir(exist_ok=True)  # the virtual machine has a /var/tmp of its own
+    with tempfile.TemporaryDirectory(prefix="releases-", dir=ROOT / "build") as temporary:
+        releases = (options.releases or Path(temporary)).absolute()
         if not options.releases:
             install_releases(releases, options.base)
         if options.cgroups and not os.environ.get("MESOS_ACTOR_IN_VM"):

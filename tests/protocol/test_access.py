@@ -89,6 +89,11 @@ def test_root_and_the_agents_user_must_be_named() -> None:
     assert [ACCESS.default_user(name) for name in ("alice", "bob", "wendy", "cluster")] == ["ads", "bob", "web", ""]
 
 
+@pytest.mark.parametrize(("users", "expected"), [(":agent web", ""), ("1000", "1000")])
+def test_the_first_user_of_a_rule_is_the_default(users: str, expected: str) -> None:
+    assert Access(AccessTable((rule("ann", users=users),), enforced=True)).default_user("ann") == expected
+
+
 @pytest.mark.parametrize(
     ("principal", "roles", "expected"),
     [
@@ -107,6 +112,13 @@ def test_who_may_do_what_to_a_framework(principal: str, roles: str, expected: st
     found |= {right: ACCESS.may(principal, right, info) for right in ("kill", "exec")}
 
     assert [action for action, allowed in found.items() if allowed] == expected.split()
+
+
+@pytest.mark.parametrize(
+    ("owner", "role", "expected"), [("wendy", "eng/web", False), ("eve", "ads/x", True), ("monitor", "ops", True)]
+)
+def test_jobs_share_names_in_one_top_level_role_or_if_an_owner_sees_both(owner: str, role: str, expected: bool) -> None:
+    assert ACCESS.share_names(framework("dora", "ads/y"), framework(owner, role)) is expected
 
 
 def test_an_order_that_is_not_listed_needs_all_rights() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import cast
 
 import msgspec
 import pytest
@@ -683,3 +684,12 @@ def test_a_large_log_is_replayed_whole(tmp_path: Path) -> None:
     files.close()
 
     assert again[:] == journal[:]
+
+
+def test_an_identity_from_before_members_could_change_is_that_of_a_member() -> None:
+    files, older = MemoryFiles(), msgspec.defstruct("Older", ["member", "members", "storage_id"], array_like=True)
+    write_identity(files, cast(Identity, older(ME.member, ME.members, ME.storage_id)))
+
+    identity = read_identity(files)
+
+    assert identity is not None and not (identity.joining or identity.learner or identity.removed)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from types import SimpleNamespace
 from typing import Any, cast
+from unittest.mock import Mock
 
 import pytest
 
@@ -63,3 +64,15 @@ def test_a_read_only_disk_takes_nothing_and_who_leads_others_hands_over(leads: b
     assert len(asked) == (leads and bool(others))
     room.on_disk(ReportCondition("disk-read-only"), replica, lambda *_, **__: None)
     assert (room.refusal(NEW), room.condition) == ("", "")
+
+
+@pytest.mark.parametrize(
+    ("refusal", "expected"), [("", "another master is asked to lead"), ("none is up", "none is up")]
+)
+def test_a_leader_with_a_full_disk_logs_whether_it_can_hand_over(refusal: str, expected: str) -> None:
+    replica, log = Mock(), Mock()
+    replica.leadership.transfer.return_value = refusal
+
+    Room(lambda: Clock.now_us).on_disk(FULL, replica, log)
+
+    log.assert_called_with("registry_hands_over", text=expected)

@@ -317,3 +317,12 @@ def test_a_restored_state_is_as_large_as_it_was() -> None:
     again.restore(machine.image())
     assert again.state.size_bytes == machine.state.size_bytes > 0
     assert again.image() == machine.image()
+
+
+def test_entries_and_snapshots_are_read_as_the_first_release_stored_them() -> None:
+    entry = PROPOSAL + msgspec.msgpack.encode({"operation_id": "c-P1", "term": 1, "command": FOUND})
+    machine = RegistryStateMachine()
+    machine.restore(msgspec.msgpack.encode({"records": [], "clients": [["c", [[1, [[], [], "full", "no room"]]]]]}))
+
+    assert decode_proposal(entry) == Proposal(OperationId("c-P1"), Term(1), FOUND, version=1)
+    assert machine.apply(1, entry) == module.Result(OperationId("c-P1"), NotApplied("full", "no room"))

@@ -50,7 +50,7 @@ class Writer(Actor):
 class Bench(Wire):
     """Two writers on a real store whose syncs the test holds up or fails. Also their transport."""
 
-    def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch, max_held: int = 1_000) -> None:
+    def __init__(self, path: Path, monkeypatch: pytest.MonkeyPatch, max_held: int = 1_000, thread: bool = True) -> None:
         super().__init__()
         self.gate = threading.Event()
         self.error = ""
@@ -69,7 +69,7 @@ class Bench(Wire):
             store=SqliteStore(path / "state.db"),
             log=MemoryLog(),
             supervisor=Supervisor(),
-            settings=RuntimeSettings(commit_thread=True, max_held=max_held),
+            settings=RuntimeSettings(commit_thread=thread, max_held=max_held),
         )
         self.runtime.spawn("a", lambda: Writer("a", self), durable=True)
         self.runtime.spawn("b", lambda: Writer("b", self), durable=True)
@@ -227,5 +227,39 @@ def test_a_broken_disk_or_too_many_held_sends_end_the_process_and_nothing_leaves
             with pytest.raises(StorageError, match="the disk"):
                 await bench.runtime.wait()
         assert not bench.sent["a"]
+
+    asyncio.run(scenario())
+
+
+def test_without_a_thread_the_loop_also_makes_slow_syncs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    bench = Bench(tmp_path, monkeypatch, thread=False)
+    bench.gate.set()
+
+    async def scenario() -> None:
+        async with bench.running():
+            await bench.do("a", "persist send")
+
+    asyncio.run(scenario())
+    assert (bench.sent["a"], bench.threads) == ([1], [threading.current_thread()])
+
+
+def test_the_loop_waits_for_the_sync_once_both_groups_together_hold_too_much(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bench = Bench(tmp_path, monkeypatch, max_held=3)
+    complete = bench.runtime._complete
+
+    def wait_for_sync() -> None:
+        bench.gate.set()
+        complete()
+
+    async def scenario() -> None:
+        async with bench.running():
+            monkeypatch.setattr(bench.runtime, "_complete", wait_for_sync)
+            for actor, what in (("a", "persist send"), ("a", "send"), ("b", "persist send")):
+                await bench.do(actor, what)
+            assert bench.sent["a"] == []
+            await bench.do("b", "send")
+            assert bench.sent["a"] == [1, 2]
 
     asyncio.run(scenario())

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.errors import DiskFull, LocalError, StorageError
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.store import MAX_KEY_CHARS, MemoryStore, SqliteStore, Store, mark_path
+from mesos_actor.runtime.store import MAX_KEY_CHARS, MemoryStore, SqliteStore, Store, is_unused, mark_path
 
 Open = Callable[[], Store]
 
@@ -283,8 +283,45 @@ def test_a_full_disk_is_given_room_from_the_reserve(tmp_path: Path) -> None:
     store.close()
 
 
+def test_a_disk_that_the_reserve_does_not_help_is_only_full(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path / "state.db", make_room=lambda: True)
+    limit_pages(store, 0)
+    store.apply([("a", "big", UserRecord(bytes(100_000)))])
+
+    with pytest.raises(DiskFull):
+        store.commit()
+    limit_pages(store, 100)
+    store.commit()
+
+    assert store.get("a", "big") is not None
+    store.close()
+
+
+def test_after_a_failure_of_the_commit_itself_the_store_takes_no_other(tmp_path: Path) -> None:
+    store = SqliteStore(tmp_path / "state.db")
+    store._database.set_authorizer(
+        lambda _, word, *_rest: sqlite3.SQLITE_DENY if word == "COMMIT" else sqlite3.SQLITE_OK
+    )
+    store.apply([("a", "k", user("1"))])
+
+    for _ in range(2):
+        with pytest.raises(StorageError, match="not authorized"):
+            store.commit()
+        store._database.set_authorizer(None)
+    store.close()
+
+
 def test_a_place_that_cannot_be_written_is_named(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
 
     with pytest.raises(StorageError, match="cannot be opened"):
         SqliteStore(tmp_path / "file" / "state.db")
+
+
+def test_a_file_that_cannot_be_read_is_not_taken_for_an_unused_store(tmp_path: Path) -> None:
+    path = tmp_path / "state.db"
+    SqliteStore(path).close()
+    assert is_unused(path)
+
+    path.write_bytes(b"damaged" * 1_000)
+    assert not is_unused(path)

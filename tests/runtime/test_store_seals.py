@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
@@ -114,3 +115,22 @@ def test_a_former_record_in_the_place_of_a_newer_one_is_noticed(store: SqliteSto
 
     with pytest.raises(StorageError, match="former records are in it again"):
         SqliteStore(store.path)
+
+
+def test_the_byte_that_is_named_is_where_the_last_whole_transaction_ends(store: SqliteStore, tmp_path: Path) -> None:
+    whole_bytes = store.path.with_name("state.db-wal").stat().st_size
+    kept(store, 10)
+    path = killed(store, tmp_path / "cut")
+    store.close()
+    os.truncate(path.with_name("state.db-wal"), whole_bytes + 100)
+
+    with pytest.raises(StorageError, match=f"byte {whole_bytes}: the last 1 of 11 "):
+        SqliteStore(path)
+
+
+def test_of_many_damaged_records_the_first_are_named_and_the_rest_counted(store: SqliteStore) -> None:
+    store._database.execute("UPDATE kept SET record = x'00' WHERE actor = 'agent'")
+
+    with pytest.raises(StorageError, match="'task/3', 'task/4' and 4 more of 'agent'"):
+        store.load("agent")
+    store.close()

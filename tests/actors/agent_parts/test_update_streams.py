@@ -183,3 +183,12 @@ def test_the_record_of_the_fullest_stream_can_be_stored() -> None:
 
     assert stream.terminal
     assert len(msgspec.msgpack.encode(streams.save(stream))) < MAX_RECORD_BYTES
+
+
+def test_a_stream_whose_updates_are_acknowledged_in_time_keeps_one_deadline() -> None:
+    streams, stream = make()
+    for now_us in range(RETRY):
+        add(streams, stream, TaskState.RUNNING, now_us)
+        streams.acknowledge(stream, stream.pending[0].update_id, now_us)
+
+    assert len(streams._due) == 1

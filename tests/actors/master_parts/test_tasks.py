@@ -20,6 +20,8 @@ from mesos_actor.protocol.messages.agents import (
 from mesos_actor.protocol.messages.clients import KillByOperator
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
+    AcknowledgeArray,
+    ArrayFinished,
     Decline,
     ExecutorLost,
     FromExecutor,
@@ -36,7 +38,17 @@ from mesos_actor.protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from mesos_actor.protocol.messages.values import Command, Demand, ExecutorInfo, Filters, FrameworkInfo, Launch, Status
+from mesos_actor.protocol.messages.values import (
+    ArrayName,
+    Command,
+    Demand,
+    ExecutorInfo,
+    Filters,
+    FrameworkInfo,
+    InstanceEnd,
+    Launch,
+    Status,
+)
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.actors.master_world import FOUR, ONE, World, status_of, task
@@ -806,3 +818,26 @@ def test_nothing_is_done_in_the_name_of_somebody_else() -> None:
         refused = world.one("peer:evil/framework", Refused)
         assert ("not-subscribed", type(message).__name__) == (refused.reason, refused.about)
     assert world.take(A, KillTask) == []
+
+
+def test_a_late_acknowledgement_of_an_earlier_update_does_not_acknowledge_the_end() -> None:
+    world = World()
+    framework, agent_id = world.run()
+    world.update(framework, agent_id, TaskState.RUNNING)
+    world.acknowledge(framework, agent_id)
+    world.update(framework, agent_id, TaskState.FINISHED, number=1)
+
+    world.acknowledge(framework, agent_id)
+
+    assert list(world.master.cluster.frameworks[framework].tasks) == ["t"]
+
+
+def test_the_instances_of_an_array_are_forgotten_by_ranges() -> None:
+    world, name = World(), ArrayName("t.", 1)
+    agent_id, framework = world.agent(), world.framework()
+    world.launch(framework, world.offers(), *(task(f"t.{n}") for n in range(3)))
+    world.deliver(A, ArrayFinished(framework, agent_id, name, ((0, 2),), (InstanceEnd(1, 2, 3),) * 3))
+
+    world.deliver(F, AcknowledgeArray(framework, agent_id, name, ((0, 1),)))
+
+    assert list(world.master.cluster.frameworks[framework].tasks) == ["t.2"]

@@ -109,3 +109,7 @@ def test_a_task_costs_the_same_in_a_larger_graph(after: Callable[[int, int], lis
 
     assert large[0] < 1.03 * 10 * small[0]
     assert large[1] < 1.1 * 10 * small[1]
+
+
+def test_other_records_of_the_log_are_not_taken_for_instances_of_a_group_of_their_name() -> None:
+    assert Records({"end": [0]}, {"end/0": b"finished"}).get(("end", 0)) is None

@@ -305,10 +305,11 @@ def test_a_task_that_no_message_holds_fails_the_batch_by_name(monkeypatch: pytes
     batch = state({"name": "s"}, {"name": "t", "command": ["x", "y" * 10_001]})
 
     (task,) = batch.place(offer())
-    assert batch.unwanted == ["s.0"]
+    assert batch.unwanted == ["s.0"] and batch.cut_short
     batch.note(status(task, TaskState.KILLED))
     assert batch.outcome.startswith("failed: t[0] ERROR: its task takes 10")
     assert batch.outcome.endswith("put large arguments into files that the agents can read")
+    assert batch.instances["t", 0].failures == 1
     assert not batch.waiting()
 
 
@@ -411,3 +412,47 @@ def test_more_shapes_than_a_demand_has_are_served_in_turns() -> None:
 
     assert (len(batch.place(offer("mem:99999"))), batch.cut_short) == (100, True)
     assert (len(batch.place(offer("mem:99999"))), batch.cut_short) == (50, False)
+
+
+@pytest.mark.parametrize("is_alike", [False, True])
+def test_only_instances_that_differ_in_nothing_but_their_index_travel_as_ranges(is_alike: bool) -> None:
+    batch = state({"name": "t", **({"instances": 40} if is_alike else {"each": list(map(str, range(40)))})})
+    slot, operations = replace(offer("cpus:1"), max_queued=31), []
+    while tasks := batch.place(slot):
+        operations += batch.operations(tasks)
+        batch.note_launch(tasks)
+        for task in tasks:
+            batch.note(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))
+
+    assert len(operations) < 20
+    assert any(one.queued_indexes for one in operations) is is_alike
+
+
+@pytest.mark.parametrize(("limit", "expected"), [({}, 0), ({"max_running": 4}, 1)])
+def test_a_success_renews_the_demand_only_if_it_makes_room_below_max_running(
+    limit: dict[str, int], expected: int
+) -> None:
+    batch = state({"name": "t", "instances": 6, **limit})
+
+    batch.note(status(batch.place(offer())[0], TaskState.FINISHED))
+
+    assert batch.returned == expected
+
+
+def test_a_paused_batch_launches_nothing() -> None:
+    batch = state({"name": "t"})
+
+    batch.is_paused = True
+    assert batch.place(offer()) == []
+    batch.is_paused = False
+    assert ids(batch.place(offer())) == ["t.0"]
+
+
+def test_a_restarted_scheduler_does_not_launch_a_running_retry_again() -> None:
+    batch = state({"name": "t", "retries": 1})
+    batch.note(status(batch.place(offer())[0], TaskState.FAILED))
+    (retry,) = batch.place(offer())
+
+    again = state({"name": "t", "retries": 1}, kept=store(batch))
+
+    assert (again.launched(), again.place(offer())) == ([(retry.task_id, "a")], [])

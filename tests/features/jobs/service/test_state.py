@@ -209,3 +209,11 @@ def test_a_copy_that_lived_for_a_day_has_ended_no_agent() -> None:
         note(service, task.task_id, TaskState.RUNNING, day * 2 * HARMLESS_US)
 
     assert service.copies[0].agent_losses == 1
+
+
+def test_an_unready_copy_shows_the_latest_reason_that_its_agent_gave() -> None:
+    service = running()
+    for source, text in ((Source.AGENT, "refused"), (Source.AGENT, "status 503"), (Source.MASTER, "reconciled")):
+        service.note(Status(TaskId("web.0.1"), TaskState.RUNNING, source, message=text, healthy=False), 10 * S)
+
+    assert service.unready == {"web.0.1": "status 503"}

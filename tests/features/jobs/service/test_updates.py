@@ -360,3 +360,32 @@ def test_an_operator_who_scales_is_obeyed_during_an_update() -> None:
     clock.step()
 
     assert clock.killed == ["web.1.1", "web.2.1"]
+
+
+def test_a_stopped_update_keeps_its_first_reason() -> None:
+    clock = applied(update={"parallel": 2, "max_failures": 1})
+
+    clock.step(runs=False)
+
+    assert (clock.launched, clock.service.trial.stopped) == (["web.0.2", "web.1.2"], "web.0.2 FAILED: ")
+
+
+def test_an_update_without_canaries_cannot_be_promoted() -> None:
+    with pytest.raises(InvalidInput, match="no update of web waits for promotion"):
+        applied().service.promote()
+
+
+def test_a_stopped_update_refills_a_slot_in_which_it_has_failed_with_the_good_version() -> None:
+    clock = applied(update={"auto_rollback": False, "max_failures": 1})
+    clock.step()
+    clock.step(2)
+    assert clock.versions() == [1, 0, 0]
+
+    note(clock.service, "web.0.2", TaskState.FAILED, clock.now)
+    clock.step()
+
+    assert clock.versions() == [0, 0, 0]
+
+
+def test_a_service_at_rest_asks_for_no_wake() -> None:
+    assert running().next_wake_us(10 * S) == 0

@@ -1,0 +1,161 @@
+"""Runs tests with and without a mutant, in the current directory, which is a copy of the checkout.
+
+Importing and collecting take longer than killing most mutants. So they are done once, each run is a fork, and a mutant
+in a function's body replaces that function's code. Only the other mutants are written to their file, for a new pytest.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import multiprocessing
+import os
+import re
+import resource
+import signal
+import subprocess
+import sys
+import time
+import zlib
+from collections.abc import Callable, Iterator, Sequence
+from multiprocessing.connection import Connection
+from pathlib import Path
+from types import CodeType, FunctionType
+from typing import Any
+
+import coverage
+import msgspec
+import pytest
+from _pytest.runner import runtestprotocol
+
+from .draw import FILES, Mutant
+
+OPTIONS = ("-qx", "--assert=plain", "-p", "no:cacheprovider", "--basetemp=tmp")
+ENDLESS_CPU_S = 10
+"""After this, a quick test is taken to loop forever."""
+SILENCE_S = 600
+MEMORY_BYTES = 4 << 30
+BROKEN = "(import)"
+"""In the place of a test: the mutant lets no test begin."""
+
+
+class Measured(msgspec.Struct):
+    """A test that passes, with its time and the lines that it reaches in each file."""
+
+    test: str
+    cpu_s: float
+    lines: dict[str, set[int]]
+
+
+class Runner:
+    """Runs the collected tests, by their ids."""
+
+    def __init__(self, items: Sequence[pytest.Item]) -> None:
+        self.items = {item.nodeid: item for item in items}
+        gc.unfreeze()  # by tests/conftest.py
+        functions = [one for one in gc.get_objects() if type(one) is FunctionType]
+        gc.freeze()
+        self._functions = {
+            file: [one for one in functions if one.__code__.co_filename.endswith(f"/{file}")] for file in FILES
+        }
+
+    def measure(self, tests: Sequence[str]) -> list[Measured]:
+        """Run the tests without a mutant. Exits unless all pass."""
+
+        def work(pipe: Connection) -> None:
+            tracer = coverage.Coverage(data_file=None, config_file=False, include=FILES)
+            tracer.set_option("run:disable_warnings", ["no-data-collected"])
+            times_s = {}
+            with tracer.collect():
+                for test in tests:
+                    tracer.switch_context(test)
+                    began_s = time.process_time()
+                    if problem := self._problem(test):
+                        sys.exit(f"{problem}\nscripts/mutants: {test} fails without a mutant")
+                    times_s[test] = time.process_time() - began_s
+            data = tracer.get_data()
+            for test, cpu_s in times_s.items():
+                data.set_query_context(test)
+                lines = {file: set(found) for file in FILES if (found := data.lines(str(Path(file).resolve())))}
+                pipe.send(Measured(test, cpu_s, lines))
+
+        results = _fork(work, None)
+        return results if len(results) == len(tests) else sys.exit(1)
+
+    def killer(self, tests: Sequence[str], mutant: Mutant | None) -> str:
+        """Return the first test that fails or does not end, or BROKEN; empty if all pass."""
+        if mutant is not None and not mutant.body_line:
+            return _killer_after_import(tests, mutant)
+
+        def work(pipe: Connection) -> None:
+            if mutant is not None:
+                self._plant(mutant)
+            _limit_memory()
+            for test in tests:
+                pipe.send(test)
+                signal.setitimer(signal.ITIMER_PROF, ENDLESS_CPU_S)
+                if self._problem(test):
+                    return
+            pipe.send("")
+
+        begun = _fork(work, SILENCE_S)
+        return begun[-1] if begun else sys.exit(1)
+
+    def _plant(self, mutant: Mutant) -> None:
+        live = [one for one in self._functions[mutant.file] if one.__code__.co_firstlineno == mutant.body_line]
+        (function,) = (one for one in live if one.__code__.co_name == mutant.function)
+        old = function.__code__
+        codes = _codes(compile(mutant.source, old.co_filename, "exec", dont_inherit=True))
+        (new,) = (
+            one for one in codes if (one.co_qualname, one.co_firstlineno) == (old.co_qualname, old.co_firstlineno)
+        )
+        function.__code__ = new
+
+    def _problem(self, test: str) -> str:
+        reports = runtestprotocol(self.items[test], log=False)
+        return next((report.longreprtext or "failed" for report in reports if report.failed), "")
+
+
+def _codes(code: CodeType) -> Iterator[CodeType]:
+    yield code
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield from _codes(inner)
+
+
+def _limit_memory() -> None:
+    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, MEMORY_BYTES))
+
+
+def _fork(work: Callable[[Connection], None], silence_s: float | None) -> list[Any]:
+    """Return all that `work` sends from a process of its own, until that ends or falls silent."""
+    reader, writer = multiprocessing.Pipe(duplex=False)
+    child = multiprocessing.get_context("fork").Process(target=work, args=(writer,))
+    child.start()
+    writer.close()
+    sent = []
+    try:
+        with reader, contextlib.suppress(EOFError):
+            while reader.poll(silence_s):
+                sent.append(reader.recv())
+    finally:
+        child.join(1)
+        child.kill()
+    return sent
+
+
+def _killer_after_import(tests: Sequence[str], mutant: Mutant) -> str:
+    path = Path(mutant.file)
+    original = path.rename(path.with_suffix(".original"))
+    path.write_text(mutant.source)
+    os.utime(path, (0, zlib.crc32(mutant.source.encode())))  # Python tells versions of a file only by second and size
+    command = [sys.executable, "-m", "pytest", *OPTIONS, "-vv", "--tb=no", *tests]
+    try:
+        done = subprocess.run(command, capture_output=True, timeout=SILENCE_S, preexec_fn=_limit_memory)
+        output, status = done.stdout, done.returncode
+    except subprocess.TimeoutExpired as error:
+        output, status = error.stdout or b"", None
+    original.replace(path)
+    lines = re.findall(r"^tests/.*", output.decode(), re.MULTILINE)
+    begun = [test for line in lines for test in tests if line.startswith(f"{test} ")]
+    return "" if status == 0 else begun[-1] if begun else BROKEN

@@ -1,0 +1,117 @@
+"""What an agent gives a task at its launch, and what it does when the launch fails or the limits change."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.protocol.ids import Principal, TaskId
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, ContainerStarted, LaunchContainer
+from mesos_actor.protocol.messages.scheduler import SetTimeLimits
+from mesos_actor.protocol.messages.values import Command, Uri
+from tests.actors.test_agent import (
+    M1,
+    SETTINGS,
+    WHO,
+    Bench,
+    F,
+    acknowledge_all,
+    command,
+    custom,
+    launch,
+    only,
+    registered,
+    run,
+    start,
+    updates,
+)
+
+
+def agent(**settings: object) -> Bench:
+    bench = Bench(replace(SETTINGS, **settings))
+    bench.tell(M1, registered())
+    return bench
+
+
+def test_a_task_of_the_clusters_key_gets_the_secrets_that_it_names() -> None:
+    named, other = SecretValue("named", b"1"), SecretValue("other", b"2")
+    order = run(command("t", command=Command(("true",), secrets=("named",))))
+    order = replace(order, framework=replace(WHO, principal=Principal("cluster")), secrets=(named, other))
+
+    assert only(LaunchContainer, agent().tell(M1, order)).secrets == (named,)
+
+
+@pytest.mark.parametrize(
+    ("capabilities", "grace_ms", "expected"), [((), 3_000, "3secs"), ((), 1_500, "1500ms"), (None, 3_000, None)]
+)
+def test_only_tasks_of_mesos_frameworks_get_mesos_variables(
+    capabilities: tuple[str, ...] | None, grace_ms: int, expected: str | None
+) -> None:
+    order = replace(run(command("t", kill_grace_ms=grace_ms)), framework=replace(WHO, capabilities=capabilities))
+
+    launched = only(LaunchContainer, agent(http_endpoint="h:5051").tell(M1, order))
+
+    assert launched.env.get("MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD") == expected
+
+
+def test_an_executor_that_cannot_start_fails_its_tasks_and_is_counted() -> None:
+    bench = agent()
+    container = launch(bench, custom("t"))
+
+    told = bench.port(ContainerFailed(container, "spawn", "no such program"))
+
+    assert updates(told) == [("t", "FAILED", "CONTAINER_LAUNCH_FAILED")]
+    assert bench.agent.workload.counters.container_launch_errors == 1
+
+
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_a_new_time_limit_comes_too_late_for_a_task_that_has_ended_or_is_overdue(has_ended: bool) -> None:
+    bench = agent()
+    container = start(bench, command("t", max_completion_ms=1_000))
+    bench.port(ContainerExited(container, 0)) if has_ended else bench.fire(f"completion:{container}")
+
+    bench.tell(M1, SetTimeLimits(F, ((TaskId("t"), 60_000),)))
+
+    assert bench.ctx.effects == []
+
+
+def test_an_array_may_wait_behind_a_single_task() -> None:
+    bench = agent()
+    first = only(LaunchContainer, bench.tell(M1, replace(run(command("t.0")), queued_indexes=((1, 2),))))
+
+    second = only(LaunchContainer, bench.port(ContainerExited(first.container_id, 0)))
+
+    assert second.container_id.startswith("t.1")
+
+
+def test_a_download_is_counted_once_however_often_the_start_is_reported() -> None:
+    bench = agent()
+    container = launch(bench, command("t", command=Command(("x",), uris=(Uri("http://h/x"),))))
+    for _ in range(3):
+        bench.port(ContainerStarted(container, 7))
+        assert bench.agent.workload.counters.task_fetches_succeeded == 1
+
+
+def test_a_port_outside_the_offers_has_one_holder() -> None:
+    bench, server = agent(), Command(("serve",), ports=(80,))
+    launch(bench, command("first", command=server))
+
+    assert updates(bench.tell(M1, run(command("second", command=server)))) == [("second", "DROPPED", "AGENT_FULL")]
+
+
+def test_a_task_that_exits_well_after_its_time_limit_has_failed() -> None:
+    bench = agent()
+    container = start(bench, command("t", max_completion_ms=1_000))
+    bench.fire(f"completion:{container}")
+
+    assert updates(bench.port(ContainerExited(container, 0))) == [("t", "FAILED", "MAX_COMPLETION_TIME_REACHED")]
+
+
+def test_a_repeated_order_does_not_start_a_task_that_was_reported_as_dropped() -> None:
+    bench = agent(max_tasks=1)
+    container = launch(bench, command("first"))
+    assert updates(bench.tell(M1, run(command("second")))) == [("second", "DROPPED", "AGENT_FULL")]
+    acknowledge_all(bench, bench.port(ContainerExited(container, 0)))
+
+    assert bench.tell(M1, run(command("second"))) == []

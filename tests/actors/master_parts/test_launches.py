@@ -1,0 +1,87 @@
+"""Which tasks of one launch the master sends to the agent, and which it refuses."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.protocol.messages.access import AccessTable
+from mesos_actor.protocol.messages.agents import RunTasks
+from mesos_actor.protocol.messages.scheduler import OperationResult
+from mesos_actor.protocol.messages.values import Command, Task
+from mesos_actor.protocol.resources.bundle import Resources
+from tests.actors.master_parts.test_tasks import HALF, A, F, executor
+from tests.actors.master_world import World, task
+from tests.protocol.test_access import rule
+
+
+def launched(*tasks: Task, **settings: Any) -> tuple[list[Task], dict[str, str]]:
+    """Let a team launch these on four processors. Returns what the agent gets, and why the others were refused."""
+    world = World(MasterSettings(**settings))
+    world.master.cluster.access.load(AccessTable((rule("eve", users="lab", roles="*"),), enforced=True))
+    world.agent()
+    framework = world.framework(principal="eve")
+    world.launch(framework, world.offers(), *tasks)
+    sent = [one for order in world.take(A, RunTasks) for one in order.tasks]
+    return sent, {status.task_id: status.message for status in world.updates()}
+
+
+@pytest.mark.parametrize(("group", "expected"), [("", ["root"]), ("g", ["own", "root"])])
+def test_a_forbidden_task_takes_its_group_with_it_and_no_other_task(group: str, expected: list[str]) -> None:
+    _, refused = launched(task("own", group=group), task("root", group=group, command=Command(("x",), user="root")))
+
+    assert list(refused) == expected
+    assert all("may not run tasks as 'root'" in text for text in refused.values())
+
+
+def test_an_executor_needs_its_own_resources_also_among_many_equal_tasks() -> None:
+    first, *others = (task(f"t{n}", HALF) for n in range(4))
+    large = task("large", HALF, executor=executor(resources=Resources.of(cpus=3.5, mem=64)))
+
+    sent, refused = launched(first, large, *others)
+
+    assert (len(sent), list(refused)) == (4, ["large"])
+
+
+def test_a_queued_task_behind_nothing_is_an_ordinary_one() -> None:
+    assert launched(task(queued=True)) == ([task()], {})
+
+
+@pytest.mark.parametrize(("group", "count", "expected"), [("", 3, 2), ("g", 3, 0), ("g", 2, 2)])
+def test_the_owners_limit_drops_a_group_whole(group: str, count: int, expected: int) -> None:
+    sent, refused = launched(*(task(f"t{n}", group=group) for n in range(count)), max_tasks_per_principal=2)
+
+    assert (len(sent), len(refused)) == (expected, count - expected)
+    assert all("max_tasks_per_principal (2)" in text for text in refused.values())
+
+
+def test_a_task_is_not_launched_without_its_secret() -> None:
+    sent, refused = launched(task(command=Command(("x",), secrets=("token",))))
+
+    assert sent == [] and "has no secret 'token'" in refused["t"]
+
+
+def test_the_answer_to_a_launch_counts_the_tasks_beyond_the_owners_limit() -> None:
+    world = World(MasterSettings(max_tasks_per_principal=2))
+    world.agent()
+    framework, (offer,) = world.framework(principal="eve"), world.offers()
+
+    world.accept(framework, [offer.offer_id], *map(task, "abc"), operation_id="o")
+
+    expected = "1 of 3 tasks refused: The task would exceed max_tasks_per_principal (2)"
+    assert world.one(F, OperationResult).text == expected
+
+
+def test_an_executor_that_is_being_preempted_gets_no_task() -> None:
+    world = World()
+    agent_id, framework = world.agent(), world.framework(principal="eve")
+    world.launch(framework, world.offers(), task("first", executor=executor()))
+    (entry,) = world.master.cluster.agents[agent_id].executors[framework].values()
+    entry.preempted_until_us = world.now_us + 1
+    (offer,) = world.offers()
+
+    world.accept(framework, [offer.offer_id], task("late", executor=executor()), operation_id="o")
+
+    assert world.one(F, OperationResult).text == "1 of 1 tasks refused: The task's executor is being preempted"

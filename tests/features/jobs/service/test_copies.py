@@ -1,0 +1,19 @@
+"""A service's records are read by later releases, so their fields keep their places."""
+
+from __future__ import annotations
+
+import msgspec
+
+from mesos_actor.features.jobs.service.state import ServiceState
+from tests.features.jobs.service.test_state import spec
+
+
+def test_an_update_goes_on_from_records_as_they_are_stored() -> None:
+    successor = ["web.0.2", "b", 5]
+    copy = [0, 2, "web.0.1", "a", 0, 0, 0, 1, False, [], 0, "", False, successor]
+    records = {"desired": [spec(instances=1), 1], "copy/0": copy}
+
+    service = ServiceState(spec(), {key: msgspec.msgpack.encode(value) for key, value in records.items()})
+
+    assert (service.version, service.behind) == (1, {0})
+    assert service.launched() == [("web.0.1", "a"), ("web.0.2", "b")]

@@ -80,3 +80,11 @@ def test_only_the_last_chunk_in_its_own_place_is_a_repetition(
 def test_a_command_may_be_as_large_as_the_log_takes_it() -> None:
     assert entry_error(FOUND, 1, MAX_COMMAND_BYTES) is None
     assert entry_error(FOUND, 1, MAX_COMMAND_BYTES + 1) is not None
+
+
+def test_only_a_service_takes_the_name_of_a_service() -> None:
+    new, first = state(), service("web")
+    cron = replace(service("web", "cron"), job=Job("cron", "cron", 1, (b"first",), 1))
+    plain = AdmitFramework(FrameworkInfo("web"), OperationId("plain"), 1)
+
+    assert len({done(apply(new, one)).framework_id for one in (plain, first, cron)}) == 3

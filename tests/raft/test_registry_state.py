@@ -82,3 +82,11 @@ def test_an_agent_that_is_as_it_was_evicts_nothing_from_a_full_registry() -> Non
     new.max_bytes = 1
 
     assert apply(new, UpdateAgent(S0, INFO, 3)) == Applied((record,))
+
+
+def test_a_principal_above_a_bound_that_was_lowered_gets_no_more_frameworks() -> None:
+    new = state()
+    for name in "ab":
+        apply(new, AdmitFramework(FRAMEWORK, OperationId(name), 1))
+
+    assert denied(apply(new, AdmitFramework(FRAMEWORK, OperationId("c"), 1, max_frameworks=1)))[0] == "full"

@@ -326,3 +326,14 @@ def test_entries_and_snapshots_are_read_as_the_first_release_stored_them() -> No
 
     assert decode_proposal(entry) == Proposal(OperationId("c-P1"), Term(1), FOUND, version=1)
     assert machine.apply(1, entry) == module.Result(OperationId("c-P1"), NotApplied("full", "no room"))
+
+
+def test_the_last_ten_thousand_requests_are_remembered() -> None:
+    """The number is part of the rules: replicas of all releases must agree on what is a repetition."""
+    machine = RegistryStateMachine()
+    machine.load_image(Image((), requests=tuple((str(n), module.CommandOutcome()) for n in range(9_999))))
+
+    for name in ("9999", "10000"):
+        machine.apply(1, encode_proposal(Proposal(OperationId("o"), Term(1), FOUND, name)))
+
+    assert [int(name) for name, _ in module.decode_image(machine.image()).requests] == list(range(1, 10_001))

@@ -7,7 +7,13 @@ from msgspec.structs import replace
 
 from mesos_actor.protocol.ids import Principal, TaskId
 from mesos_actor.protocol.messages.access import SecretValue
-from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, ContainerStarted, LaunchContainer
+from mesos_actor.protocol.messages.containers import (
+    ContainerExited,
+    ContainerFailed,
+    ContainerStarted,
+    KillContainer,
+    LaunchContainer,
+)
 from mesos_actor.protocol.messages.scheduler import SetTimeLimits
 from mesos_actor.protocol.messages.values import Command, Uri
 from tests.actors.test_agent import (
@@ -115,3 +121,15 @@ def test_a_repeated_order_does_not_start_a_task_that_was_reported_as_dropped() -
     acknowledge_all(bench, bench.port(ContainerExited(container, 0)))
 
     assert bench.tell(M1, run(command("second"))) == []
+
+
+def test_a_task_for_resources_that_the_agent_never_had_is_dropped() -> None:
+    told = agent().tell(M1, replace(run(command("t")), resource_version="other"))
+
+    assert updates(told) == [("t", "DROPPED", "CONTAINER_LAUNCH_FAILED")]
+
+
+def test_a_group_of_which_one_task_is_dropped_is_killed() -> None:
+    told = agent(max_tasks=1).tell(M1, run(command("first", group="g"), command("second", group="g")))
+
+    assert only(KillContainer, told).container_id == only(LaunchContainer, told).container_id

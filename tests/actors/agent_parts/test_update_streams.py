@@ -5,6 +5,7 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from mesos_actor.actors.agent_parts import update_streams
 from mesos_actor.actors.agent_parts.update_streams import MAX_PENDING, WINDOW, Stream, UpdateStreams, UpdateVerdict
 from mesos_actor.protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
 from mesos_actor.protocol.messages.bounds import MAX_STATUS_BYTES
@@ -192,3 +193,18 @@ def test_a_stream_whose_updates_are_acknowledged_in_time_keeps_one_deadline() ->
         streams.acknowledge(stream, stream.pending[0].update_id, now_us)
 
     assert len(streams._due) == 1
+
+
+def test_updates_with_data_wait_once_all_streams_hold_the_most_that_they_may(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(update_streams, "MAX_TOTAL_BYTES", 2)
+    streams, stream = make()
+    status = Status(T, TaskState.RUNNING, Source.EXECUTOR, data=b"x")
+    for _ in range(2):
+        assert streams.has_room_for(status)
+        streams.add(stream, status, 0)
+
+    assert not streams.has_room_for(status)
+
+
+def test_a_task_that_was_never_launched_here_has_no_launch_in_its_history() -> None:
+    assert make()[1].history == []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.settings import MasterSettings
@@ -841,3 +842,24 @@ def test_the_instances_of_an_array_are_forgotten_by_ranges() -> None:
     world.deliver(F, AcknowledgeArray(framework, agent_id, name, ((0, 1),)))
 
     assert list(world.master.cluster.frameworks[framework].tasks) == ["t.2"]
+
+
+def test_no_update_is_sent_while_its_framework_is_away() -> None:
+    world = World()
+    framework, agent_id = world.run()
+    world.lose_link("peer:f")
+
+    world.update(framework, agent_id, TaskState.RUNNING)
+
+    assert not any(isinstance(one, Update) for sent in world.inbox.values() for one in sent)
+
+
+def test_updates_wait_at_the_agent_while_their_owner_has_too_many_bytes_unacknowledged() -> None:
+    world = World(MasterSettings(max_task_bytes_per_principal=10_000))
+    agent_id, framework = world.agent(), world.framework(principal="eve")
+    world.launch(framework, world.offers(), task())
+    for number in range(3):
+        status = replace(status_of("t", TaskState.RUNNING, agent_id, number), data=bytes(6_000))
+        world.deliver(A, Update(framework, status))
+
+    assert [one.update_id for one in world.updates()] == ["t.c:0", "t.c:1"]

@@ -456,3 +456,11 @@ def test_a_restarted_scheduler_does_not_launch_a_running_retry_again() -> None:
     again = state({"name": "t", "retries": 1}, kept=store(batch))
 
     assert (again.launched(), again.place(offer())) == ([(retry.task_id, "a")], [])
+
+
+def test_a_batch_that_saves_its_output_gives_each_task_its_file() -> None:
+    group = {"name": "t", "command": ["x"], "mem": 0, "stdout": "/out/log"}
+
+    (task,) = BatchState(batch_spec({"name": "b", "output_marker": "m", "task": [group]})).place(offer())
+
+    assert task.command is not None and len(task.command.output_files) == 1

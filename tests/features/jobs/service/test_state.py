@@ -217,3 +217,4 @@ def test_an_unready_copy_shows_the_latest_reason_that_its_agent_gave() -> None:
         service.note(Status(TaskId("web.0.1"), TaskState.RUNNING, source, message=text, healthy=False), 10 * S)
 
     assert service.unready == {"web.0.1": "status 503"}
+    assert (service.running, service.ready) == (3, 2)

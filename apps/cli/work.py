@@ -12,7 +12,7 @@ from typing import Annotated
 from ...features.jobs.shell.orders import unix_time_s
 from ...features.jobs.summary import CANCELLED, away_s, away_text, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
-from ...protocol.errors import InvalidInput, Unavailable
+from ...protocol.errors import InvalidInput, NotFound, Unavailable
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.clients import KillByOperator
 from ...protocol.messages.scheduler import Teardown
@@ -139,7 +139,12 @@ def cancel(
         with activity(f"waiting for {label(job)} to end"):
             left_s = deadline_s - time.monotonic()
             last = cluster.ask(partial(_when_over, framework_id=job["framework_id"], limit_s=left_s))
-        print(printable(f"{label(job)} is {'cancelled' if is_over(last) else 'being cancelled; its tasks still end'}"))
+        if not is_over(last):
+            print(printable(f"{label(job)} is being cancelled; its tasks still end"))
+        elif state_of(last) == "cancelled":
+            print(printable(f"{label(job)} is cancelled"))
+        else:
+            print(printable(f"{label(job)} has ended already: {state_of(last)}"))
 
 
 def _cancel_job(cluster: Connection, job: Row) -> None:
@@ -148,10 +153,15 @@ def _cancel_job(cluster: Connection, job: Row) -> None:
         with contextlib.suppress(InvalidInput, Unavailable):
             instruct(cluster, job["framework_id"], {"do": "remove"})
             return
-    cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
+    _tear_down(cluster, job)
     for run in cluster.ask(partial(runs_of, cron_job=job)) if kind_of(job) == "cron" else ():
         if not has_ended(run):
-            cluster.order(Teardown(run["framework_id"], new_id(), CANCELLED))
+            _tear_down(cluster, run)
+
+
+def _tear_down(cluster: Connection, job: Row) -> None:
+    with contextlib.suppress(NotFound):  # it has ended since we looked, perhaps by a repetition of this order
+        cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
 
 
 def _cancel_instance(cluster: Connection, target: Target) -> None:

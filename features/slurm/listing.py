@@ -1,7 +1,7 @@
 """Reads the rows of `query` as Slurm's jobs: one entry for a job, a task of an array, or an array's waiting tasks.
 
-States come from the batch's records alone, so they never go back, and a change of leader does not change them. The
-tasks only add hosts and times.
+States come from the batch's records, so a change of leader does not change them, unless it loses a launch: that job is
+pending again. The tasks only add hosts and times.
 """
 
 from __future__ import annotations

@@ -258,7 +258,8 @@ def test_state_survives_between_runs_until_it_is_torn_down(serve: Serve, tmp_pat
     subscribed = master.got(Subscribe)
     assert {(one.incarnation, one.framework_id) for one in subscribed} == {(1, ""), (2, FRAMEWORK), (3, FRAMEWORK)}
     assert len({message.operation_id for message in subscribed}) == 1
-    assert (master.hears(Unsubscribe, 2), master.hears(Teardown)) == (2, 1)
+    assert master.hears(Unsubscribe, 2) == 2 and master.hears(Teardown)
+    assert len({message.operation_id for message in master.got(Teardown)}) == 1
 
 
 def test_inside_an_asyncio_program_callbacks_run_on_its_loop(serve: Serve) -> None:

@@ -7,6 +7,9 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.apps.cli import work
+from mesos_actor.runtime.client import Row
+from mesos_actor.runtime.connection import Connection
 from tests.cluster.real_cluster import Cluster, gate, until
 
 BOTH = "echo out $MESOS_ACTOR_INDEX; echo err $MESOS_ACTOR_INDEX >&2"
@@ -116,3 +119,21 @@ def test_a_service_shows_its_addresses_and_a_cron_job_stands_for_its_latest_run(
     shared.ok("cancel", "nightly", "shown")
     assert [shared.cli("wait", name).out.split()[1] for name in ("nightly", "shown")] == ["cancelled"] * 2
     assert {row["job_state"] for row in shared.json("jobs") if row["name"] in ("nightly", "shown")} == {"cancelled"}
+
+
+@pytest.mark.parametrize(("first", "told"), [("cancel", "is cancelled"), ("wait", "has ended already: finished")])
+def test_cancel_succeeds_if_the_job_ends_just_before_its_order(
+    shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, first: str, told: str
+) -> None:
+    framework_id = shared.batch("racing", shell=f"until [ -e {tmp_path}/go ]; do sleep 0.05; done")
+    cancel_job = work._cancel_job
+
+    def end_it_first(cluster: Connection, row: Row) -> None:
+        if first == "wait":
+            (tmp_path / "go").touch()
+        assert shared.spawn(first, framework_id).ended().status == 0
+        cancel_job(cluster, row)
+
+    monkeypatch.setattr(work, "_cancel_job", end_it_first)
+
+    assert shared.ok("cancel", framework_id).endswith(f" {told}\n")

@@ -388,7 +388,7 @@ def test_lists_and_directories_that_do_not_fit(bare_masters: Masters) -> None:
     changed = f"{masters.names[0]},{masters.names[1]},127.0.0.1:9"
     status, said = masters.refused(1, "--masters", changed)
     assert status == 2, said
-    assert "start it with the list that it was made with" in said
+    assert "start it with the address and the list that it was made with" in said
     even = ",".join(masters.names[:2])
     status, said = masters.refused(1, "--masters", even)
     assert status == 2, said

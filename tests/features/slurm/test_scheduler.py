@@ -159,8 +159,8 @@ def test_a_label_that_is_no_request_hides_no_other_job() -> None:
 
 
 def run_among_faults(seed: int) -> None:
-    """Invariants: every task is listed from its submission on, under one raw id of its own; no state goes back; each
-    script runs once."""
+    """Invariants: every task is listed from its submission on, under one raw id of its own; no state goes back once
+    the script has started (a launch can be lost with the leader); each script runs once."""
     ran, rng = Counter[int](), random.Random(seed)
 
     def script(job: Allocation) -> Run:
@@ -168,6 +168,7 @@ def run_among_faults(seed: int) -> None:
         return Run(duration_us=700_000, exit_status=3 * (job.array_index == 2))
 
     sim, before, count = slurm_cluster(script, masters=3, seed=seed), dict[int, str](), 0
+    began = set[int]()
     for line, tasks in (("-a 1-6", 6), ("-N 2", 1), ("-a 1-3%2 -N 2", 3), ("", 1), *[(None, 0)] * 30):
         if line is not None:
             sbatch(sim, line)
@@ -181,9 +182,9 @@ def run_among_faults(seed: int) -> None:
             rng.choice(processes(sim)).crash()
         now = {one.raw_id: one.state for one in entries(sim)}
         assert count == len(now), "a task is missing, or shares its id"
-        back = [(name, old, now[name]) for name, old in before.items() if old != "PENDING" and now[name] == "PENDING"]
+        back = [(name, old, now[name]) for name, old in before.items() if name in began and now[name] == "PENDING"]
         assert not back + [(name, old) for name, old in before.items() if old not in LIVE and now[name] != old], "back"
-        before = now
+        before, began = now, {name for name in ran if now.get(name, "PENDING") != "PENDING"}
     sim.run(120)
 
     assert Counter(one.state for one in entries(sim)) == {"COMPLETED": 9, "FAILED": 2}, "a job did not end"

@@ -5,7 +5,8 @@
 
 Three masters and two agents keep history and sandboxes for minutes instead of days. All work comes by the command
 line. Twice a minute a new user joins, gets a role, runs a batch, a command and Python calls, and is revoked. Meanwhile
-two services are updated in turn, and a cron job runs every minute. A host that is too slow takes longer.
+two services are updated in turn, a cron job runs every minute, and the operator submits most of the tasks, because
+those of users are confined and cost several times as much. A host that is too slow takes longer.
 
 The second half is cut into windows. The exit status is 1 if the median of a figure in any window exceeds that of the
 first by more than a tenth.
@@ -35,6 +36,8 @@ master = { history_max_age = "5m", registry_max_age = "5m" }
 agent = { gc_delay = "1m", gc_interval = "5s" }
 """
 VISIT_EVERY_S, MAX_VISITORS = 30, 3
+USERS_TASKS = 50
+FAILS_ONCE = '[ "$MESOS_ACTOR_RESTART_COUNT" != 0 ]'
 SAMPLE_EVERY_S = 20
 HELPERS = ("schedulers", "zygote", "port_sharing")
 """Words in the command lines of the processes that a master starts."""
@@ -88,29 +91,26 @@ class Work:
         path = self.job_file(f"service-{version % 2}", shell=shell, health_check=check, **keys)
         self.cli("service", "apply", path, "--wait")
 
-    def visit(self, number: int, tasks: int) -> int:
-        """One user's whole stay. Returns the number of tasks that the batch has finished."""
+    def submit(self, name: str, tasks: int, env: dict[str, str] | None = None) -> str:
+        """Submit an array, and after it a task that fails once. Returns the job's id. `name` is also its role."""
+        size = {"cpus": 0.5, "mem": 32}
+        array = {"name": "array", "instances": tasks, "command": ["true"], **size}
+        flaky = {"name": "flaky", "after": ["array"], "retries": 1, "shell": FAILS_ONCE, **size}
+        return self.cli("submit", self.job_file(name, role=name, task=[array, flaky]), env=env)
+
+    def visit(self, number: int) -> None:
+        """One user's whole stay."""
         user = f"user-{number}"
         env = self.operator | {"MESOS_ACTOR_KEY_DIR": str(self.cluster.directory / user)}
         token = self.cli("invite", "user", user).split("join ")[1].split()[0]
         self.cli("join", token, "--key-dir", env["MESOS_ACTOR_KEY_DIR"], env=env)
         self.cli("access", "set", user, "--roles", user, "--users", ":agent")
-        size = {"cpus": 0.5, "mem": 32}
-        array = {"name": "array", "instances": tasks, "command": ["true"], **size}
-        flaky = {
-            "name": "flaky",
-            "after": ["array"],
-            "retries": 1,
-            "shell": '[ "$MESOS_ACTOR_RESTART_COUNT" != 0 ]',
-            **size,
-        }
-        job = self.cli("submit", self.job_file(user, role=user, task=[array, flaky]), env=env)
+        job = self.submit(user, USERS_TASKS, env)
         self.cli("run", "--role", user, "--", "seq", "10000", env=env)
         self.python("-c", CALLS % user, env=env)
         self.cli("wait", job, env=env)
         self.cli("keys", "revoke", user)
         self.cli("access", "remove", user)
-        return tasks
 
     def time_ms(self, *arguments: str) -> float:
         began_s = time.perf_counter()
@@ -143,15 +143,18 @@ def measure(work: Work) -> Sample:
 def run(work: Work, minutes: float, tasks: int) -> tuple[list[tuple[float, Sample]], int]:
     """Return the samples with their minute, and the number of finished tasks."""
     count = round(minutes * 60 / VISIT_EVERY_S)
+    share = max(USERS_TASKS + 1, tasks // count)
     samples: list[tuple[float, Sample]] = []
     began_s, has_failed = time.monotonic(), threading.Event()
 
     def visit(number: int) -> int:
         if has_failed.wait(max(0, began_s + number * VISIT_EVERY_S - time.monotonic())):
             return 0
-        finished = work.visit(number, -(-tasks // count))
+        job = work.submit(f"bulk-{number}", share - USERS_TASKS)
+        work.visit(number)
         work.update_service(number + 2)
-        return finished
+        work.cli("wait", job)
+        return share
 
     def finished(visits: list[Future[int]]) -> int:
         return sum(one.result() for one in visits if one.done())

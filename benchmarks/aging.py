@@ -4,9 +4,10 @@
     python benchmarks/aging_plot.py
 
 Three masters and two agents keep history and sandboxes for minutes instead of days. All work comes by the command
-line. Twice a minute a new user joins, gets a role, runs a batch, a command and Python calls, and is revoked. Meanwhile
+line. Twice a minute a new user joins, gets a quota, runs a batch, a command and Python calls, and is revoked. Meanwhile
 two services are updated in turn, a cron job runs every minute, and the operator submits most of the tasks, because
-those of users are confined and cost several times as much. A host that is too slow takes longer.
+those of users are confined and cost several times as much. For that reason there is no access table.
+A host that is too slow takes longer.
 
 The second half is cut into windows. The exit status is 1 if the median of a figure in any window exceeds that of the
 first by more than a tenth.
@@ -25,6 +26,7 @@ import sys
 import tempfile
 import threading
 import time
+import timeit
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
@@ -104,18 +106,17 @@ class Work:
         env = self.operator | {"MESOS_ACTOR_KEY_DIR": str(self.cluster.directory / user)}
         token = self.cli("invite", "user", user).split("join ")[1].split()[0]
         self.cli("join", token, "--key-dir", env["MESOS_ACTOR_KEY_DIR"], env=env)
-        self.cli("access", "set", user, "--roles", user, "--users", ":agent")
+        self.cli("quota", "set", user, "--limit", "cpus:2")
         job = self.submit(user, USERS_TASKS, env)
         self.cli("run", "--role", user, "--", "seq", "10000", env=env)
         self.python("-c", CALLS % user, env=env)
         self.cli("wait", job, env=env)
         self.cli("keys", "revoke", user)
-        self.cli("access", "remove", user)
+        self.cli("quota", "remove", user)
 
     def time_ms(self, *arguments: str) -> float:
-        began_s = time.perf_counter()
-        self.cli(*arguments)
-        return 1e3 * (time.perf_counter() - began_s)
+        """The fastest of three, because the work keeps all cores busy."""
+        return 1e3 * min(timeit.repeat(lambda: self.cli(*arguments), repeat=3, number=1))
 
 
 def disk_mib(directory: Path) -> float:

@@ -22,9 +22,9 @@ BUDGETS = {
     "runtime": 5_160,
     "raft": 6_620,
     "isolation": 23_520,
-    "features": 42_000,
-    "simulation": 12_760,
-    "apps": 15_600,
+    "features": 41_960,
+    "simulation": 12_280,
+    "apps": 15_410,
 }
 """The most lines of Python in each source folder. See docs/internals/architecture.md#layers before raising one."""
 SOURCES = modules(*BUDGETS, "benchmarks", "examples")

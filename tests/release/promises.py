@@ -1,6 +1,6 @@
 """What docs/reference/compatibility.md promises, as it is in this checkout.
 
-    python -m tests.release.promises      freezes it in tests/release/frozen, for a release
+    python -m tests.release.promises      freezes it in tests/release/.frozen, for a release
 
 An interface is a table: for each member of each owner, such as a field of a message, its traits. A later release keeps
 every member with all its traits, and may add owners, traits, and members that are `optional`.
@@ -47,7 +47,8 @@ from mesos_actor.transport.invitations import Token
 from scripts.pages import job_files, python_api
 from tests.damage.specimens import SPECIMENS
 
-FROZEN = Path(__file__).with_name("frozen")
+FROZEN = Path(__file__).with_name(".frozen")
+"""Hidden, or else it would travel with every actor and function that a test sends to a cluster."""
 OPTIONAL = "optional"
 Interface = dict[tuple[str, str], set[str]]
 Member = tuple[str, str, list[str]]

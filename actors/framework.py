@@ -278,7 +278,7 @@ class Framework(Callbacks):
         self._driving().revive([Role(role) for role in roles])
 
     def suppress(self, roles: Iterable[str] = ()) -> None:
-        """Stop receiving offers until `revive`, for these roles or for all."""
+        """Stop receiving offers until `revive`, for these roles or for all. A new subscription does not end it."""
         self._driving().suppress([Role(role) for role in roles])
 
     def request_demand(self, demands: Iterable[Demand]) -> None:

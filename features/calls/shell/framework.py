@@ -299,7 +299,6 @@ class CallableFramework(Framework):
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self.tell_id(framework_id)
-        self.is_suppressed = False
         self._suppress_if_idle()
 
     def _on_expired(self) -> None:

@@ -137,7 +137,7 @@ class Batch(Framework):
         launched = dict(self.state.launched())
         if launched:
             self.reconcile(launched)
-        self.declared, self.suppressed = ((), 0), False
+        self.declared = ((), -1)
         self._send_limits()
         self._proceed()
         self._ask_about_others()

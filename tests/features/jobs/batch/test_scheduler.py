@@ -9,11 +9,14 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.features.jobs.batch.scheduler import Batch
+from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.features.jobs.summary import instance_of, state_of_outcome, task_id_of
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.scheduler import Teardown
-from mesos_actor.testing import Run, cluster
+from mesos_actor.simulation.world.faults import Crash, Pause, Stall
+from mesos_actor.testing import Plan, Run, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, submit
 
 RUNS = {
@@ -196,3 +199,17 @@ def test_a_power_cut_uses_no_retry_whichever_message_of_the_agent_is_lost(nth: i
         bench.sim.faults.crash(host, machine=True, restart_after_s=1)
 
     assert (outcome(bench.sim, job), len(bench.launches)) == ("finished", 2)
+
+
+@pytest.mark.parametrize("pause_at_s", [2, 3, 5, 6])
+def test_a_batch_goes_on_if_its_next_stage_opens_while_it_has_no_leader(pause_at_s: int) -> None:
+    """If it stands still when the stall ends, the news comes in the same turn as the answer to its subscription."""
+    away = Crash("master", 2_900_000, 500_000), Stall("master", "framework0", 3_400_000, 2_000_000)
+    plan = Plan.of([*away, Pause("framework0", pause_at_s * 1_000_000, 1_000_000)])
+    sim = cluster(agents=1, plan=plan, runs=lambda launch: RUNS["brief"])
+    stages = [group("brief", "a"), group("brief", "b", after=["a"])]
+
+    batch = sim.add_framework(lambda: Batch(batch_spec({"name": "b", "task": stages})))
+
+    sim.until(lambda: batch.ended, within_s=30)
+    assert batch.framework.state.outcome == "finished"

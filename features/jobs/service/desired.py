@@ -97,8 +97,8 @@ class DesiredService(ServiceCopies):
         """Begin the rollout of another version."""
         before, fallback = self.spec.instances, self._fallback()
         for copy in self.copies.values():
-            if copy.successor is not None and copy.successor.running_since_us and not copy.task_id:
-                self._take_over(copy, copy.successor)
+            if copy.successor is not None and copy.successor.running_since_us and not is_ready(copy):
+                self._take_over(copy, copy.successor)  # it is all that serves
             self._drop_successor(copy)
         trial.ready_before = self.ready
         unwell = (copy for copy in self.watched() if copy.version == version.number and not is_ready(copy))

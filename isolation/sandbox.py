@@ -150,6 +150,8 @@ MAX_WAITING_READS = 1_000
 TOO_MANY_READS = f"{MAX_WAITING_READS} reads of these files are waiting; ask again later"
 
 DELETIONS_PER_S = 100
+MAX_PAUSES_S = 10.0
+"""The pauses of one collection in all. A backlog goes faster, or a busy agent would fill its disk."""
 
 MAX_PATH_BYTES = 4_096
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((ReadFile, ListFiles, CollectGarbage), Sender.PORT)
@@ -304,11 +306,12 @@ class FileSandbox:
             self._drop_caches()
         newest_s = time.time() - allowed_age_ms(max(0, message.max_age_ms), self._free()) / 1000
         ended = sorted(self._ended(_names_of(message.keep), newest_s))
+        due = [path for changed_s, path in ended[:MAX_DELETIONS] if changed_s < newest_s]
         removed: list[ContainerId] = []
         failed: list[str] = []
         try:
-            for changed_s, path in ended[:MAX_DELETIONS]:
-                if changed_s >= newest_s or self._stop.is_set():
+            for path in due:
+                if self._stop.is_set():
                     break
                 if self._is_live(ContainerId(path.name)):
                     continue
@@ -318,7 +321,7 @@ class FileSandbox:
                     failed.append(str(path))
                 if message.until_free_bytes and space_of(self._work_dir).free_bytes >= message.until_free_bytes:
                     break
-                self._stop.wait(self._pause_s)
+                self._stop.wait(min(self._pause_s, MAX_PAUSES_S / len(due)))
         except OSError as error:
             failed.append(f"{error.filename}: {error.strerror}")
         return GarbageCollected(tuple(removed), self._free(), len(failed), len(ended) - len(removed)), failed

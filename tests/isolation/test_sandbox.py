@@ -236,6 +236,20 @@ def test_old_sandboxes_go_and_the_others_stay(files: Files) -> None:
     assert {c for c, path in paths.items() if path.exists()} == {kept, live, young}
 
 
+@pytest.mark.parametrize(("count", "paused_s"), [(3, 0.0003), (20, 0.001), (60, 0.001)])
+def test_deletions_are_paced_but_a_backlog_takes_no_longer(
+    files: Files, monkeypatch: pytest.MonkeyPatch, count: int, paused_s: float
+) -> None:
+    pauses: list[float] = []
+    monkeypatch.setattr("mesos_actor.isolation.sandbox.MAX_PAUSES_S", 0.001)
+    monkeypatch.setattr(files.port._stop, "wait", pauses.append)
+    for number in range(count):
+        files.make(ContainerId(f"old.{number:012}"), age_s=100)
+
+    assert len(files.collect(50_000)) == count
+    assert sum(pauses) == pytest.approx(paused_s)
+
+
 def test_full_disk_makes_every_ended_sandbox_go(files: Files) -> None:
     files.make(A, age_s=5)
     files.make(B, age_s=5)

@@ -158,7 +158,8 @@ def _is_join(node: ast.AST) -> bool:
             for before, after in pairs
         )
     if isinstance(node, ast.BinOp) and isinstance(node.op, ast.Div):
-        is_number = any(isinstance(side, ast.Constant) for side in (node.left, node.right))
+        sides = node.left, node.right
+        is_number = any(isinstance(side, ast.Constant) or ast.unparse(side).startswith("len(") for side in sides)
         return not is_number and not ast.unparse(node).replace("_", "").split()[-1].isupper()
     return isinstance(node, ast.Call) and ast.unparse(node.func).endswith(("path.join", "joinpath"))
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from importlib import import_module
 from pathlib import Path
 
@@ -15,8 +16,11 @@ def main() -> None:
     figure = import_module("matplotlib.figure").Figure(figsize=(10, 7), layout="constrained")
     figure.suptitle(f"Three masters and two agents during {saved['tasks']:,} tasks; the second half is shaded")
     for axes, (title, curves) in zip(figure.subplots(2, 2).flat, saved["curves"].items(), strict=True):
+        colours: dict[str, str] = {}
         for name, values in curves.items():
-            axes.plot(minutes, values, label=name.split()[0], linewidth=1)
+            kind = re.sub(r" ?\d+", "", name)
+            label = None if kind in colours else kind
+            axes.plot(minutes, values, colours.setdefault(kind, f"C{len(colours)}"), label=label, linewidth=1)
         axes.axvspan(minutes[len(minutes) // 2], minutes[-1], color="0.93", zorder=0)
         axes.set(title=title, xlabel="minutes", xlim=(0, minutes[-1]), ylim=0)
         axes.legend(loc="upper center", bbox_to_anchor=(0.5, -0.2), ncols=4, frameon=False, fontsize=8)

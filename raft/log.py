@@ -56,7 +56,7 @@ __all__ = [
     "write_identity",
 ]
 
-SEGMENT_BYTES = 8 << 20
+SEGMENT_BYTES = 1 << 20
 """A segment is closed at this size, which it may exceed by one turn's writes."""
 ENTRY_OVERHEAD_BYTES = 32
 """The size that `entries` counts per entry in addition to its command."""

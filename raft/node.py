@@ -86,9 +86,10 @@ class SnapshotWriter:
         """Begin a snapshot if one is due, or continue it. Returns its size in bytes once it is durable, otherwise 0.
         Raises DiskFull, after which the next call begins again, and StorageError."""
         replica, settings = self._replica, self._settings
-        due, keep = settings.compaction(replica.engine.applied_index - replica.snapshot_index, replica.applied_bytes)
+        entries, state_bytes = replica.engine.applied_index - replica.snapshot_index, replica.machine.state.size_bytes
+        due, keep = settings.compaction(entries, replica.applied_bytes, state_bytes)
         # A change of membership must be known at the next start, so it cannot wait for steps.
-        if replica.members.changed or (due and replica.machine.state.size_bytes <= settings.snapshot_step_bytes):
+        if replica.members.changed or (due and state_bytes <= settings.snapshot_step_bytes):
             self._abandon()
             return replica.take_snapshot(keep)
         if self._steps is None:

@@ -24,7 +24,7 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
 
     timing: Timing = Timing()
     compact_entries: int = 20_000
-    """A snapshot is taken after this many entries."""
+    """A snapshot is taken after this many entries at the latest."""
     keep_entries: int = 5_000
     """Entries kept in the log although a snapshot covers them, for followers that lag slightly."""
     segment_bytes: int = SEGMENT_BYTES
@@ -45,8 +45,10 @@ class NodeSettings(msgspec.Struct, frozen=True, kw_only=True):
             election_timeout_ms=master.election_timeout_ms or self.election_timeout_ms,
         )
 
-    def compaction(self, entries: int, size_bytes: int) -> tuple[bool, int]:
-        """Return whether a snapshot is due after so many entries of this total size, and how many entries to keep."""
+    def compaction(self, entries: int, size_bytes: int, state_bytes: int = 0) -> tuple[bool, int]:
+        """Return whether a snapshot is due after so many entries of this total size, and how many entries to keep.
+        It comes after a quarter of `compact_entries` if it is smaller than they are (Ongaro's dissertation, 5.1.2)."""
         if size_bytes >= self.compact_bytes:
             return True, min(self.keep_entries, entries // 4)
-        return entries >= self.compact_entries, self.keep_entries
+        is_cheap = entries >= max(self.compact_entries // 4, self.keep_entries) and size_bytes > state_bytes
+        return is_cheap or entries >= self.compact_entries, self.keep_entries

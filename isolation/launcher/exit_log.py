@@ -41,7 +41,7 @@ _ID_BYTES = 16
 HEAD_BYTES = len(MAGIC) + _ID_BYTES + 4
 _RECORD_MAGIC = b"\xd5X"
 _RECORD_BYTES = 10
-COMPACT_ABOVE_BYTES = 8 << 20
+COMPACT_ABOVE_BYTES = 1 << 20
 """The log is compacted above this size if at least half of it is about forgotten containers."""
 DAMAGED = "damaged"
 """The record kind that describes detected damage. Kept until a launcher exits with nothing left to report."""

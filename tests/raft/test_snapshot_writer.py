@@ -97,3 +97,11 @@ def test_steps_in_a_real_directory(tmp_path: Path) -> None:
     assert SnapshotStore(files).load() == (Snapshot(5, 2, b"abcde"), False)
     assert files.names() == [snapshot_name(5)]
     files.close()
+
+
+@pytest.mark.parametrize(
+    ("entries", "state_bytes", "is_due"),
+    [(4_999, 1, False), (5_000, 999_999, True), (19_999, 1_000_000, False), (20_000, 1 << 30, True)],
+)
+def test_a_snapshot_comes_early_if_it_is_smaller_than_its_entries(entries: int, state_bytes: int, is_due: bool) -> None:
+    assert NodeSettings().compaction(entries, 1_000_000, state_bytes) == (is_due, 5_000)

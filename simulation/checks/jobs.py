@@ -281,6 +281,8 @@ class NoCopyEndedTooSoon(ClusterInvariant):
                 if not (is_early or is_leaving):
                     self._unready.discard((message.framework_id, task_id))
                 ran.setdefault(int(generation), True)
+            elif state is TaskState.KILLING:
+                self._judged.add((message.framework_id, task_id))  # by a forced drain, say; another kill ends nothing
             elif state in TERMINAL and int(generation) in ran:
                 ran[int(generation)] = False
             elif state in TERMINAL:

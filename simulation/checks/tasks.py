@@ -207,8 +207,10 @@ class NoTaskLost(ClusterInvariant):
         self._agent_of[key] = entry.agent_id
 
     def _told(self, host: str, message: Message) -> None:
-        """Record that a host sent a message about a task."""
-        if isinstance(message, Update) and self.sim.is_master(host) and _is_over(message.status):
+        """Record that a master reported a task's end, or that its agent is no longer registered."""
+        if not isinstance(message, Update) or not self.sim.is_master(host):
+            return
+        if _is_over(message.status) or message.status.state is TaskState.UNREACHABLE:
             self._drop((message.framework_id, message.status.task_id))
 
     def _drop(self, key: TaskKey) -> None:

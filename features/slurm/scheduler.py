@@ -106,7 +106,7 @@ class JobState(BatchState):
 class SlurmJob(Batch):
     """Runs the spec that `planning.batch_of` returns. Raises InvalidInput for any other."""
 
-    state: JobState
+    state: JobState  # pyright: ignore[reportIncompatibleVariableOverride]
 
     def __init__(self, data: Any) -> None:
         super().__init__(spec := batch_spec(data))

@@ -55,7 +55,8 @@ class Cache(Protocol):
 class Platform(Dialer, Protocol):
     """What incarnations need from their process. Frames may be lost."""
 
-    code_cache: Cache | None
+    @property
+    def code_cache(self) -> Cache | None: ...
 
     @property
     def address(self) -> LaneAddress: ...

@@ -330,7 +330,8 @@ async def _fetch_attempts(
                     note(f"mesos-actor: {path} lacks output of the earlier attempt {part.task['task_id']}: {error}")
                 with piece.open("rb") as source, joined.open("ab") as target:
                     shutil.copyfileobj(source, target)
-            os.utime(joined.replace(path), (_ended_s(parts[-1].task),) * 2)
+            ended_s = _ended_s(parts[-1].task)
+            os.utime(joined.replace(path), (ended_s, ended_s))
     else:
         await _fetch_file(client, parts[0], path, within, silent)
 

@@ -45,7 +45,7 @@ class OwnModules:
         self._root = (Path(str(script)).parent if by_path else Path.cwd()).resolve()
         self._lock = threading.Lock()
         self._known_modules = 0
-        self._specs: dict[Path, tuple[ModuleType, object]] = {}
+        self._specs: Mapping[Path, tuple[ModuleType, object]] = {}
         self._sources: dict[str, Path] = {}
         self._foreseen = self._reachable(Path(script), ()) if script is not None else {}
         self._archive = (Content(), "")
@@ -63,7 +63,7 @@ class OwnModules:
                 if reloaded or sources != self._sources or specs != self._specs:
                     unused = _below_packages(sources, are_modules=True, limit_bytes=MAX_UNUSED_BYTES)
                     self._archive = self._packed(unused | _with_data(sources, MAX_DATA_BYTES), specs)
-                self._known_modules, self._sources, self._specs = count, sources, dict(specs)
+                self._known_modules, self._sources, self._specs = count, sources, specs
             return self._archive
 
     def archive_for(self, module: ModuleType | None, data_bytes: int) -> tuple[Content, str]:

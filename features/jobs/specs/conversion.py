@@ -68,7 +68,7 @@ def noun(kind: Any, plural: str = "") -> str:
         return f"table of {noun(inner[1], 's')}"
     if origin is Literal:
         return json.dumps(inner[0])
-    return (str(inner[1].title) if origin is Annotated else _NOUNS.get(kind, "table")) + plural
+    return (str(kind.__metadata__[0].title) if origin is Annotated else _NOUNS.get(kind, "table")) + plural
 
 
 def _problems(value: Any, kind: Any, where: str, top: Any) -> Iterator[str]:

@@ -35,8 +35,9 @@ def enter_job(job: Allocation, passed: Mapping[str, Any]) -> dict[str, str]:
     given = {name: value for name, value in passed["env"].items() if name != "TMPDIR" or os.path.isdir(value)}
     if own.get("USER") != job.request.user:
         given = {name: value for name, value in given.items() if name not in _OF_THE_USER}
+    directory = passed["directory"]
     try:
-        os.chdir(directory := passed["directory"])
+        os.chdir(directory)
     except OSError as error:
         where = f"couldn't chdir to {directory} on {job.nodes[job.node].name}: {error.strerror}"
         raise MesosActorError(f"{where}; submit from a directory that the hosts share, or give --chdir") from None

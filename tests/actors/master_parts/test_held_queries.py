@@ -92,6 +92,7 @@ def test_one_client_cannot_take_all_the_room_and_a_lost_link_frees_it(monkeypatc
 def test_what_cannot_be_waited_for_is_refused(wrong: dict[str, Any]) -> None:
     world = World()
     right: dict[str, Any] = {"what": "frameworks", "match": {"framework_id": world.framework()}, "until": "over"}
-    world.deliver(CLIENT, Query(OperationId("q"), **(right | {"hold_ms": 1} | wrong)))
+    right["hold_ms"] = 1
+    world.deliver(CLIENT, Query(OperationId("q"), **(right | wrong)))
 
     assert world.one(CLIENT, Refused).reason == "invalid"

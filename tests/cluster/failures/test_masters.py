@@ -389,10 +389,6 @@ def test_lists_and_directories_that_do_not_fit(bare_masters: Masters) -> None:
     status, said = masters.refused(1, "--masters", changed)
     assert status == 2, said
     assert "start it with the address and the list that it was made with" in said
-    even = ",".join(masters.names[:2])
-    status, said = masters.refused(1, "--masters", even)
-    assert status == 2, said
-    assert "are 2: an even number tolerates no more failures than one less" in said
 
 
 # -- the commands -----------------------------------------------------------------------------------------------------

@@ -65,7 +65,7 @@ def equip(network: Network, keys: Path, masters: str) -> None:
 
 
 def logs(host: Host, text: str) -> None:
-    wait_until(lambda: text in host.log.read_text(), f"{host.name} logs {text!r}")
+    wait_until(lambda: text in host.log.read_text(), f"{host.name} logs {text!r}", 120)  # beyond an agent's back-off
 
 
 def invite(master: Host, agent: Host) -> None:

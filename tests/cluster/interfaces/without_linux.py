@@ -50,7 +50,7 @@ def leave_linux() -> None:
         body = ast.parse((Path(mypy.origin).parent / f"typeshed/stdlib/{stub}.pyi").read_text()).body
         for missing in set(declared(body, "linux")) - set(declared(body, "darwin")):
             vars(importlib.import_module(name)).pop(missing, None)
-    vars(selectors)["DefaultSelector"] = selectors.PollSelector
+    selectors.__dict__["DefaultSelector"] = selectors.PollSelector
     assert not any(hasattr(os, name) for name in ("O_PATH", "pidfd_open", "pipe2", "sched_getaffinity"))
 
     def record(event: str, arguments: tuple[Any, ...]) -> None:

@@ -378,7 +378,7 @@ def test_an_archive_is_unpacked_by_a_process_of_its_own_with_the_rights_of_the_t
     path.write_bytes(archive(member("d", mode=0o700), member("d/tool", b"#!", mode=0o755), link("d/link", "tool")))
     uris = [Uri("/etc/hostname", output_file="d/here"), Uri(str(path), extract=True, output_file="below")]
     nobody = (65_534, 65_534) if os.geteuid() == 0 else (os.geteuid(), os.getegid())
-    owner = (*nobody, Reader(nobody[0], [nobody[1]])) if os.geteuid() == 0 else None
+    owner = (nobody[0], nobody[1], Reader(nobody[0], [nobody[1]])) if os.geteuid() == 0 else None
     started: list[int] = []
     popen = subprocess.Popen
 

@@ -62,9 +62,10 @@ def test_an_update_ends_well_or_is_undone_although_leaders_change(is_good: bool,
     change_leaders(sim, random.Random(seed))
     for _ in range(20):
         sim.run(5)
-        if (shown := instruct(sim, job))["update"]["done"] and shown["update"]["healthy"] == 5:
+        if (told := instruct(sim, job)["update"])["done"] and told["healthy"] == 5:
             break
 
+    shown = instruct(sim, job)
     assert (shown["ready"], [copy["version"] for copy in shown["copies"]]) == (5, [int(is_good)] * 5)
     assert bool(shown["update"]["failure"]) != is_good
     sim.check()

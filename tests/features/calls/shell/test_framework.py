@@ -626,8 +626,7 @@ def test_a_large_result_is_not_given_up_while_the_masters_are_away_too() -> None
     (task,) = bench.offer()
     bench.update(task, TaskState.FINISHED, FILE + msgspec.msgpack.encode(FileNote("results/call-0", 1)))
     bench.effects(lambda: bench.driver.on_link_lost(bench.ctx, node_of(MASTER)))
-    for _ in range(120):
-        (ask,) = sent(bench.timer("user/read/call-0"), ReadFile)
-    bench.get(FileData(ask.operation_id, 0, 1, VALUE), SANDBOX)
+    asks = [ask for (ask,) in (sent(bench.timer("user/read/call-0"), ReadFile) for _ in range(120))]
+    bench.get(FileData(asks[-1].operation_id, 0, 1, VALUE), SANDBOX)
 
     assert bench.settled == {0: (VALUE, "")}

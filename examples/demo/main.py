@@ -151,10 +151,6 @@ class Tour:
         address: str = json.loads(self.output("mesos-actor", "status", "--json"))["leader"]
         return address.removeprefix("tcp://").partition("/")[0]
 
-    def has_tasks(self, name: str) -> bool:
-        rows = json.loads(self.output("mesos-actor", "frameworks", "--json"))
-        return any(row["name"] == name and row.get("tasks") for row in rows)
-
     def run_a_command(self) -> None:
         self.chapter("Six processes are one computer")
         self.type("mesos-actor hosts")
@@ -178,16 +174,13 @@ class Tour:
             self.type(f"mesos-actor submit --name count {here} --each -- python3 count.py {{}} {{.}}.json ::: chunk-*")
             self.type(f"mesos-actor submit --name merge {here} --after count -- python3 merge.py . total.json")
             self.type("mesos-actor why count")
-            while not (mesos_ends.done() or self.has_tasks("pymesos")):  # it would not repeat a launch that is lost
-                time.sleep(0.1)
             say(f"\nThe leading master, at {leader}, gets a kill -9.")
             number, port = self.cluster.kill_master(leader)
             self.type("mesos-actor wait merge && mesos-actor logs merge")
             ends = mesos_ends.result()
         same = json.loads((self.home / "total.json").read_text()) == count_here(files)
         check(same, "a single process counts the same")
-        are_over = "TASK_FINISHED" in ends and ends.keys() <= {"TASK_FINISHED", "TASK_LOST"}  # a launch can be lost
-        check(are_over, f"the unmodified pymesos has run its tasks: {dict(ends)}")
+        check(ends["TASK_FINISHED"] == 20, f"the unmodified pymesos has run its tasks: {dict(ends)}")
         self.type("mesos-actor status")
         self.cluster.start_master(number, port)
         say(f"\nThe master at {leader} is back.")

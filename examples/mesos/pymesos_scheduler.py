@@ -43,6 +43,9 @@ class Launcher(Scheduler):
 
     def statusUpdate(self, driver, update):
         self.states.setdefault(update.task_id.value, []).append(update.state)
+        if update.state == "TASK_LOST" and update.task_id.value in self.unfinished:
+            self.left += 1  # its offer was rescinded, say, or the leader died
+            driver.reviveOffers()
         if update.state in ENDS:
             self.unfinished.discard(update.task_id.value)
         if not self.left and not self.unfinished:

@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from calls_against_peers import PEERS, PINNED
-from contestants import Contestant, Graph, HyperQueue, Make, MesosActor, Nomad, Parallel, Slurm, Xargs
+from contestants import Contestant, Graph, HyperQueue, InvitedUser, Make, MesosActor, Nomad, Parallel, Slurm, Xargs
 from local_cluster import quiet
 from real_slurm import PACKAGES, find_slurm, unpack
 
@@ -89,6 +89,7 @@ def find_entrants(peers: Path, before: Path | None) -> dict[str, Entrant]:
     path = f"{peers}/nomad/bin:{peers}/debs/usr/bin:{os.environ['PATH']}"
     found: dict[str, tuple[type[Contestant], str | Path | None]] = {
         "mesos-actor": (MesosActor, shutil.which(Path(sys.executable).with_name("mesos-actor"))),
+        "user": (InvitedUser, shutil.which(Path(sys.executable).with_name("mesos-actor"))),
         "before": (MesosActor, before),
         "nomad": (Nomad, shutil.which("nomad", path=path)),
         "slurm": (Slurm, find_slurm(peers / "debs/usr")),

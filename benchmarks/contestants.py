@@ -131,6 +131,17 @@ class MesosActor(Contestant):
         self._cli("wait", self._cli("submit", self._file("graph.json", json.dumps({"name": "g", "task": tasks}))))
 
 
+class InvitedUser(MesosActor):
+    note = "mesos-actor with a user's key, whose tasks are confined, instead of the operator's"
+    max_tasks: ClassVar = {"wide": 2_000}
+
+    def start(self, slots: int) -> None:
+        super().start(slots)
+        token = self._cli("invite", "user", "ada").split("join ")[1].split()[0]
+        self.env["MESOS_ACTOR_KEY_DIR"] = str(self.directory / "ada")
+        self._cli("join", token, "--key-dir", self.env["MESOS_ACTOR_KEY_DIR"])
+
+
 class Nomad(Contestant):
     note = (
         "syncs its Raft log; runs without root, so without cgroups; has no `wait`, so its API is asked; a start is "

@@ -402,9 +402,8 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
     if rng := sometimes("teams", 0.2):  # quotas, priorities and gangs
         trial = _with_steps(trial, *workload.draw_teams(rng, bad_us))
         if shape.agents == 1 and any(isinstance(step, workload.DoChores) for step in trial.work):
-            shape = replace(
-                shape, cpus=max(shape.cpus, 4)
-            )  # its tasks must fit beside an idle executor and a guarantee
+            # The chores' tasks must fit beside an idle executor and an unused guarantee.
+            shape = replace(shape, cpus=max(shape.cpus, 4))
         if rng.random() < 0.5:
             lent = workload.Submit(rng.randrange(bad_us), rng.randrange(1, 9), 8_000, 500, team="ops", revocable=True)
             trial, shape = _with_steps(trial, lent), replace(shape, oversubscription_permille=900)

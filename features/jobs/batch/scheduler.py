@@ -137,7 +137,7 @@ class Batch(Framework):
         launched = dict(self.state.launched())
         if launched:
             self.reconcile(launched)
-        self.declared = ((), -1)
+        self.declared = ((), -1)  # equals no demand, so the next one is sent
         self._send_limits()
         self._proceed()
         self._ask_about_others()

@@ -198,8 +198,9 @@ def test_while_the_disk_is_full_only_what_makes_room_leaves(monkeypatch: pytest.
             assert not any((PEER, "forwarder", ping(number)) in story for number in (1, 2))
             disk.full = False
             story.clear()
-            await until(lambda: "commit" in story and len(story) >= 3)
-            assert story[:3] == ["commit", (PEER, "forwarder", ping(1)), (PEER, "forwarder", ping(2))]
+            await until(lambda: (PEER, "forwarder", ping(2)) in story)
+            steps = [step for step in story if step != "flush"]  # a turn may end before the next attempt is due
+            assert steps == ["commit", (PEER, "forwarder", ping(1)), (PEER, "forwarder", ping(2))]
             assert [len(log.events(name)) for name in ("records_wait_for_disk", "records_kept_again")] == [1, 1]
             assert set(disk.load("forwarder")) == {"1", "2"}
 

@@ -31,6 +31,9 @@ class Link:
             self.socket = socket.socket(socket.AF_UNIX)
             self.socket.settimeout(10)
             self.socket.connect(f"/proc/self/fd/{descriptor}/{SOCKET_NAME}")
+        except OSError:
+            self.socket.close()
+            raise
         finally:
             os.close(descriptor)
         self._unpacker = msgpack.Unpacker(raw=False)
@@ -108,6 +111,24 @@ class Host:
         link = Link(self.directory)
         self.links.append(link)
         return link
+
+    def start_and_greet(self, idle_s: float) -> tuple[subprocess.Popen[bytes], Link]:
+        """A launcher with a short `idle_s` may end before it is reached. It is then started again."""
+        launcher = self.start(idle_s)
+
+        def is_greeted() -> bool:
+            nonlocal launcher
+            if launcher.poll() == 0:
+                launcher = self.start(idle_s)
+            try:
+                self.links.append(Link(self.directory))
+                self.links[-1].greet()
+            except (OSError, KeyError):  # no socket, or it hung up
+                return False
+            return True
+
+        _until(is_greeted)
+        return launcher, self.links[-1]
 
     def close(self) -> None:
         for link in self.links:
@@ -279,9 +300,7 @@ def test_inputs_are_not_limited_by_the_soft_limit_that_tasks_get(host: Host, tmp
 
 
 def test_it_ends_when_idle_and_keeps_what_was_not_taken_over(host: Host, tmp_path: Path) -> None:
-    first = host.start(idle_s=0.05)
-    link = host.link()
-    link.greet()
+    first, link = host.start_and_greet(idle_s=0.05)
     link.launch("a.1", "false", cwd=tmp_path)
     assert link.hear_kind("exited")["code"] == 1
     link.close()
@@ -292,14 +311,12 @@ def test_it_ends_when_idle_and_keeps_what_was_not_taken_over(host: Host, tmp_pat
 
 
 def test_it_stays_while_something_runs_and_ends_after(host: Host, tmp_path: Path) -> None:
-    launcher = host.start(idle_s=0.01)
-    link = host.link()
-    link.greet()
+    launcher, link = host.start_and_greet(idle_s=0.05)
     link.launch("a.1", "sh", "-c", "while ! test -e go; do sleep 0.01; done", cwd=tmp_path)
     link.hear_kind("started")
     link.close()
     with pytest.raises(subprocess.TimeoutExpired):
-        launcher.wait(0.15)
+        launcher.wait(0.25)
     (tmp_path / "go").touch()
 
     assert launcher.wait(10) == 0

@@ -53,8 +53,10 @@ def test_no_more_than_a_minority_of_the_masters_is_stopped_at_once(
     made = faults(tmp_path, [("pause", "master")], masters)
 
     async def run() -> int:
-        for _ in range(10):
-            await made.one()
+        with monkeypatch.context() as clock:  # it stands still, so that no pause ends meanwhile
+            clock.setattr(asyncio.get_running_loop(), "time", lambda: 0.0)
+            for _ in range(10):
+                await made.one()
         away = sum(part.away for part in made.masters)
         await made.repaired()
         return away

@@ -24,6 +24,8 @@ from .state_machine import Proposal, RegistryStateMachine, encode_proposal
 
 PATIENCE_S = 3.0
 """How long a change waits for a master to answer, and for the operator to ask again."""
+STORING_S = 20.0
+"""How long it waits for a new master that has answered before. One is silent while it stores the snapshot."""
 FRESH_S = 1.0
 """A master counts as present if it has answered within this time."""
 MAX_JOINING = 16
@@ -78,6 +80,7 @@ class _Change(Struct, eq=False):
     is_copied: CopyCheck
     storage_id: str = ""
     """The disk of the master to add, once it has greeted us."""
+    has_answered: bool = False
     wanted_index: int = 0
     """The commit index at the previous request. A new master that has it keeps up."""
 
@@ -113,6 +116,7 @@ class MemberChanges:
         """Note a reply of the master that is being added, and return its progress; None if it is of another disk."""
         if self._change is None or storage_id != self._change.storage_id:
             return None
+        self._change.has_answered = True
         progress.answered_s, progress.round = self._replica.now_s, max(progress.round, round_)
         return progress
 
@@ -168,19 +172,21 @@ class MemberChanges:
 
     def _add(self, change: _Change, own_name: str) -> str:
         replica, name, joining = self._replica, change.name, self.joining(self._replica.now_s)
-        if name not in joining:
+        if name not in joining and not change.has_answered:
             waiting = f"name {' or '.join(joining)}, or " if joining else ""
             remedy = f"{waiting}run there: mesos-actor start --as master --join --masters {own_name}"
             return self._wait(change, f"waiting for {name}", f"no master at {name} asks to join; {remedy}")
-        if change.storage_id != joining[name]:
-            change.storage_id, change.began_s = joining[name], replica.now_s
+        if name in joining and change.storage_id != joining[name]:
+            change.storage_id, change.began_s, change.has_answered = joining[name], replica.now_s, False
             self._replication.progress[name] = Progress(replica.journal.last_index + 1, replica.now_s, counts=False)
             self._replication.broadcast()
         progress = self._replication.progress[name]
         wanted_index, change.wanted_index = change.wanted_index, replica.engine.commit_index
-        if replica.now_s - progress.answered_s > PATIENCE_S:
+        silent_s = replica.now_s - progress.answered_s
+        if silent_s > (STORING_S if change.has_answered else PATIENCE_S):
             raise InvalidInput(f"{name} asks to join but takes no entries; see its log, and check its --advertise")
-        if not wanted_index or progress.match_index < wanted_index:
+        if silent_s > PATIENCE_S or name not in joining or not wanted_index or progress.match_index < wanted_index:
+            change.began_s = replica.now_s  # the patience for the other masters begins when this one keeps up
             return f"copying the registry to {name}: entry {progress.match_index} of {change.wanted_index}"
         if text := self._obstacle(change, [*replica.members.names, name], replica.members.names):
             return text

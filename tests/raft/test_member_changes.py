@@ -9,7 +9,7 @@ import pytest
 from mesos_actor.protocol.errors import ConfigError, InvalidInput, MasterRemoved
 from mesos_actor.protocol.ids import Role
 from mesos_actor.protocol.messages.clients import SetRoleWeight
-from mesos_actor.protocol.messages.raft import UNCHANGED, AppendEntries
+from mesos_actor.protocol.messages.raft import UNCHANGED, AppendEntries, InstallChunk
 from mesos_actor.protocol.messages.registry import MemberRecord
 from mesos_actor.raft.membership import Membership
 from mesos_actor.raft.replica import Replica
@@ -105,6 +105,28 @@ def test_a_change_that_nobody_asks_for_any_more_is_not_made_and_blocks_no_other(
     group.run(4)
     change(group, "b", False)
     assert group.leader.members.names == ("a", "c")
+
+
+@pytest.mark.parametrize("returns", [True, False])
+def test_a_new_master_may_be_silent_while_it_stores_the_snapshot(returns: bool) -> None:
+    group = founded(3, compact_entries=2)
+    for weight in range(1, 6):
+        group.write("a", weight)
+    joined(group, "d")
+    group.run(1)
+    group.lose = lambda letter: letter.destination == "d" and isinstance(letter.message, InstallChunk)
+    silent_s = group.now_s + 1
+    group.until(lambda: bool(ask(group, "a", "d", True)) and group.now_s > silent_s)
+    group.lose = lambda letter: "d" in (letter.source, letter.destination)
+    group.until(lambda: bool(ask(group, "a", "d", True)) and group.now_s > silent_s + 10)
+    assert "d" not in group.leader.members.names
+
+    if returns:
+        group.heal()
+        change(group, "d", True)
+    else:
+        with pytest.raises(InvalidInput, match="d asks to join but takes no entries"):
+            change(group, "d", True)
 
 
 def test_a_master_gets_no_vote_before_it_has_caught_up_or_the_history_is_copied() -> None:

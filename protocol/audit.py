@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from bisect import bisect_left
+from collections.abc import Collection, Iterable
+from operator import attrgetter
 
 import msgspec
 
@@ -27,18 +29,26 @@ MAX_ITEMS = 20
 OK = "ok"
 
 
-def merged(before: Iterable[AuditLine], new: Iterable[AuditLine]) -> tuple[AuditLine, ...]:
-    """Return one principal's lines in order and within the limits. A line with an answer replaces that without."""
-    lines = {line.position: line for line in before}
-    lines |= {line.position: line for line in new if line.answer or line.position not in lines}
-    refused = sorted(position for position, line in lines.items() if line.answer not in ("", OK))
-    for position in refused[:-MAX_REFUSED_LINES]:
-        del lines[position]
+def merged(before: Iterable[AuditLine], new: Collection[AuditLine]) -> tuple[AuditLine, ...]:
+    """Return one principal's lines in order and within the limits, as `before` must be. A line with an answer replaces
+    that without. A master that starts replays thousands of these, so old lines are read only if a limit needs it."""
+    lines = list(before)
+    for line in new:
+        at = bisect_left(lines, line.position, key=attrgetter("position"))
+        if at == len(lines) or lines[at].position != line.position:
+            lines.insert(at, line)
+        elif line.answer:
+            lines[at] = line
+    if any(line.answer not in ("", OK) for line in new):
+        refused = [at for at, line in enumerate(lines) if line.answer not in ("", OK)]
+        for at in reversed(refused[:-MAX_REFUSED_LINES]):
+            del lines[at]
     for verbs in ROUTINE_VERBS:
-        routine = sorted(position for position, line in lines.items() if line.order.startswith(verbs))
-        for position in routine[:-MAX_ROUTINE_LINES]:
-            del lines[position]
-    return tuple(lines[position] for position in sorted(lines)[-MAX_OWN_LINES:])
+        if any(line.order.startswith(verbs) for line in new):
+            routine = [at for at, line in enumerate(lines) if line.order.startswith(verbs)]
+            for at in reversed(routine[:-MAX_ROUTINE_LINES]):
+                del lines[at]
+    return tuple(lines[-MAX_OWN_LINES:])
 
 
 def shortened(text: str) -> str:

@@ -37,6 +37,21 @@ def test_refused_orders_evict_no_effective_one() -> None:
     assert kept[:5] == lines(0, 5) and len(kept) == 5 + audit.MAX_REFUSED_LINES
 
 
+def test_an_order_is_added_to_a_full_log_without_reading_it() -> None:
+    reads: list[str] = []
+
+    class Watched(AuditLine, frozen=True):
+        def __getattribute__(self, name: str) -> object:
+            reads.append(name)
+            return super().__getattribute__(name)
+
+    full = [Watched((1, number), 0, "a", "", "X", "ok") for number in range(audit.MAX_OWN_LINES)]
+    kept = audit.merged(full, lines(len(full), 1))
+
+    assert 0 < len(reads) < 20
+    assert kept == (*full[1:], *lines(len(full), 1))
+
+
 def test_the_principal_with_most_lines_makes_room(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(audit, "MAX_LINES", 10)
     registry = state()

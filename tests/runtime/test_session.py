@@ -196,9 +196,12 @@ class One(Framework):
 
     def __init__(self) -> None:
         self.states: list[TaskState] = []
+        self.has_launched = False
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
-        self.accept(offers[0], [command_task("t1", ["true"], Resources.of(cpus=1))])
+        if not self.has_launched:  # a Subscribe that is repeated on a busy host brings a second offer
+            self.has_launched = True
+            self.accept(offers[0], [command_task("t1", ["true"], Resources.of(cpus=1))])
 
     def on_update(self, status: Status) -> None:
         self.states.append(status.state)

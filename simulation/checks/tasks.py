@@ -321,7 +321,8 @@ class HalfIsNotFinished(ClusterInvariant):
         message = event.message
         if isinstance(message, Update):
             status = message.status
-            if status.state is TaskState.FINISHED and status.container_id in self._interrupted:
+            is_command = not status.executor_id  # an executor may be killed after its task has finished
+            if is_command and status.state is TaskState.FINISHED and status.container_id in self._interrupted:
                 self.fail(f"task {status.task_id} was interrupted and is told to be FINISHED: {status.message}")
             return
         assert isinstance(message, ContainerExited | ContainersRecovered)

@@ -8,7 +8,6 @@ killed.
 from __future__ import annotations
 
 import contextlib
-import errno
 import json
 import os
 import random
@@ -20,6 +19,8 @@ import time
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+
+import psutil
 
 from ..protocol.errors import Unavailable
 
@@ -187,21 +188,13 @@ class ClusterProcesses:
         return pids
 
     def _kill(self, pid: int, is_ours: Callable[[int], bool]) -> None:
-        """Kill through a pidfd, so that pid reuse between the check and the signal is harmless."""
-        try:
-            descriptor = os.pidfd_open(pid)
-        except OSError as error:
-            if error.errno in (errno.ESRCH, errno.EINVAL):  # older kernels say the latter while it is being reaped
-                return
-            raise
-        with contextlib.suppress(ProcessLookupError):
-            try:
-                if is_ours(pid):
-                    for child in read_process(pid, f"task/{pid}/children").split():
-                        self._kill(int(child), partial(_is_helper_of, pid))
-                    signal.pidfd_send_signal(descriptor, signal.SIGKILL)
-            finally:
-                os.close(descriptor)
+        """psutil refuses the signal if the pid was reused since before the check."""
+        with contextlib.suppress(psutil.NoSuchProcess):
+            process = psutil.Process(pid)
+            if is_ours(pid):
+                for child in read_process(pid, f"task/{pid}/children").split():
+                    self._kill(int(child), partial(_is_helper_of, pid))
+                process.kill()
 
 
 def _is_helper_of(parent: int, pid: int) -> bool:

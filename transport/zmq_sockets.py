@@ -56,6 +56,7 @@ RECONNECT_MAX_MS = 1_000
 LISTENER_SEND_FRAMES, LISTENER_RECEIVE_FRAMES = 64, 4
 """Caps on `high_water_frames` for inbound connections, whose peer may not read, and may send frames of 17 MiB."""
 KERNEL_UNSENT_BYTES = 128 << 10
+_TCP_NOTSENT_LOWAT = 25  # Linux's number; conda's Python lacks the name
 NO_WAIT, MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
 
 _LISTEN_FIXES = {
@@ -297,7 +298,7 @@ class Listener:
 def limit_unsent(listening: standard_socket.socket) -> None:
     """Let the kernel keep about `KERNEL_UNSENT_BYTES` for each accepted connection that does not read, and not its
     whole send buffer of 4 MiB, which none of our limits counts. Data in flight is not limited (ip-sysctl.rst)."""
-    listening.setsockopt(standard_socket.IPPROTO_TCP, standard_socket.TCP_NOTSENT_LOWAT, KERNEL_UNSENT_BYTES)
+    listening.setsockopt(standard_socket.IPPROTO_TCP, _TCP_NOTSENT_LOWAT, KERNEL_UNSENT_BYTES)
 
 
 def peer_address(descriptor: int) -> str:

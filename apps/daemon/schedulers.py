@@ -22,6 +22,7 @@ from ...features.jobs.shell.port import ProcessConfig
 from ...features.slurm.scheduler import SlurmJob
 from ...features.user_actors.supervisor import supervisor_of
 from ...isolation import zygote
+from ...isolation.portable_calls import pidfd_open
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime, RuntimeSettings
 from ...runtime.session import dialling
@@ -81,7 +82,7 @@ def _fork_watched(connection: socket.socket) -> None:
         return
     waiting = select.poll()
     waiting.register(connection, select.POLLRDHUP)
-    waiting.register(os.pidfd_open(pid), select.POLLIN)
+    waiting.register(pidfd_open(pid), select.POLLIN)
     waiting.poll()
     os.kill(pid, signal.SIGKILL)
     status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])

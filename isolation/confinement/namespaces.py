@@ -29,6 +29,7 @@ from typing import NoReturn
 
 from ..launcher.cgroup_members import write_file
 from ..launcher.spawn import SpawnError, step
+from ..portable_calls import pidfd_open
 from . import syscalls as linux_calls
 from .wait_loops import FAILED, PASSED_ON, run_init, run_waiter
 
@@ -167,7 +168,7 @@ class PidNamespace:
             for _, kind, data in ancillary:
                 if kind == socket.SCM_CREDENTIALS:
                     with contextlib.suppress(OSError):
-                        return os.pidfd_open(_CREDENTIALS.unpack(data)[0])
+                        return pidfd_open(_CREDENTIALS.unpack(data)[0])
         return -1
 
 

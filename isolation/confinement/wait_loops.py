@@ -14,6 +14,7 @@ import signal
 import struct
 from typing import NoReturn
 
+from ..portable_calls import pidfd_open, pidfd_send_signal
 from . import syscalls as linux_calls
 
 FAILED = 127
@@ -66,7 +67,7 @@ def run_waiter(init: int, from_init: int, command: int, launcher: int, stop_sign
                 _end_with(_STATUS.unpack(told)[0] if told else status)
         elif is_stop or received.si_pid != launcher:
             with contextlib.suppress(OSError):  # the command has just exited
-                signal.pidfd_send_signal(command, stop_signal if is_stop else received.si_signo)
+                pidfd_send_signal(command, stop_signal if is_stop else received.si_signo)
 
 
 def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
@@ -77,7 +78,7 @@ def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
     _forbid_core_dump()
     signals = linux_calls.signal_descriptor(struct.pack("Q", forwards_sigterm << signal.SIGTERM - 1))
     poll, typed = select.poll(), b""
-    for descriptor in (signals, os.pidfd_open(command)):
+    for descriptor in (signals, pidfd_open(command)):
         poll.register(descriptor, select.POLLIN)
     while True:
         poll.register(INPUT, 0 if typed else select.POLLIN)

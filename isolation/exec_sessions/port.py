@@ -11,7 +11,6 @@ import concurrent.futures
 import contextlib
 import functools
 import os
-import signal
 from collections.abc import Callable, Mapping
 from pathlib import Path
 
@@ -37,6 +36,7 @@ from ..confinement.wait_loops import INPUT, TERMINAL
 from ..launcher.stopping import programs
 from ..output.files import STREAMS
 from ..pipeline.command import CommandError
+from ..portable_calls import pidfd_send_signal
 from ..sandbox import ReadError, read_piece
 from .session import SessionProcess, Streams
 from .target import Targets
@@ -155,7 +155,7 @@ class ExecPort:
                 with targets.open(request.launch, request.pid) as target:
                     for pid in programs(target.pid, request.signal) if request.to_programs else (target.pid,):
                         if pid == target.pid:
-                            signal.pidfd_send_signal(target.pidfd, request.signal)
+                            pidfd_send_signal(target.pidfd, request.signal)
                         else:
                             os.kill(pid, request.signal)
                 send(ExecResult(request.operation_id, name))

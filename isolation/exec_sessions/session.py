@@ -44,6 +44,7 @@ from ...protocol.messages.exec_sessions import (
 from ..launcher.process_tree import kill_descendants
 from ..pipeline.command import CommandError
 from ..pipeline.threads import Threads
+from ..portable_calls import memfd_create, pidfd_open
 from .target import Targets
 
 MAX_WINDOW = 0xFFFF
@@ -265,7 +266,7 @@ def _start_supervisor(
 def _popen(
     program: tuple[str, ...], env: Mapping[str, str], plan: object, streams: tuple[int, int, int], *descriptors: int
 ) -> subprocess.Popen[bytes]:
-    with os.fdopen(os.memfd_create("plan")) as file:
+    with os.fdopen(memfd_create("plan")) as file:
         os.pwrite(file.fileno(), json.dumps(plan, default=bytes.hex).encode(), 0)
         passed = (file.fileno(), *descriptors)
         stdin, stdout, stderr = streams
@@ -288,7 +289,7 @@ def _run_supervisor(spawn: SpawnExec, targets: Targets, streams: tuple[int, int,
         stack.callback(os.close, control)
         try:
             process = stack.enter_context(_start_supervisor(spawn, targets, streams, control))
-            exited = os.pidfd_open(process.pid)
+            exited = pidfd_open(process.pid)
         except (MesosActorError, OSError) as error:
             with contextlib.suppress(ConnectionError):  # the session is closed already
                 os.write(control, json.dumps(f"cannot start the session: {error!s:.1000}").encode())

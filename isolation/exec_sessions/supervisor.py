@@ -22,6 +22,7 @@ from ..confinement.syscalls import CLONE_NEWPID, CLONE_NEWUSER, PR_SET_DUMPABLE,
 from ..confinement.terminal import take_control
 from ..launcher.process_tree import children_of, descendants_of, kill_descendants, reap_child, signal_if_same, stat_of
 from ..launcher.spawn import DEFAULT_PATH, UMASK, SpawnError, enter_cgroup, execute, resolve
+from ..portable_calls import pidfd_open
 
 PR_SET_CHILD_SUBREAPER = 36
 MAX_ERROR_BYTES = 1_000
@@ -129,7 +130,7 @@ def _enter_nested_sandbox(path: str) -> None:
 def _wait(command: int, task: int, agent: int) -> int:
     """Return the command's wait status, or that of SIGKILL if the task or the agent ends first."""
     poll = select.poll()
-    for descriptor in (os.pidfd_open(command), task, agent):
+    for descriptor in (pidfd_open(command), task, agent):
         poll.register(descriptor, select.POLLIN)
     while True:
         ready = dict(poll.poll(REAP_INTERVAL_MS))

@@ -25,6 +25,7 @@ from ..launcher.process_tree import children_of, marker_of, stat_of
 from ..pipeline.command import CommandError, argv_of, directory_of, environment_of, limits_of, owner_of
 from ..pipeline.paths import directory_name, sandbox_of
 from ..pipeline.records import ExecContext, ExecContexts
+from ..portable_calls import pidfd_open
 from ..privacy.secret_files import SecretFiles
 
 PROC_NAMES = {"mount": "mnt", "pid": "pid_for_children"}
@@ -89,7 +90,7 @@ class Targets:
                 raise CommandError(ENDED)
             pid = children[0]
         with closed_after(
-            os.pidfd_open(pid)
+            pidfd_open(pid)
         ) as pidfd:  # before the checks, so that a pid that is reused after them is not followed
             # A worker from a zygote never executes. It takes the marker when it is ready.
             if (stat := stat_of(pid)) is not None and not stat.has_executed and marker_of(pid) != launch.container_id:

@@ -16,6 +16,7 @@ import struct
 import time
 from collections.abc import Callable
 
+from ..portable_calls import pidfd_open
 from . import cgroup_members
 from . import process_tree as tree
 from .container import Container, signal_one
@@ -100,7 +101,7 @@ class Adoption:
 
     def _watch(self, container: Container) -> None:
         try:
-            container.pidfd = os.pidfd_open(container.pid)
+            container.pidfd = pidfd_open(container.pid)
         except ProcessLookupError:
             self._main_is_gone(container)
             return

@@ -27,6 +27,7 @@ from ...protocol.ids import local
 from ...protocol.messages.containers import ReportCondition
 from ...protocol.ports import Outlet
 from ...transport.descriptors import inherited
+from ..portable_calls import spawn_in_session
 from .wire import (
     LATE_PROBES,
     LISTING_CHUNK,
@@ -335,19 +336,13 @@ class LauncherClient:
         flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND
         command = _command(self._directory.absolute(), self._idle_s)
         kept = {name: value for name, value in os.environ.items() if name in ("PATH", "HOME", "LANG", "TMPDIR")}
+        actions = (
+            (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
+            (os.POSIX_SPAWN_OPEN, 1, output, flags, 0o600),
+            (os.POSIX_SPAWN_DUP2, 1, 2),
+        )
         try:
-            self._bootstrap_pid = os.posix_spawn(
-                command[0],
-                command,
-                kept,
-                file_actions=(
-                    (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0),
-                    (os.POSIX_SPAWN_OPEN, 1, output, flags, 0o600),
-                    (os.POSIX_SPAWN_DUP2, 1, 2),
-                ),
-                setsid=True,
-                setsigmask=(),
-            )
+            self._bootstrap_pid = spawn_in_session(command[0], command, kept, actions)
         except OSError as error:
             self._outlet.log("launcher_not_started", level="error", error=str(error), directory=str(self._directory))
 

@@ -17,6 +17,8 @@ import resource
 import signal
 import time
 
+from ..portable_calls import pidfd_open, pidfd_send_signal
+
 MARKER_PREFIX = b"MESOS_CONTAINER_ID="
 _TICKS_PER_S = os.sysconf("SC_CLK_TCK")
 _ENVIRON_BYTES = 2 << 20
@@ -190,14 +192,14 @@ def family_of(pid: int, times: tuple[int, int], container_id: str) -> dict[int, 
 def signal_if_same(pid: int, stat: Stat, number: int) -> bool:
     """Signal `pid` if it is still the process described by `stat`, and return whether it is. Raises PermissionError."""
     try:
-        handle = os.pidfd_open(pid)
+        handle = pidfd_open(pid)
     except ProcessLookupError:
         return False
     try:
         now = stat_of(pid)
         if now is None or now.start_ticks != stat.start_ticks:
             return False
-        signal.pidfd_send_signal(handle, number)
+        pidfd_send_signal(handle, number)
         return True
     except ProcessLookupError:
         return False

@@ -17,6 +17,7 @@ import stat
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
 
+from ..portable_calls import spawn_in_session
 from .cgroup_members import write_file
 
 _RESET = [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGCHLD]
@@ -181,19 +182,12 @@ def _change_directory(path: str) -> None:
 
 def _posix_spawn(file: str, argv: list[str], program: Program) -> int:
     nothing = (os.POSIX_SPAWN_OPEN, 0, "/dev/null", os.O_RDONLY, 0)
-    return os.posix_spawn(
-        file,
-        argv,
-        program.env,
-        file_actions=(
-            nothing if program.stdin < 0 else (os.POSIX_SPAWN_DUP2, program.stdin, 0),
-            (os.POSIX_SPAWN_OPEN, 1, program.out, OUTPUT_FLAGS, 0o644),
-            (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
-        ),
-        setsid=True,
-        setsigmask=(),
-        setsigdef=_RESET,
+    actions = (
+        nothing if program.stdin < 0 else (os.POSIX_SPAWN_DUP2, program.stdin, 0),
+        (os.POSIX_SPAWN_OPEN, 1, program.out, OUTPUT_FLAGS, 0o644),
+        (os.POSIX_SPAWN_OPEN, 2, program.err, OUTPUT_FLAGS, 0o644),
     )
+    return spawn_in_session(file, argv, program.env, actions, _RESET)
 
 
 def _vfork(file: str, argv: list[str], program: Program) -> int | None:

@@ -18,6 +18,7 @@ import time
 from collections.abc import Callable, Set
 
 from ...protocol.environment import FORKABLE, PYTHON
+from ..portable_calls import pidfd_open, spawn_in_session
 from ..zygote import request_fork, serve, show_as
 from .spawn import OUTPUT_FLAGS, Program, SpawnError, enter_cgroup, spawn, step
 from .wire import pack, unpacker
@@ -84,14 +85,9 @@ class Zygotes:
         ours, theirs = socket.socketpair()
         with theirs, contextlib.ExitStack() as on_error:
             zygote = _Zygote(on_error.enter_context(ours))
-            zygote.pid = os.posix_spawn(
-                python,
-                [python, "-c", _PROGRAM, module],
-                dict(variables),
-                file_actions=[(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)],
-                setsid=True,
-                setsigdef=signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP},
-            )
+            actions = [(os.POSIX_SPAWN_DUP2, theirs.fileno(), 0)]
+            reset = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
+            zygote.pid = spawn_in_session(python, [python, "-c", _PROGRAM, module], dict(variables), actions, reset)
             on_error.pop_all()
         ours.setblocking(False)
         self._zygotes[key] = zygote
@@ -191,7 +187,7 @@ def _installed() -> list[int]:
 
 def _receive_program(connection: socket.socket) -> Program:
     """Become the launcher's child, tell it our pid, and return what it sends. Exits if it has given up."""
-    parent = os.pidfd_open(os.getpid())
+    parent = pidfd_open(os.getpid())
     if os.fork():
         os._exit(0)
     select.select([parent], [], [])

@@ -359,8 +359,8 @@ def _copy_range(source: int, target: int, count: int, at: int) -> int:
     """Copy from `at` to the position of `target`, by the kernel where it can (XFS and btrfs share the blocks)."""
     try:
         copied = os.copy_file_range(source, target, count, at)
-    except OSError as error:
-        if error.errno not in _UNSUPPORTED:
+    except (OSError, AttributeError) as error:  # conda's Python lacks the function
+        if isinstance(error, OSError) and error.errno not in _UNSUPPORTED:
             raise
         copied = os.write(target, os.pread(source, min(count, 1 << 20), at))
     if not copied:

@@ -30,6 +30,7 @@ from ...protocol.validation.uris import public_name
 from ..images.errors import FULL_ERRNOS
 from ..inside import open_through
 from ..outlet import Outlet
+from ..portable_calls import memfd_create
 from .fetch_target import ArchiveOrder, Target, is_archive, relative_parts, unpack_in_helper
 from .helper_process import FetchError, run_in_helper
 
@@ -402,7 +403,7 @@ def read_if_regular(handle: int) -> Opened | None:
 def _open_local(uri: Uri, reader: PrivateReader | None) -> tuple[str, Opened]:
     """The name and the content of a file that needs no download."""
     if uri.data is not None:
-        carried = os.fdopen(os.memfd_create("uri", os.MFD_CLOEXEC), "w+b")
+        carried = os.fdopen(memfd_create("uri"), "w+b")
         carried.write(uri.data)
         carried.seek(0)
         return Path(uri.path).name, carried

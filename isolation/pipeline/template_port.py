@@ -17,6 +17,7 @@ from ...protocol.messages.bounds import MAX_CARRIED_BYTES
 from ...protocol.messages.containers import LaunchContainer, RenderTemplates, TemplatesRendered
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
+from ..portable_calls import memfd_create
 from .command import owner_of
 from .fetch_target import Target, relative_parts
 from .helper_process import FetchError, run_in_helper
@@ -51,7 +52,7 @@ def _rendered(launch: LaunchContainer, facts: bytes) -> tuple[str, ...]:
     is_late = threading.Event()
     timer = threading.Timer(MAX_WAIT_S, is_late.set)
     timer.daemon = True
-    with os.fdopen(os.memfd_create("templates"), "w+b") as source:
+    with os.fdopen(memfd_create("templates"), "w+b") as source:
         source.write(msgspec.json.encode([templates, msgspec.Raw(facts)]))
         source.seek(0)
         timer.start()

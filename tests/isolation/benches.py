@@ -17,6 +17,7 @@ from typing import Any, Protocol, TypeVar
 
 from mesos_actor.isolation.launcher.adoption import REAPED_WITHIN_S, wait_status
 from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.isolation.portable_calls import pidfd_open, pidfd_send_signal
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId, Node, Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer, RecoverContainers
@@ -41,7 +42,7 @@ def orphans_end_is_told() -> bool:
     script = "exec 3<&0; (read line <&3; exit 7) >/dev/null & echo $!"
     with subprocess.Popen(["/bin/sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as parent:
         assert parent.stdout is not None
-        orphan = os.pidfd_open(int(parent.stdout.readline()))
+        orphan = pidfd_open(int(parent.stdout.readline()))
         parent.wait(DEADLINE_S)
     end = time.monotonic() + REAPED_WITHIN_S
     try:
@@ -215,14 +216,14 @@ class RealBench:
 def wait_for_end(pid: int) -> None:
     """Wait until the process has ended; killed when it does not."""
     try:
-        handle = os.pidfd_open(pid)
+        handle = pidfd_open(pid)
     except ProcessLookupError:
         return
     try:
         poll = select.poll()
         poll.register(handle, select.POLLIN)
         if not poll.poll(DEADLINE_S * 1000):
-            signal.pidfd_send_signal(handle, signal.SIGKILL)
+            pidfd_send_signal(handle, signal.SIGKILL)
             raise AssertionError(f"process {pid} did not end")
     finally:
         os.close(handle)

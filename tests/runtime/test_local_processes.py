@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.isolation.portable_calls import pidfd_open
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports, read_process
 
@@ -60,7 +61,7 @@ def test_the_waiter_of_a_container_is_ended_although_it_shows_no_environment(clu
     children = f"task/{parent.pid}/children"
     while read_process(pid := int(read_process(parent.pid, children) or 0), "comm") != b"mesos-waiter\n":
         os.sched_yield()
-    ended = os.pidfd_open(pid)
+    ended = pidfd_open(pid)
     try:
         assert cluster.end() == []
         assert select.select([ended], [], [], 10)[0]

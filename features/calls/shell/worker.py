@@ -29,6 +29,7 @@ import msgspec
 
 from ....actors.executor import Executor
 from ....isolation.launcher.process_tree import boot_id
+from ....isolation.portable_calls import pidfd_open
 from ....protocol.errors import LocalError
 from ....protocol.ids import TaskId
 from ....protocol.messages.values import Statistics, Task
@@ -393,7 +394,7 @@ class CallProcess:
                 cwd=sandbox,
                 env=_environment(settings, modules),
             )
-        self._ended = os.pidfd_open(self._process.pid)
+        self._ended = pidfd_open(self._process.pid)
         self.ending = ""
         self._cpu_time_ms = 0
         self._send(msgspec.msgpack.encode(Setup(str(sandbox), slot, settings, os.getpid())))

@@ -13,6 +13,7 @@ import time
 from collections.abc import Mapping
 from typing import Any
 
+from ....isolation.portable_calls import pidfd_open, spawn_in_session
 from ....protocol import environment
 from ....protocol.errors import MesosActorError
 from ..allocation import NODES, PACKED, Allocation
@@ -78,7 +79,7 @@ def _start_script(job: Allocation) -> int:
     streams = [(os.POSIX_SPAWN_DUP2, os.open(source, os.O_RDONLY), 0), (os.POSIX_SPAWN_DUP2, files[out], 1)]
     argv, ignored = [script, *passed["arguments"]], (signal.SIGPIPE, signal.SIGXFSZ)
     try:
-        return os.posix_spawn(script, argv, env, file_actions=streams, setsid=True, setsigdef=ignored)
+        return spawn_in_session(script, argv, env, streams, ignored)
     except OSError as error:
         raise MesosActorError(f"execve(): the interpreter in the script's first line: {error.strerror}") from None
 
@@ -96,7 +97,7 @@ def _await_srun() -> int:
         signal.alarm(0)
         writer, _, code = status.read().partition(b" ")
     try:  # its files close before it ends, and a session that outlasts the job is reported as killed
-        select.select([os.pidfd_open(int(writer))], [], [])
+        select.select([pidfd_open(int(writer))], [], [])
     finally:  # also if it is gone already
         os._exit(int(code or 1))
 

@@ -7,13 +7,14 @@ import socket
 import subprocess
 
 from mesos_actor.isolation.exec_sessions.session import _await_exit
+from mesos_actor.isolation.portable_calls import pidfd_open
 
 
 def test_the_command_that_a_closed_sessions_supervisor_waits_for_is_killed() -> None:
     session, control = socket.socketpair()
     session.close()
     with control, subprocess.Popen(["sh", "-c", "sleep 20; exit $?"], stderr=subprocess.DEVNULL) as supervisor:
-        exited = os.pidfd_open(supervisor.pid)
+        exited = pidfd_open(supervisor.pid)
         _await_exit(supervisor.pid, exited, control.fileno())
         os.close(exited)
 

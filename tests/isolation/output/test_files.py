@@ -307,7 +307,8 @@ def test_whenever_the_mover_dies_everything_that_is_kept_is_read_once(
 
         patch.setattr(output_files, "fallocate", counted(cut))
         for name in ("rename", "unlink", "write", "fdatasync", "copy_file_range"):
-            patch.setattr(os, name, counted(getattr(os, name)))
+            if hasattr(os, name):
+                patch.setattr(os, name, counted(getattr(os, name)))
         try:
             for step, number in steps:
                 left[0] = 10_000

@@ -33,6 +33,7 @@ from mesos_actor.isolation.pipeline import download_process, fetch_target
 from mesos_actor.isolation.pipeline import helper_process as apart
 from mesos_actor.isolation.pipeline.fetch import Downloads, Reader, Sources, fetch
 from mesos_actor.isolation.pipeline.helper_process import FetchError
+from mesos_actor.isolation.portable_calls import memfd_create
 from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Uri
@@ -214,7 +215,7 @@ def test_bad_urls(url: str, text: str) -> None:
 
 
 def test_a_confined_task_gets_nothing_of_the_agents_process(tmp_path: Path) -> None:
-    with os.fdopen(os.memfd_create("secret")) as memory:
+    with os.fdopen(memfd_create("secret")) as memory:
         for path in ("/proc/self/maps", f"/proc/self/fd/{memory.fileno()}"):
             with pytest.raises(FetchError, match="through /proc"):
                 fetch([parse_uri(path)], str(tmp_path), NEVER, sources=Sources(shared_roots=()))
@@ -486,5 +487,5 @@ def test_a_special_file_is_refused_without_being_opened(sandbox: Path) -> None:
 
 
 def test_an_image_without_a_name_on_the_host_is_not_read_for_another_user() -> None:
-    with os.fdopen(os.memfd_create("image"), "rb") as file, pytest.raises(ImageError, match="may not read"):
+    with os.fdopen(memfd_create("image"), "rb") as file, pytest.raises(ImageError, match="may not read"):
         open_regular(f"/proc/self/fd/{file.fileno()}", Reader(65_534, ()))

@@ -19,6 +19,7 @@ from pathlib import Path
 
 import mesos_actor
 
+from .....isolation.portable_calls import memfd_create
 from .....runtime.logs import Log
 from .....transport.settings import TransportSettings
 from .....transport.zmq_sockets import cannot_listen, limit_unsent
@@ -63,7 +64,7 @@ class SharedPort:
         # An abstract socket needs no path or cleanup. ZeroMQ admits only this user to it.
         self._name = f"mesos-actor-{self.port}-{secrets.token_hex(8)}"
         self.inner = f"ipc://@{self._name}"
-        self._counters = os.fdopen(os.memfd_create("received-bytes"), "rb")
+        self._counters = os.fdopen(memfd_create("received-bytes"), "rb")
         self.received_bytes = shared_counters(self._counters.fileno())
         """What each of the process's descriptors has received, for the transport's `relayed_bytes`."""
         self._pass = ""

@@ -191,4 +191,7 @@ def _drop_privileges(name: str, kept: socket.socket) -> None:
 def close_all_but(kept: int) -> None:
     """Close all descriptors except the standard streams and `kept`."""
     os.closerange(3, kept)
-    os.closerange(kept + 1, _MAX_DESCRIPTORS)
+    try:  # conda's Python would try each number
+        linux_calls.syscall(linux_calls.SYS_CLOSE_RANGE, kept + 1, _MAX_DESCRIPTORS, 0)
+    except OSError:  # before Linux 5.9
+        os.closerange(kept + 1, _MAX_DESCRIPTORS)

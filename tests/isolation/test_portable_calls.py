@@ -70,8 +70,8 @@ def test_a_missing_program_is_an_error_of_the_caller() -> None:
 
 def test_no_other_module_uses_what_condas_python_lacks() -> None:
     lacking = re.compile(
-        r"\b(os|signal)\.(pidfd_|P_PIDFD|memfd_|MFD_|RWF_|CLONE_)|setsid=True|\.(TCP_NOTSENT_LOWAT|F_ADD_SEALS)"
+        r"\b(os|signal)\.(pidfd_|P_PIDFD|memfd_|MFD_|RWF_|CLONE_|closerange)|setsid=True|\.(TCP_NOTSENT_LOWAT|F_ADD_SEALS)"
     )
     users = [str(path.relative_to(ROOT)) for path in modules(*BUDGETS) if lacking.search(path.read_text())]
 
-    assert users == ["isolation/portable_calls.py"]
+    assert sorted(users) == ["isolation/confinement/namespaces.py", "isolation/portable_calls.py"]  # with fallbacks

@@ -21,7 +21,7 @@ BUDGETS = {
     "transport": 5_180,
     "runtime": 5_160,
     "raft": 6_620,
-    "isolation": 23_520,
+    "isolation": 23_560,
     "features": 41_960,
     "simulation": 12_280,
     "apps": 15_410,

@@ -15,6 +15,9 @@ import pytest
 from mesos_actor.isolation.launcher.spawn import Program, SpawnError, read_report, resolve
 from mesos_actor.isolation.launcher.spawn import spawn as begin
 
+# The other thread is pytest's watchdog; a launcher has none.
+pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
+
 
 @pytest.fixture(autouse=True)
 def _come_back() -> Any:

@@ -403,7 +403,7 @@ def test_it_imports_nothing_big() -> None:
         [sys.executable, "-I", "-S", "-c", f"{setup}\n{program}"], capture_output=True, text=True, check=True
     )
 
-    assert result.stdout.strip() == "[]"
+    assert result.stdout.strip() == ("[]" if hasattr(os, "pidfd_open") else "['ctypes']")  # see portable_calls
 
 
 def test_a_child_that_does_not_reach_its_program_delays_no_other_launch(host: Host, tmp_path: Path) -> None:

@@ -139,7 +139,7 @@ def test_a_worker_that_cannot_enter_its_cgroup_does_not_run(workers: Workers) ->
 
 
 def program(env: dict[str, str] | None = None, description: str = "", **fields: Any) -> Program:
-    argv = list(Environment(description).command("string").argv)
+    argv = list(Environment(description).command("keyword").argv)
     return Program({"argv": argv, "env": {"MESOS_ACTOR_PYTHON": sys.executable, **(env or {})}, "cwd": "/", **fields})
 
 

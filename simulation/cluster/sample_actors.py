@@ -12,6 +12,7 @@ from ...features.user_actors.api import Actor, ActorError, Answer, OutcomeUnknow
 from ...features.user_actors.cluster import Settleable
 from ...features.user_actors.frames import Stop
 from ...features.user_actors.supervisor import NamespaceSpec
+from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address
 from ..world.world import InvariantViolation
 from .user_actors import SimActors, SimProgram
@@ -75,8 +76,15 @@ class ActorUser(SimProgram):
 
     def _play(self, step: UseActors, rng: random.Random) -> Iterator[Sequence[Answer[Any]]]:
         """Yield the answers that must have arrived before the program goes on."""
-        root = self.spawn(Ancestor, 2, step.shared, mem_mb=8, shared=step.shared, max_restarts=1_000)
-        yield self._orders
+        while True:
+            root = self.spawn(Ancestor, 2, step.shared, mem_mb=8, shared=step.shared, max_restarts=1_000)
+            yield self._orders
+            try:
+                self._orders.pop().result()
+                break
+            except InvalidInput as error:  # a new cluster's leader has not heard from every master yet
+                if "needs this release on every master" not in str(error):
+                    raise
         calls: list[Answer[Any]] = []
         for number in range(step.calls):
             calls.append(root.options(retry=rng.random() < 0.5).ask(Ancestor.append, number, rng.randrange(3)))

@@ -241,7 +241,7 @@ class FrameworkActor(CallbackActor):
             self.requests.finish_signal(ctx, sender, result)
         elif sender != (self.link.leader or self.subscription.search.current):
             ctx.log("stale_sender", sender=sender, kind="Refused", reason=message.reason)
-        elif message.reason in ASK_ELSEWHERE:
+        elif message.reason in (*ASK_ELSEWHERE, "unknown-actor"):  # the latter while a master shuts down
             self._follow(ctx, message.leader)
         elif message.text == EXPIRED and self.author._is_attended:
             if message.operation_id == self.subscription.operation_id:  # else it answers a repetition

@@ -221,8 +221,9 @@ class ClientActor(CallbackActor):
 
     @handles(OperationResult, Refused, sender=Sender.ANYBODY)
     def on_result(self, ctx: Context, sender: Address, message: OperationResult | Refused) -> None:
-        if message.operation_id not in self._pending and message.operation_id != self._submission:
-            return
+        is_ours = message.operation_id in self._pending or message.operation_id == self._submission
+        if not is_ours or not message.operation_id:
+            return  # a master that is shutting down refuses without an id
         self._has_heard = True
         if isinstance(message, OperationResult) and message.ok:
             self._search.current, self._unavailable_us, self._problem = sender, 0, ""

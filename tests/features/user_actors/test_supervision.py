@@ -6,10 +6,15 @@ from typing import Any
 
 import pytest
 
-from mesos_actor import ActorCrashed, NotDelivered, OutcomeUnknown, Ref
+from mesos_actor import ActorCrashed, Framework, NotDelivered, OutcomeUnknown, Ref
+from mesos_actor.actors.actor import Context
+from mesos_actor.actors.master_parts.tables.term_tables import Replies
 from mesos_actor.features.user_actors import directory, state
 from mesos_actor.protocol.errors import InvalidInput, NotFound
+from mesos_actor.protocol.ids import Address
+from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import Instruct
+from mesos_actor.protocol.messages.questions import Refused
 from mesos_actor.testing import NodeSettings, SimCluster, cluster
 from tests.features.user_actors.samples import Ledger
 
@@ -262,3 +267,26 @@ def test_the_audit_log_omits_only_an_owners_lookups() -> None:
     lines = sim.leader.cluster.audit.lines(None, ())
     orders = {(line.principal, line.order.split()[0]) for line in lines if line.order.split()[0] != "SubmitJob"}
     assert orders == {("ada", "Spawn"), ("ada", "Stop"), ("cluster", "Locate")}
+
+
+def test_masters_that_are_shutting_down_fail_neither_an_order_nor_a_scheduler(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Once a master's actor has ended, its process answers for it, and names no operation."""
+
+    def answer_for_it(_: Replies, ctx: Context, to: Address, about: Message, *_rest: object) -> None:
+        ctx.send(to, Refused("unknown-actor", "there is no actor 'master'", about=type(about).__name__))
+
+    errors: list[str] = []
+    monkeypatch.setattr(Framework, "on_error", lambda _, reason, _text: errors.append(reason))
+    sim = cluster(masters=3)
+    sim.add_framework(Framework)
+    actors = sim.actors()
+    one = actors.spawn(Ledger)
+    monkeypatch.setattr(Replies, "refuse", answer_for_it)
+
+    for master in sorted(sim.masters, key=lambda master: master.leads)[1:]:  # only a follower remains
+        master.crash()
+        sim.world.schedule.at(sim.world.now_us + 3_000_000, master.start)
+    actors.stop(one)
+    sim.run(5)
+
+    assert errors == []

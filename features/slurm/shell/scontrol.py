@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 
@@ -160,6 +161,9 @@ def main(options: Options, words: list[str]) -> None:
         if not (text := " ".join([pairs.pop("jobid", ""), pairs.pop("job", ""), *plain]).strip()):
             raise InvalidInput(f"{verb} needs a job, as in JobId=7; for hosts see: mesos-actor host")
         entries = _entries(text)
+        if verb.startswith("requeue") and "SLURM_JOB_ID" in os.environ:
+            # The job's own SIGTERM may overtake the answer, and submitit would record the job as failed.
+            signal.signal(signal.SIGTERM, signal.SIG_IGN)
         cluster.connection().ask(lambda client: _change(client, verb, entries, pairs))
     else:
         raise InvalidInput(f"{' '.join(words) or 'an interactive session'} is not supported; there are {VERBS}")

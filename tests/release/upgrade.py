@@ -147,7 +147,7 @@ class Site(ClusterProcesses):
         """Wait until all masters have the whole registry, and all agents are back with their installed versions."""
 
         def is_in_order() -> bool:
-            masters, agents = self.m1.rows("masters"), self.m1.rows("agents")
+            agents, masters = self.m1.rows("agents"), self.m1.rows("masters")  # only the first waits for a leader
             found = sorted((row["hostname"], row["state"], row["version"]) for row in agents)
             caught_up = [row for row in masters if row["state"] in ("leader", "follower") and row["lag"] == 0]
             return len(caught_up) == len(self.masters) and found == [(a.name, "active", a.version) for a in self.agents]

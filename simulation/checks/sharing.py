@@ -12,6 +12,7 @@ from ...actors.allocator.agent_pool import Claim
 from ...actors.allocator.nodes import RoleMember
 from ...actors.allocator.run import STARVATION_RUNS
 from ...actors.allocator.state import AllocatorState, state_of
+from ...actors.constraints import first_unmet, parse_constraint
 from ...actors.master import Master
 from ...actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
 from ...actors.master_parts.tables.offer_table import Outstanding
@@ -252,7 +253,8 @@ class DemandIsServed(OffersInvariant):
         is_open = offer.agent_id not in client.filters and state.agents[offer.agent_id] not in state.claims
         if wanted is None or wanted.is_gang or state.offer_limit.is_set:
             return False
-        return is_open and wanted.fits(vector)
+        unmet = (first_unmet(map(parse_constraint, one.constraints), offer) for one in wanted.demands)
+        return is_open and wanted.fits(vector) and not all(unmet)
 
 
 class OnlySpareResourcesAreLent(OffersInvariant):

@@ -166,8 +166,8 @@ class SilenceStarvesNobody(ClusterInvariant):
         self._wanted_us: dict[tuple[OfferId, FrameworkId], int] = {}
 
     def look(self, event: Event) -> None:
-        if event.time_us < self._next_us or not self.sim.is_master(event.host) or not (master := self.sim.leading()):
-            return
+        if event.time_us < self._next_us or not (master := self.leader_on(event.host)):
+            return  # on others' timers, a leader that stands still would be judged
         now_us = event.time_us
         if now_us > self._next_us + STOOD_STILL_US:
             self._offered_us, self._without_us = {}, {}  # there was no leader to rescind offers

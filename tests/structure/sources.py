@@ -7,6 +7,7 @@ from functools import cache
 from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
+PRODUCT = ("protocol", "actors", "transport", "runtime", "isolation", "raft", "features", "simulation", "apps")
 
 
 def modules(*folders: str) -> list[Path]:

@@ -122,7 +122,8 @@ class Agent(Actor):
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
-        self.tasks.warn, self.reports.on_framework_left = self.sessions.warn, self._report_frameworks
+        self.tasks.warn = self.sessions.warn
+        self.reports.on_framework_left = self._report_frameworks
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.configuration = Configuration(
             settings.hostname, self.registration, self.reports, self.tasks, self.sessions, self.workload
@@ -172,7 +173,8 @@ class Agent(Actor):
         if isinstance(identity, AgentIdentityRecord) and self._is_copy(ctx, identity):
             for key in records:
                 ctx.persist(key, None)
-            records, identity = {}, None
+            records = {}
+            identity = None
         self.registration.load(ctx, identity if isinstance(identity, AgentIdentityRecord) else None)
         self.access.restore(records.get(ACCESS_KEY))
         self.keys.restore(ctx, records.get(CLIENTS_KEY))
@@ -307,7 +309,8 @@ class Agent(Actor):
         self.registration.on_ping(ctx, sender, message, self._pong())
 
     def _pong(self) -> Pong:
-        serving, digest = self.workload.serving(), self.workload.access.digest
+        serving = self.workload.serving()
+        digest = self.workload.access.digest
         return Pong(
             self.registration.agent_id,
             serving,

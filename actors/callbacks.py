@@ -173,7 +173,8 @@ class CallbackActor(Actor):
         if self.ended or self._is_stopping():
             return False
         author = self.author
-        self.ctx, author._driver = ctx, self
+        self.ctx = ctx
+        author._driver = self
         try:
             author._host.call(name, lambda: getattr(author, name)(*args))
         except Exception as error:

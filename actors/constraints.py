@@ -65,7 +65,9 @@ def matcher(pattern: str) -> Callable[[str], bool]:
     if len(pattern) > MAX_PATTERN_CHARS:
         raise InvalidInput(f"pattern longer than {MAX_PATTERN_CHARS} characters")
     options = re2.Options()
-    options.max_mem, options.log_errors, options.never_capture = MAX_MEMORY_BYTES, False, True
+    options.max_mem = MAX_MEMORY_BYTES
+    options.log_errors = False
+    options.never_capture = True
     try:
         compiled = re2.compile(pattern.encode(errors="replace"), options)
     except re2.error as error:
@@ -195,7 +197,9 @@ def parse_constraint(text: str) -> Constraint:
     comparison = _COMPARISON.fullmatch(written.strip())
     if not comparison:
         raise resource_text.invalid("constraint", text, "is not a constraint", _FIX)
-    name, operator, value = _checked_name(text, comparison[1].strip()), Operator(comparison[2]), comparison[3]
+    name = _checked_name(text, comparison[1].strip())
+    operator = Operator(comparison[2])
+    value = comparison[3]
     if not value:
         raise resource_text.invalid("constraint", text, "has no value", _FIX)
     if operator in (Operator.MATCHES, Operator.MATCHES_NOT):

@@ -87,8 +87,12 @@ class Executor(Callbacks):
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
         check_callbacks(cls, Executor)
         author = super().__new__(cls, *args, **kwargs)
-        author.agent_id, author.framework_id, author.executor_id = AgentId(""), FrameworkId(""), ExecutorId("")
-        author.agent_host, author.data, author.tasks = "", b"", {}
+        author.agent_id = AgentId("")
+        author.framework_id = FrameworkId("")
+        author.executor_id = ExecutorId("")
+        author.agent_host = ""
+        author.data = b""
+        author.tasks = {}
         return author
 
     # -- callbacks --------------------------------------------------------------------------------------------------
@@ -189,7 +193,8 @@ class ExecutorActor(CallbackActor):
         self._updates = 0
         self._retries_us = Backoff(UPDATE_RETRY_US, UPDATE_RETRY_MAX_US)
         self.guards = {**self.guards, Sender.AGENT: self._from_agent}
-        executor.framework_id, executor.executor_id = framework_id, executor_id
+        executor.framework_id = framework_id
+        executor.executor_id = executor_id
         executor.tasks = MappingProxyType(self.tasks)
 
     # -- registration -----------------------------------------------------------------------------------------------
@@ -218,10 +223,13 @@ class ExecutorActor(CallbackActor):
     @handles(ExecutorRegistered, sender=Sender.AGENT)
     def on_registered(self, ctx: Context, sender: Address, message: ExecutorRegistered) -> None:
         """Resend the updates at once: the previous link may have lost them."""
-        again, self.connected, self._has_registered = self.connected, True, True
+        again = self.connected
+        self.connected = True
+        self._has_registered = True
         ctx.cancel_timer("register")
         ctx.cancel_timer("give-up")
-        self.author.agent_id, self.author.data = message.agent_id, message.executor.data
+        self.author.agent_id = message.agent_id
+        self.author.data = message.executor.data
         self.author.agent_host = message.host or host_of(self.agent)
         self._retries_us.reset()
         if again or self._is_stopping() or self.call(ctx, "on_registered"):
@@ -273,7 +281,8 @@ class ExecutorActor(CallbackActor):
     @handles(KillExecutorTask, sender=Sender.AGENT)
     def on_kill(self, ctx: Context, sender: Address, message: KillExecutorTask) -> None:
         """A repeated kill reaches the author only if it shortens the grace period."""
-        task_id, grace_ms = message.task_id, max(0, message.grace_ms)
+        task_id = message.task_id
+        grace_ms = max(0, message.grace_ms)
         if task_id not in self.tasks:
             return
         if grace_ms < self.kills.get(task_id, grace_ms + 1):

@@ -151,8 +151,10 @@ class Framework(Callbacks):
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
         check_callbacks(cls, Framework)
         author = super().__new__(cls, *args, **kwargs)
-        author.framework_id, author.connected = FrameworkId(""), False
-        author.tasks, author.kept = {}, {}
+        author.framework_id = FrameworkId("")
+        author.connected = False
+        author.tasks = {}
+        author.kept = {}
         return author
 
     # -- callbacks --------------------------------------------------------------------------------------------------

@@ -19,7 +19,8 @@ FIRST_PAUSE_US = 500_000
 MAX_PAUSE_US = 15_000_000
 """The longest pause between two attempts (Mesos: 1 min; shorter here because the framework's user is waiting)."""
 
-FIRST_RETRY_US, MAX_RETRY_US = 200_000, 2_000_000
+FIRST_RETRY_US = 200_000
+MAX_RETRY_US = 2_000_000
 """Initial and final limit on the pause after a "no leader" reply: an election takes a fraction of a second."""
 
 PATIENCE = 3
@@ -44,7 +45,8 @@ class LeaderSearch:
         self._hints = 0
         self._retries_us = Backoff(FIRST_RETRY_US, MAX_RETRY_US)
         #: the master whose link broke, and whether it is skipped: for one round only, because it may lead again
-        self._lost, self._passed_over = Address(""), False
+        self._lost = Address("")
+        self._passed_over = False
         #: attempts with other masters since then
         self._others_asked = 0
         self._patience = 0
@@ -56,7 +58,8 @@ class LeaderSearch:
 
     def lost(self) -> None:
         """The link to `current` broke: ignore hints that name it for one round."""
-        self._lost, self._passed_over = self.current, True
+        self._lost = self.current
+        self._passed_over = True
         self._others_asked = self._patience = 0
 
     def heard(self, master: Address) -> None:
@@ -106,6 +109,7 @@ class LeaderSearch:
         self._attempts = self._hints = self._patience = 0
         self._retries_us.reset()
         self.masters.leader = self.current
-        self._lost, self._passed_over = Address(""), False
+        self._lost = Address("")
+        self._passed_over = False
         if self.current in self.masters:
             self._index = self.masters.index(self.current)

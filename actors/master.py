@@ -166,7 +166,8 @@ class Master(Actor):
 
     def _step_down(self, ctx: Context, leader: Address, term: Term) -> None:
         """End the term: another master leads, or will."""
-        self.replies.leader, self.replies.term = leader, term
+        self.replies.leader = leader
+        self.replies.term = term
         ended, self.leadership = self.leadership, None
         if ended is not None:
             ended.end(ctx, Refused("not-leading", "This master no longer leads", leader=leader, term=term))

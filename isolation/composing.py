@@ -115,8 +115,11 @@ class _InnerOutlet:
         self._kind = name
         self._outer = outer
         self._on_reply = on_reply
-        self.name, self.rng = outer.name, outer.rng
-        self.now_us, self.call_later, self.log = outer.now_us, outer.call_later, outer.log
+        self.name = outer.name
+        self.rng = outer.rng
+        self.now_us = outer.now_us
+        self.call_later = outer.call_later
+        self.log = outer.log
 
     @property
     def node(self) -> Node:

@@ -75,7 +75,8 @@ def _within(root: int, path: str) -> str:
 def real_path(path: str) -> str:
     """Like `os.path.realpath` of an absolute path, but ELOOP beyond MAX_NAMES. That function has no bound, so a task's
     symlinks could keep it busy for hours."""
-    waiting, real = path.split("/")[::-1], ""
+    waiting = path.split("/")[::-1]
+    real = ""
     for _ in range(MAX_NAMES):
         if (name := waiting.pop()) == "..":
             real = real.rpartition("/")[0]
@@ -95,7 +96,9 @@ def real_path(path: str) -> str:
 def open_through(path: str, may_search: Callable[[os.stat_result], bool]) -> int:
     """Open the host's absolute `path` (O_PATH), looking up names only in directories for which `may_search` is true;
     EACCES at any other. So neither success nor an error depends on what such a directory holds."""
-    waiting, links, here = path.split("/")[::-1], 0, os.open("/", _HERE)
+    waiting = path.split("/")[::-1]
+    links = 0
+    here = os.open("/", _HERE)
     try:
         while waiting:
             if not (part := waiting.pop()):
@@ -127,7 +130,9 @@ def make_inside(root: int, path: str, *, is_file: bool = False) -> int:
     """Open `path` (O_PATH) in a container's root, creating missing directories, and an empty file as the last component
     if `is_file`. For a dangling symlink, its target is created."""
     waiting = [part for part in reversed(path.split("/")) if part]
-    here, so_far, links = os.dup(root), "", 0
+    here = os.dup(root)
+    so_far = ""
+    links = 0
     try:
         while waiting:
             part = waiting.pop()
@@ -142,11 +147,13 @@ def make_inside(root: int, path: str, *, is_file: bool = False) -> int:
                     waiting += [step for step in reversed(target.split("/")) if step]
                     if target.startswith("/"):
                         os.close(here)
-                        here, so_far = os.dup(root), ""
+                        here = os.dup(root)
+                        so_far = ""
                     continue
                 below = _made(here, part, is_file=is_file and not waiting)
             os.close(here)
-            here, so_far = below, f"{so_far}/{part}"
+            here = below
+            so_far = f"{so_far}/{part}"
     except BaseException:
         os.close(here)
         raise
@@ -222,10 +229,12 @@ class _Walk:
                 self.error = self.error or error
 
     def _descend(self, name: str) -> None:
-        identity, below = os.fstat(self.here), _opened_up(self.here, name)
+        identity = os.fstat(self.here)
+        below = _opened_up(self.here, name)
         os.close(self.here)
         self._above.append((identity, name, self._waiting))
-        self.here, self._waiting = below, []
+        self.here = below
+        self._waiting = []
         with os.scandir(below) as entries:
             for entry in entries:
                 if self._stop():

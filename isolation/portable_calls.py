@@ -12,9 +12,12 @@ import sys
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-_SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
+_SYS_PIDFD_SEND_SIGNAL = 424
+_SYS_PIDFD_OPEN = 434
 _MFD_CLOEXEC = 1
-_SPAWN_SETSIGDEF, _SPAWN_SETSIGMASK, _SPAWN_SETSID = 0x04, 0x08, 0x80
+_SPAWN_SETSIGDEF = 0x04
+_SPAWN_SETSIGMASK = 0x08
+_SPAWN_SETSID = 0x80
 _OPAQUE_BYTES = 512
 """More than any of the C library's structures for posix_spawn takes."""
 
@@ -67,7 +70,8 @@ def _spawn_by_libc(
         if error := libc[function](*(os.fsencode(one) if isinstance(one, str) else one for one in arguments)):
             raise OSError(error, os.strerror(error), file)
 
-    libc, pid = ctypes.CDLL(None), ctypes.c_int()
+    libc = ctypes.CDLL(None)
+    pid = ctypes.c_int()
     files, attributes, signals = (ctypes.create_string_buffer(_OPAQUE_BYTES) for _ in range(3))
     for number in reset:
         libc.sigaddset(signals, number)

@@ -13,7 +13,8 @@ import signal
 import socket
 from collections.abc import Callable, Sequence
 
-_PR_SET_MM, _PR_SET_MM_MAP = 35, 14
+_PR_SET_MM = 35
+_PR_SET_MM_MAP = 14
 
 
 def request_fork(control: socket.socket) -> socket.socket:
@@ -57,9 +58,11 @@ def show_as(argv: Sequence[str]) -> None:
     ctypes.memmove(start, text, len(text))
     with open("/proc/self/stat", "rb") as file:
         stat = dict(enumerate(file.read().rpartition(b")")[2].split(), 3))  # numbered as in proc(5)
-    code_and_data, stack = [int(stat[field]) for field in (26, 27, 45, 46, 47)], int(stat[28])
+    code_and_data = [int(stat[field]) for field in (26, 27, 45, 46, 47)]
+    stack = int(stat[28])
     strings = (start, start + len(arguments), start + len(arguments), start + len(text))
-    prctl, word = libc.prctl, ctypes.c_ulong
+    prctl = libc.prctl
+    word = ctypes.c_ulong
     layout = struct.pack("=12QIi", *code_and_data, libc.sbrk(word(0)), stack, *strings, 0, 0, -1)  # struct prctl_mm_map
     if prctl(_PR_SET_MM, word(_PR_SET_MM_MAP), layout, word(len(layout)), word(0)):
         raise OSError(ctypes.get_errno(), "this kernel lets no process change its command line")

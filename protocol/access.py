@@ -232,7 +232,8 @@ class Access:
     def launch_error(self, framework: FrameworkInfo, role: str, task: Task, pids_limit: int = 0) -> str | None:
         """Why the framework's owner may not launch this task in `role`, or None. An agent passes its
         `container_pids_limit` as `pids_limit`."""
-        owner, user = framework.principal, command_of(task).user or framework.user or AGENT_USER
+        owner = framework.principal
+        user = command_of(task).user or framework.user or AGENT_USER
         problem = self.roles_error(owner, (role,)) or self.user_error(owner, user)
         if problem or not self.enforced or self.has(owner, "all"):
             return problem

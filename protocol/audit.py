@@ -77,7 +77,8 @@ def _text(value: object) -> str:
     if isinstance(value, SecretValue):
         return value.name
     if isinstance(value, Quota):  # its amounts are thousandths
-        guarantees, limits = amounts_text(value.guarantees, ";"), amounts_text(value.limits, ";")
+        guarantees = amounts_text(value.guarantees, ";")
+        limits = amounts_text(value.limits, ";")
         return f"(role={value.role} guarantees={guarantees} limits={limits})"[:MAX_CHARS]
     if isinstance(value, bytes):
         return f"({len(value)} bytes)"

@@ -44,7 +44,8 @@ def exact_ms(value: object, field: str, *, bare_ms: int | None = 1_000) -> Decim
         parts = [(text, bare_ms)]
     elif clock := re.fullmatch(_CLOCK, text):
         if not clock[1] and not clock[4]:  # minutes and seconds to Slurm, hours and minutes on a clock
-            first, second = int(clock[2]), int(clock[3])
+            first = int(clock[2])
+            second = int(clock[3])
             raise invalid(field, value, "is ambiguous", f"write {first}h{second}m or {first}m{second}s")
         parts = [(number, _UNIT_MS[unit]) for number, unit in zip(clock.groups("0"), "dhms", strict=True)]
     elif re.fullmatch(f"(?:{_PART}){{1,6}}", text):

@@ -89,13 +89,16 @@ LIBRARY_THREADS = tuple(f"{name}_NUM_THREADS" for name in ("MKL", "OPENBLAS", "B
 VISIBLE_GPUS = ("CUDA_VISIBLE_DEVICES", "HIP_VISIBLE_DEVICES", "ZE_AFFINITY_MASK")
 """The task's GPUs. ROCR_VISIBLE_DEVICES is left out: it renumbers the devices before HIP applies these."""
 
-GANG_RANK, GANG_SIZE = "MESOS_ACTOR_GANG_RANK", "MESOS_ACTOR_GANG_SIZE"
+GANG_RANK = "MESOS_ACTOR_GANG_RANK"
+GANG_SIZE = "MESOS_ACTOR_GANG_SIZE"
 """This task's number in its gang, from 0, and the number of the gang's tasks. The master sets these and the next."""
 
-GANG_LOCAL_RANK, GANG_LOCAL_SIZE = "MESOS_ACTOR_GANG_LOCAL_RANK", "MESOS_ACTOR_GANG_LOCAL_SIZE"
+GANG_LOCAL_RANK = "MESOS_ACTOR_GANG_LOCAL_RANK"
+GANG_LOCAL_SIZE = "MESOS_ACTOR_GANG_LOCAL_SIZE"
 """The same among the gang's tasks on this agent."""
 
-GANG_HOSTS, GANG_PORTS = "MESOS_ACTOR_GANG_HOSTS", "MESOS_ACTOR_GANG_PORTS"
+GANG_HOSTS = "MESOS_ACTOR_GANG_HOSTS"
+GANG_PORTS = "MESOS_ACTOR_GANG_PORTS"
 """For each rank, separated by commas: its agent's IP address or name, and its lowest port if every rank has one."""
 
 RESERVED = frozenset(

@@ -47,7 +47,8 @@ def value_of(name: str, facts: Mapping[str, Any]) -> str:
     if found := _OF_SERVICE(name):
         if "service" not in facts:
             return ""
-        endpoint, (key, _, port) = facts["service"][found[1]], found[2].partition(".")
+        endpoint = facts["service"][found[1]]
+        (key, _, port) = found[2].partition(".")
         if (value := endpoint["ports"].get(port) if port else endpoint.get(key)) is None:
             raise InvalidInput(f"{{{{ {name} }}}}: {found[1]} has no such port; see: mesos-actor endpoints {found[1]}")
         return str(value)

@@ -22,7 +22,8 @@ CHUNK_OVERHEAD_BYTES = 16
 def size_of(record: msgspec.Struct | None) -> int:
     """The size of a record in a snapshot, in bytes; 0 for None."""
     if isinstance(record, FrameworkRecord) and record.job is not None:  # encoding would copy the log at each write
-        chunks, rest = record.job.chunks, msgspec.structs.replace(record.job, chunks=())
+        chunks = record.job.chunks
+        rest = msgspec.structs.replace(record.job, chunks=())
         head_bytes = len(ENCODER.encode(msgspec.structs.replace(record, job=rest)))
         return head_bytes + sum(map(len, chunks)) + CHUNK_OVERHEAD_BYTES * len(chunks)
     return 0 if record is None else len(ENCODER.encode(record))

@@ -98,7 +98,9 @@ class BackgroundSyncPort(RegistryPort):
         """Wait for the sync with this number, finish its turn, and handle what came meanwhile."""
         if self._wait is None or number != self.background_syncs:
             return
-        wait, self._wait, self._settling = self._wait, None, False
+        wait = self._wait
+        self._wait = None
+        self._settling = False
         if self._guarded(wait):
             super()._settle()
         if self._waiting:

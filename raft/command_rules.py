@@ -100,7 +100,8 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             text = state.access.roles_error(principal, [command.path.rpartition("/")[0]]) or ""
             allowed = not text
         case RedeemInvitation():
-            allowed, text = principal == INVITED_PRINCIPAL + command.invitation_id, "This is another's invitation"
+            allowed = principal == INVITED_PRINCIPAL + command.invitation_id
+            text = "This is another's invitation"
         case _:
             # The leader has checked the order's own right, but perhaps before a change of the table was committed.
             needs_all = isinstance(command, SetAccess | AddInvitation | AddJobKey | RemoveKeys)
@@ -121,7 +122,8 @@ ADMISSION_PERCENT = 75
 
 def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | None:
     """Return the framework that the command refers to by operation or unique name; None if it needs a new one."""
-    info, kind = command.admit.info, command.job.kind
+    info = command.admit.info
+    kind = command.job.kind
     known = state.by_operation.get(state.operation(info, command.admit.operation_id))
     if known:
         return state.frameworks.get(known)
@@ -149,7 +151,8 @@ def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
 
 def job_admission_error(state: RegistryState, command: CreateJob) -> str | None:
     """Why the principal has no room for the whole submission, or None."""
-    principal, max_bytes = command.admit.info.principal, command.admit.max_bytes * ADMISSION_PERCENT // 100
+    principal = command.admit.info.principal
+    max_bytes = command.admit.max_bytes * ADMISSION_PERCENT // 100
     used_bytes = sum(account.live_bytes for account in state.team_accounts(principal))
     if used_bytes + command.size_bytes <= max_bytes:
         return None

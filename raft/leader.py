@@ -97,14 +97,16 @@ class Leadership:
         engine = self._replica.engine
         if self._term != engine.term:
             self._begin()
-        self.round, self._announced_index = self.round + 1, engine.commit_index
+        self.round = self.round + 1
+        self._announced_index = engine.commit_index
         engine.plan_heartbeat(self._replica.now_s, is_idle)
         for peer in self.progress:
             self._send(peer, is_idle)
 
     def _begin(self) -> None:
         replica = self._replica
-        self._term, self.first_index = replica.engine.term, replica.journal.last_index
+        self._term = replica.engine.term
+        self.first_index = replica.journal.last_index
         self.progress = {peer: Progress(self.first_index, replica.now_s) for peer in replica.members.others}
         self._end()
 
@@ -148,7 +150,8 @@ class Leadership:
         )
 
     def _send(self, peer: str, is_idle: bool = False) -> None:
-        replica, progress = self._replica, self.progress[peer]
+        replica = self._replica
+        progress = self.progress[peer]
         if not progress.needs_snapshot(replica.journal):
             replica.send(peer, self._next_entries(progress, is_idle))
         elif (blob := progress.blob or self._newest_blob()) is not None:
@@ -188,7 +191,9 @@ class Leadership:
 
     def _answered(self, peer: str, storage_id: str, round_: int) -> Progress | None:
         """Record a reply and return the follower's progress; None if we do not replicate to that disk."""
-        replica, progress, waiting = self._replica, self.progress.get(peer), self._replacement
+        replica = self._replica
+        progress = self.progress.get(peer)
+        waiting = self._replacement
         if progress is None:
             return None
         counts = replica.members.counts(peer, storage_id)
@@ -241,7 +246,8 @@ class Leadership:
         """The reads that may be answered from the state as it is now."""
         if not self._reads or not self.ready:
             return []
-        confirmed, applied = self._confirmed_round(), self._replica.engine.applied_index
+        confirmed = self._confirmed_round()
+        applied = self._replica.engine.applied_index
         done = [read for read in self._reads if read.round <= confirmed and read.index <= applied]
         self._reads = [read for read in self._reads if read not in done]
         return [read.token for read in done]
@@ -273,7 +279,8 @@ class Leadership:
 
     def replace(self, name: str, storage_id: str) -> None:
         """Handle a new disk's request, sent twice a second, to replace the disk of `name`. See membership.py."""
-        replica, waiting = self._replica, self._replacement
+        replica = self._replica
+        waiting = self._replacement
         if not self.ready or name not in self.voters:
             return
         self._asking[name] = storage_id
@@ -323,7 +330,8 @@ class Leadership:
             self._end()
             return
         self.changes.expire(now_s)
-        transfer, waiting = self._transfer, self._replacement
+        transfer = self._transfer
+        waiting = self._replacement
         if transfer is not None and now_s > transfer.deadline_s:
             self._transfer = None
         elif transfer is not None and not transfer.sent and self._is_caught_up(transfer.target):

@@ -171,7 +171,8 @@ class Journal:
         self._storage_id = storage_id
         self._segment_bytes = segment_bytes
         self._entries = replayed.entries
-        self._current_term, self._vote = replayed.current_term, replayed.vote
+        self._current_term = replayed.current_term
+        self._vote = replayed.vote
         #: The files, the oldest first; all are synced.
         self._segments: list[_Segment] = []
         #: Records waiting for `sync`. Never empty; all runs but the first are new segments.
@@ -200,7 +201,8 @@ class Journal:
 
         With `salvage`, reads up to the damage and describes it in `lost`. Do not write to a salvaged log.
         """
-        found, replayed = segment_sequences(files.names()), Replayed()
+        found = segment_sequences(files.names())
+        replayed = Replayed()
         journal = Journal(files, bytes.fromhex(_checked(identity).storage_id), segment_bytes, replayed)
         begun = []
         try:
@@ -214,7 +216,8 @@ class Journal:
         if not journal._segments:
             raise StorageError(f"{segment_name(1)}: there is an identity here and no log; {REPAIR}")
         journal._entries = replayed.entries
-        journal._current_term, journal._vote = replayed.current_term, replayed.vote
+        journal._current_term = replayed.current_term
+        journal._vote = replayed.vote
         if not begun[-1]:
             # Initialize this segment. If it were removed, a crash could restore it after a segment torn meanwhile.
             files.truncate(segment_name(found[-1]), 0)
@@ -261,7 +264,8 @@ class Journal:
         mark = decode_mark(self._files.marked())
         if mark is None or mark.log != self._storage_id or mark.numbers[:2] <= (sequence, size_bytes):
             return
-        last, was_last = replayed.entries[-1][1] if replayed.entries else 0, mark.numbers[2]
+        last = replayed.entries[-1][1] if replayed.entries else 0
+        was_last = mark.numbers[2]
         gone = f"the entries {last + 1} to {was_last} are missing" if was_last > last else "what followed is missing"
         until = f"{segment_name(mark.numbers[0])}, byte {mark.numbers[1]}"
         refuse(segment_name(sequence), size_bytes, f"the log ends here, and was safe up to {until}: {gone}")
@@ -307,7 +311,8 @@ class Journal:
         at = from_index - self._entries[0][1]
         if at < 1:
             raise InternalError(f"entry {from_index} was asked for, and the log begins after {self.first_index}")
-        end, left = at, max_bytes
+        end = at
+        left = max_bytes
         for end in range(at, len(self._entries)):
             left -= len(self._entries[end][0]) + ENTRY_OVERHEAD_BYTES
             if left < 0 and end > at:
@@ -365,7 +370,8 @@ class Journal:
             )
         if voted_for is not None and len(voted_for.encode()) > MAX_VOTE_BYTES:
             raise LocalError(f"vote {voted_for[:80]!r}: has more than {MAX_VOTE_BYTES} bytes")
-        self._current_term, self._vote = term, voted_for
+        self._current_term = term
+        self._vote = voted_for
         self._record(VoteRecord(term, voted_for))
 
     def sync(self) -> None:

@@ -89,7 +89,8 @@ class MemberChanges:
     """The one change that a leader prepares, and the masters that wait to be added."""
 
     def __init__(self, replica: LedReplica, replication: Replication) -> None:
-        self._replica, self._replication = replica, replication
+        self._replica = replica
+        self._replication = replication
         self.begin_copy_check: Callable[[], CopyCheck] = lambda: lambda _names: True
         """Called when a change begins."""
         self._change: _Change | None = None
@@ -117,7 +118,8 @@ class MemberChanges:
         if self._change is None or storage_id != self._change.storage_id:
             return None
         self._change.has_answered = True
-        progress.answered_s, progress.round = self._replica.now_s, max(progress.round, round_)
+        progress.answered_s = self._replica.now_s
+        progress.round = max(progress.round, round_)
         return progress
 
     def expire(self, now_s: float) -> None:
@@ -134,7 +136,8 @@ class MemberChanges:
     def advance(self, name: str, adds: bool, own_name: str) -> tuple[str, str]:
         """Take the next step of adding or removing `name`, on the leader at `own_name`. Returns the reason and the
         text of the answer to ChangeMasters. Raises InvalidInput with the cause if the change is refused."""
-        replica, replication = self._replica, self._replication
+        replica = self._replica
+        replication = self._replication
         if not replication.ready or replication.transferring or replica.members.waiting:
             return WAITING, "waiting for the leader"
         if replica.members.is_changing:
@@ -158,7 +161,8 @@ class MemberChanges:
             raise
 
     def _begin(self, name: str, after: list[str]) -> None:
-        replica, replication = self._replica, self._replication
+        replica = self._replica
+        replication = self._replication
         if not after:
             raise InvalidInput(f"{name} is the only master; add another one first")
         if len(after) > MAX_REPLICAS:
@@ -171,13 +175,17 @@ class MemberChanges:
         replication.broadcast()
 
     def _add(self, change: _Change, own_name: str) -> str:
-        replica, name, joining = self._replica, change.name, self.joining(self._replica.now_s)
+        replica = self._replica
+        name = change.name
+        joining = self.joining(self._replica.now_s)
         if name not in joining and not change.has_answered:
             waiting = f"name {' or '.join(joining)}, or " if joining else ""
             remedy = f"{waiting}run there: mesos-actor start --as master --join --masters {own_name}"
             return self._wait(change, f"waiting for {name}", f"no master at {name} asks to join; {remedy}")
         if name in joining and change.storage_id != joining[name]:
-            change.storage_id, change.began_s, change.has_answered = joining[name], replica.now_s, False
+            change.storage_id = joining[name]
+            change.began_s = replica.now_s
+            change.has_answered = False
             self._replication.progress[name] = Progress(replica.journal.last_index + 1, replica.now_s, counts=False)
             self._replication.broadcast()
         progress = self._replication.progress[name]
@@ -222,7 +230,8 @@ class MemberChanges:
 
     def _obstacle(self, change: _Change, after: Sequence[str], holders: Sequence[str]) -> str:
         """What the change to the list `after` waits for, or empty. `holders` are on both lists."""
-        present, needed = self._present(change, after), len(after) // 2 + 1
+        present = self._present(change, after)
+        needed = len(after) // 2 + 1
         if len(present) < needed:
             silent = ", ".join(name for name in after if name not in present)
             refusal = (
@@ -239,7 +248,8 @@ class MemberChanges:
         return text
 
     def _propose(self, disks: dict[str, str]) -> None:
-        replica, self._change = self._replica, None
+        replica = self._replica
+        self._change = None
         command = ChangeMembers(tuple(sorted(disks.items())), replica.now_us)
         version = FIRST_VERSION[ChangeMembers]
         replica.submit(

@@ -111,7 +111,8 @@ class Membership:
         listed = next(lists, None) or self.machine.state.members or self.identity.members
         names = tuple(sorted(self.identity.member if name == ALONE and self._began_alone else name for name in listed))
         if names != self.names:
-            self.names, self.others = names, tuple(name for name in names if name != self.identity.member)
+            self.names = names
+            self.others = tuple(name for name in names if name != self.identity.member)
             self.on_change()
 
     @property
@@ -126,7 +127,8 @@ class Membership:
 
     def take_name(self, name: str) -> None:
         """Give a master that was founded alone its `host:port` as name. The owner then persists its identity."""
-        self.identity, self.unsaved = msgspec.structs.replace(self.identity, member=name), True
+        self.identity = msgspec.structs.replace(self.identity, member=name)
+        self.unsaved = True
         self.derive_names()
 
     @property
@@ -142,7 +144,8 @@ class Membership:
 
     def check_own_disk(self) -> None:
         """Raise StorageError if the registry lists another disk for this master."""
-        me, own = self.identity.member, self.identity.storage_id
+        me = self.identity.member
+        own = self.identity.storage_id
         known = self.machine.disk_of(me)
         if known in ("", own) or self.identity.learner or any(named.disks.get(me) == own for _, named in self._tail):
             return  # (the log may be replayed from before this disk replaced the old one)
@@ -302,7 +305,8 @@ class Membership:
         ):
             raise StorageError(self._replaced_by(message.disk))
         if message.removed == identity.storage_id:
-            self.identity, self.unsaved = msgspec.structs.replace(identity, removed=True), True
+            self.identity = msgspec.structs.replace(identity, removed=True)
+            self.unsaved = True
         elif identity.learner:
             self._on_learners_answer(peer, message)
         elif message.founding and tuple(message.members) != identity.members:
@@ -339,7 +343,8 @@ class Membership:
 
     def _on_learners_answer(self, peer: str, message: Hello) -> None:
         """Learn of further masters, one of which leads, and warn once if `peer` cannot admit this disk."""
-        me, text = self.identity.member, ""
+        me = self.identity.member
+        text = ""
         if message.learner:
             return
         self._named = message.members[:MAX_CONTACTS]
@@ -356,7 +361,9 @@ class Membership:
 
     def _on_founder(self, peer: str, message: Hello) -> bool:
         """Handle another founder, which must keep its disk and know ours. Once all do, the founder list is final."""
-        me, own, is_new = self.identity.member, self.identity.storage_id, peer not in self._heard
+        me = self.identity.member
+        own = self.identity.storage_id
+        is_new = peer not in self._heard
         twice = "was initialized twice while the cluster was being founded; empty the directories of all masters and"
         known = message.heard.get(me, own)
         if known != own:

@@ -151,7 +151,8 @@ class MemoryFiles:
         for name, file in self._removed[len(self._removed) - undo_removals :] if undo_removals else ():
             self._files.setdefault(name, file)
         self._removed.clear()
-        keep_bytes, torn = keep_bytes or {}, torn or {}
+        keep_bytes = keep_bytes or {}
+        torn = torn or {}
         for name, file in list(self._files.items()):
             if file.durable_bytes is None and name not in keep_bytes:
                 del self._files[name]
@@ -159,7 +160,8 @@ class MemoryFiles:
             safe = file.durable_bytes or 0
             del file.data[safe + keep_bytes.get(name, 0) :]
             for sector in (holes or {}).get(name, ()):
-                begin, end = max(safe, sector * SECTOR_BYTES), min(len(file.data), (sector + 1) * SECTOR_BYTES)
+                begin = max(safe, sector * SECTOR_BYTES)
+                end = min(len(file.data), (sector + 1) * SECTOR_BYTES)
                 file.data[begin:end] = bytes(max(0, end - begin))
             file.data += torn.get(name, b"")
             file.durable_bytes = len(file.data)
@@ -173,7 +175,8 @@ class MemoryFiles:
         holes = {}
         for name in tails:
             file = self._files[name]
-            first, last = (file.durable_bytes or 0) // SECTOR_BYTES, len(file.data) // SECTOR_BYTES
+            first = (file.durable_bytes or 0) // SECTOR_BYTES
+            last = len(file.data) // SECTOR_BYTES
             holes[name] = [sector for sector in range(first, last + 1) if rng.random() < 0.5]
         self.crash(tails, holes=holes)
 

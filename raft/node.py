@@ -85,8 +85,10 @@ class SnapshotWriter:
     def step(self) -> int:
         """Begin a snapshot if one is due, or continue it. Returns its size in bytes once it is durable, otherwise 0.
         Raises DiskFull, after which the next call begins again, and StorageError."""
-        replica, settings = self._replica, self._settings
-        entries, state_bytes = replica.engine.applied_index - replica.snapshot_index, replica.machine.state.size_bytes
+        replica = self._replica
+        settings = self._settings
+        entries = replica.engine.applied_index - replica.snapshot_index
+        state_bytes = replica.machine.state.size_bytes
         due, keep = settings.compaction(entries, replica.applied_bytes, state_bytes)
         # A change of membership must be known at the next start, so it cannot wait for steps.
         if replica.members.changed or (due and state_bytes <= settings.snapshot_step_bytes):
@@ -112,15 +114,20 @@ class SnapshotWriter:
 
     def _write(self, keep_entries: int) -> Generator[int]:
         """Yield 0 after each step, and finally the size. Ends early if a leader's snapshot is installed meanwhile."""
-        replica, step_bytes = self._replica, self._settings.snapshot_step_bytes
-        previous, index, applied_bytes = replica.snapshot_index, replica.engine.applied_index, replica.applied_bytes
-        term, size_bytes = replica.journal.term_at(index), replica.machine.state.size_bytes
+        replica = self._replica
+        step_bytes = self._settings.snapshot_step_bytes
+        previous = replica.snapshot_index
+        index = replica.engine.applied_index
+        applied_bytes = replica.applied_bytes
+        term = replica.journal.term_at(index)
+        size_bytes = replica.machine.state.size_bytes
         assert term is not None
         for _ in self._store.save_in_steps(index, term, replica.machine.image_pieces(step_bytes), step_bytes):
             yield 0
             if replica.snapshot_index != previous:
                 return
-        replica.snapshot_index, replica.applied_bytes = index, replica.applied_bytes - applied_bytes
+        replica.snapshot_index = index
+        replica.applied_bytes = replica.applied_bytes - applied_bytes
         replica.journal.trim(index, keep_entries)
         yield size_bytes
 
@@ -241,8 +248,10 @@ class RegistryPort:
     def _check_key(self) -> None:
         """Raise StorageError if our key is not the cluster's. The fingerprint is persisted as soon as this disk is a
         member (a backup's does not count), because a master with a wrong key never receives any message."""
-        machine, members = self.replica.machine, self.replica.members
-        cluster, known = machine.state.cluster, members.identity.key_fingerprint
+        machine = self.replica.machine
+        members = self.replica.members
+        cluster = machine.state.cluster
+        known = members.identity.key_fingerprint
         if known is None and cluster is not None and machine.disk_of(self.replica.name) == members.identity.storage_id:
             known = cluster.key_fingerprint
             members.identity = msgspec.structs.replace(members.identity, key_fingerprint=known)
@@ -406,7 +415,8 @@ class RegistryPort:
 
     def _has_more(self) -> bool:
         """Whether another turn is needed even without new input."""
-        engine, journal = self.replica.engine, self.replica.journal
+        engine = self.replica.engine
+        journal = self.replica.journal
         alone = engine.leads and not engine.others and engine.commit_index < journal.last_index
         return alone or engine.applied_index < engine.commit_index or journal.dirty or bool(self.replica.outbox)
 
@@ -458,7 +468,8 @@ class RegistryPort:
     # -- the master ---------------------------------------------------------------------------------------------------
 
     def _on_propose(self, sender: Address, message: Propose) -> None:
-        replica, term = self.replica, self.replica.engine.term
+        replica = self.replica
+        term = self.replica.engine.term
         if refusal := self.room.refusal(message.command):
             self._refuse(sender, message.operation_id, "full", refusal)
         elif not replica.leadership.ready:
@@ -512,7 +523,8 @@ class RegistryPort:
     def _notify_master(self) -> None:
         """Notify the master of a leadership change."""
         replica = self.replica
-        engine, cluster = replica.engine, replica.machine.state.cluster
+        engine = replica.engine
+        cluster = replica.machine.state.cluster
         told = self._notified
         if replica.leadership.ready and cluster is not None and not replica.members.identity.founding:
             again = told is None and any(term == engine.term for term, _, _ in self._pending.values())

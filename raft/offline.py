@@ -44,13 +44,16 @@ def _read(path: Path, files: Files, now_us: int) -> tuple[Backup, str]:
     identity = read_identity(files)
     if identity is None:
         raise InvalidInput(f"{path}: there is no registry here; name the work directory of a stopped master")
-    journal, machine = Journal.open(files, identity, salvage=True), RegistryStateMachine()
+    journal = Journal.open(files, identity, salvage=True)
+    machine = RegistryStateMachine()
     snapshots = SnapshotStore(files)
     snapshot, fell_back = snapshots.load()
-    applied, of_term = journal.first_index, 0
+    applied = journal.first_index
+    of_term = 0
     if snapshot is not None:
         machine.restore(snapshot.state)
-        applied, of_term = snapshot.index, snapshot.term
+        applied = snapshot.index
+        of_term = snapshot.term
     if journal.first_index > applied or (snapshot is None and fell_back):
         where = path / snapshots.damage
         raise StorageError(f"{where}: the log begins after entry {journal.first_index}, and no snapshot reaches so far")
@@ -58,7 +61,8 @@ def _read(path: Path, files: Files, now_us: int) -> tuple[Backup, str]:
         for data, index, term in journal.entries(journal.first_index + 1, 1 << 62):
             if index > applied:
                 machine.apply(term, data)
-                applied, of_term = index, term
+                applied = index
+                of_term = term
     # Otherwise the replica crashed between saving a leader's snapshot and resetting its log. Ignore that log, as the
     # replica itself would.
     records = machine.state.records()

@@ -60,7 +60,8 @@ def open_directory(
     if identity is None:
         _remove_unfinished_log(files)
         _check_first_start(members, start)
-        storage_id, is_learner = f"{rng.getrandbits(128):032x}", start in ("replace", "join")
+        storage_id = f"{rng.getrandbits(128):032x}"
+        is_learner = start in ("replace", "join")
         identity = Identity(
             me, members, storage_id, not is_learner, learner=is_learner, location=location, joining=start == "join"
         )

@@ -26,7 +26,8 @@ from .room import Room
 
 NOBODY = Address("")
 PIECE_BYTES = 1 << 20
-STEP_BYTES, STEP_PAUSE_US = 4 << 20, 1_000
+STEP_BYTES = 4 << 20
+STEP_PAUSE_US = 1_000
 """An export is encoded in steps of this size. A large one would take longer than the election timeout."""
 MAX_KEPT = 2
 """Registry exports cached for reads in progress. The oldest is evicted, and its reader must start again."""
@@ -48,7 +49,9 @@ class _Export:
     """The registry's text at one index."""
 
     def __init__(self, records: Sequence[AnyClusterRecord], index: int, term: int, now_us: int) -> None:
-        self.index, self.text, self.is_complete = index, bytearray(), False
+        self.index = index
+        self.text = bytearray()
+        self.is_complete = False
         self.readers: dict[OperationId, Order] = {}
         """Those who have had to wait for it. Their retries get this state, because a newer one would take as long."""
         self._steps = encode_in_steps(records, index, term, now_us, self.text)
@@ -79,7 +82,8 @@ class OperatorRequests:
     def describe(self, message: DescribeMember, leader: Address, now_s: float, room: Room) -> MemberDescription:
         """Report this replica's status."""
         replica = self._replica
-        engine, journal = replica.engine, replica.journal
+        engine = replica.engine
+        journal = replica.journal
         peers: tuple[Peer, ...] = ()
         if engine.leads:
             leader = address(self._outlet.node, "master")
@@ -157,16 +161,19 @@ class OperatorRequests:
 
     def change(self, sender: Address, principal: Principal, message: ChangeMasters, leader: Address) -> None:
         """Take the next step of a change, and say how it stands."""
-        replica, name = self._replica, self._outlet.node.removeprefix("tcp://")
+        replica = self._replica
+        name = self._outlet.node.removeprefix("tcp://")
         if not replica.engine.leads:
             self._refuse(sender, message.operation_id, "not-leading", "This master does not lead", leader)
             return
         order = Order(sender, principal, f"ChangeMasters {'add' if message.adds else 'remove'}={message.name}")
-        replica.now_s, last_index = self._outlet.now_us() / 1_000_000, replica.journal.last_index
+        replica.now_s = self._outlet.now_us() / 1_000_000
+        last_index = replica.journal.last_index
         try:
             reason, text = replica.leadership.changes.advance(message.name, message.adds, name)
         except InvalidInput as error:
-            reason, text = "invalid", str(error)
+            reason = "invalid"
+            text = str(error)
             self._audit(order, f"invalid: {text}")
         if replica.journal.last_index != last_index:
             self._audit(order)
@@ -176,7 +183,8 @@ class OperatorRequests:
 
     def _read(self, order: Order, message: ReadRegistry, leader: Address) -> None:
         """Send the requested piece. A leader sends the first piece only after confirming that it still leads."""
-        replica, sender = self._replica, order.sender
+        replica = self._replica
+        sender = order.sender
         if message.index:
             export = self._exports.get(message.index)
             if export is None or not export.is_complete:

@@ -35,7 +35,9 @@ class ClockOffset(Struct, eq=False):
         self._age += 1
         if took_us < 0 or (self.ahead_us is not None and took_us > self._took_us and self._age <= WINDOW):
             return
-        self.ahead_us, self._took_us, self._age = theirs_us - (asked_us + now_us) // 2, took_us, 0
+        self.ahead_us = theirs_us - (asked_us + now_us) // 2
+        self._took_us = took_us
+        self._age = 0
 
     @property
     def apart_us(self) -> int:
@@ -123,7 +125,8 @@ class Progress(Struct, eq=False):
     def chunk(self, blob: EncodedSnapshot, origin: Origin, round_: int) -> InstallChunk:
         """Build the snapshot chunk that the follower needs next."""
         if self.blob is None or self.blob.index != blob.index:
-            self.blob, self.offset_bytes = blob, 0
+            self.blob = blob
+            self.offset_bytes = 0
         data = self.blob.data[self.offset_bytes : self.offset_bytes + CHUNK_BYTES]
         return InstallChunk(
             origin, round_, blob.index, self.blob.checksum, len(self.blob.data), self.offset_bytes, data
@@ -152,7 +155,8 @@ class MasterConditions:
 
     def _clocks(self, others: Mapping[str, Progress]) -> Iterator[ReportCondition]:
         for name, progress in others.items():
-            reported, apart_us = self._ahead_s.get(name, 0), progress.clock.apart_us
+            reported = self._ahead_s.get(name, 0)
+            apart_us = progress.clock.apart_us
             seconds = apart_us and round(apart_us / APART_US)
             if seconds == reported or (reported and seconds and abs(seconds - reported) == 1):
                 continue
@@ -167,7 +171,8 @@ class MasterConditions:
             return
         masters = len(others) + 1
         tally = f"{masters - len(silent)} of {masters} masters answer, and {masters // 2 + 1} are needed for any change"
-        changed, self._silent = sorted(silent | self._silent), silent
+        changed = sorted(silent | self._silent)
+        self._silent = silent
         for name in changed:
             text = f"master {name} is silent: {tally}" if name in silent else ""
             yield ReportCondition(f"{SILENT_CONDITION} of {name}", text)

@@ -72,7 +72,9 @@ class Unrest:
         self._max_level = max_doublings + 1
         self.is_excused = False
         """Whether the next election has a cause other than a timeout: a broken link to the leader, or a transfer."""
-        self._term, self._since_s, self._level = term, -math.inf, 0
+        self._term = term
+        self._since_s = -math.inf
+        self._level = 0
 
     def slowdown(self, term: int, now_s: float) -> int:
         """Note the current term, and return the factor for the timeouts."""
@@ -80,7 +82,10 @@ class Unrest:
         level = max(0, self._level - periods)
         if term != self._term:
             level = min(self._max_level, level + (not periods and not self.is_excused))
-            self._term, self._since_s, self._level, self.is_excused = term, now_s, level, False
+            self._term = term
+            self._since_s = now_s
+            self._level = level
+            self.is_excused = False
         return 1 << max(0, level - 1)
 
 
@@ -175,7 +180,9 @@ class _Core(_SyncObj):  # type: ignore[misc]
     _SyncObj__newAppendEntriesTime: float
 
     def __init__(self, me: str, others: tuple[str, ...], timing: Timing, hooks: Hooks, rng: random.Random) -> None:
-        self._hooks, self._timing, self._rng = hooks, timing, rng
+        self._hooks = hooks
+        self._timing = timing
+        self._rng = rng
         self.slowdown = 1
         config = SyncObjConf(
             autoTick=False,
@@ -242,9 +249,13 @@ class Engine:
 
     def set_members(self, me: str, others: tuple[str, ...], now_s: float) -> None:
         """Count majorities among these from now on. A new member has acknowledged nothing, and has just been heard."""
-        core, before = self._core, self._peers
-        self.me, self.others, self._peers = me, others, {other: _Peer(other) for other in others}
-        core._SyncObj__selfNode, core._SyncObj__otherNodes = _Peer(me), set(self._peers.values())
+        core = self._core
+        before = self._peers
+        self.me = me
+        self.others = others
+        self._peers = {other: _Peer(other) for other in others}
+        core._SyncObj__selfNode = _Peer(me)
+        core._SyncObj__otherNodes = set(self._peers.values())
         core._SyncObj__connectedNodes = set(self._peers.values())
         if self.leads:
             core._SyncObj__raftLeader = core._SyncObj__selfNode
@@ -332,7 +343,8 @@ class Engine:
         stays, so a silent one is replaced as soon. Random times in that narrow range would split more votes, so the
         followers, whose logs are equal, take turns in the order of their names.
         """
-        timing, followers = self._timing, [other for other in self.others if other != self.leader]
+        timing = self._timing
+        followers = [other for other in self.others if other != self.leader]
         least_ms = timing.election_min_ms + (timing.idle_factor - 1) * timing.heartbeat_ms
         turn_ms = max(0, timing.election_max_ms - least_ms) / (len(followers) + 1)
         turns = sum(other < self.me for other in followers) + luck / 2

@@ -141,7 +141,8 @@ class RegistryState:
         elif isinstance(record, AccessRecord):
             self.access.load(record.table)
         elif isinstance(record, KeyRecord | InvitationRecord):
-            self.principals[record.public.encode()], self.has_new_principals = principal_of(record), True
+            self.principals[record.public.encode()] = principal_of(record)
+            self.has_new_principals = True
         elif isinstance(record, FrameworkRecord):
             before = self.frameworks.get(record.framework_id)
             self.live_frameworks += (not record.removed) - (before is not None and not before.removed)
@@ -195,7 +196,8 @@ class RegistryState:
     def account_error(self, record: FrameworkRecord, max_bytes: int) -> str | None:
         """Why a new or larger framework record exceeds its principal's limit `max_bytes` (0: unlimited) or the limit
         for all frameworks, or None."""
-        principal, before = record.info.principal, self.frameworks.get(record.framework_id)
+        principal = record.info.principal
+        before = self.frameworks.get(record.framework_id)
         needed = size_of(record) - size_of(before)
         taken = sum(account.live_bytes for account in self.team_accounts(principal))
         if max_bytes and taken + needed > max_bytes:
@@ -214,7 +216,8 @@ class RegistryState:
         forgotten: list[str] = []
         if self.version == 1:
             return ()
-        account, accounts = self.accounts.of.get(principal), self.accounts
+        account = self.accounts.of.get(principal)
+        accounts = self.accounts
         while max_bytes and account is not None and account.removed and account.size_bytes > max_bytes:
             forgotten.append(self.drop(self.frameworks[account.removed[0][1]]))
         while accounts.removed_bytes and (

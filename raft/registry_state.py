@@ -331,7 +331,8 @@ def _remove_framework(state: RegistryState, _cluster: ClusterRecord, command: Re
 
 
 def _set_cordon(state: RegistryState, _cluster: ClusterRecord, command: SetCordon) -> Applied | NotApplied:
-    record, cordon = _known_agent(state, command.agent_id), command.cordon
+    record = _known_agent(state, command.agent_id)
+    cordon = command.cordon
     if isinstance(record, NotApplied):
         return record
     if cordon is None and record.cordon is None:
@@ -373,7 +374,8 @@ def _append_events(state: RegistryState, _cluster: ClusterRecord, command: Appen
 
 
 def _create_job(state: RegistryState, cluster: ClusterRecord, command: CreateJob) -> Applied | NotApplied:
-    record, info = existing_job(state, command), command.admit.info
+    record = existing_job(state, command)
+    info = command.admit.info
     if record is not None:
         if record.info.principal != info.principal:
             return NotApplied("unauthorized", f"name: {info.name!r} belongs to another principal; choose another")
@@ -430,14 +432,16 @@ def _new_key_refusal(state: RegistryState, record: KeyRecord | InvitationRecord)
 
 
 def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvitation) -> Applied | NotApplied:
-    invitation, name = state.invitations.get(command.invitation_id), key_id(command.public)
+    invitation = state.invitations.get(command.invitation_id)
+    name = key_id(command.public)
     if invitation is None:
         return NotApplied("invalid", UNKNOWN_INVITATION)
     if name in state.keys and state.keys[name].invitation_id == invitation.key_id:
         return Applied((state.keys[name], invitation))
     if problem := redemption_error(invitation, command.now_us):
         return NotApplied("invalid", problem)
-    user, invited_by = invitation.user, invitation.invited_by
+    user = invitation.user
+    invited_by = invitation.invited_by
     key = KeyRecord(name, command.public, user, command.hostname, invitation.key_id, invited_by, command.now_us)
     if refusal := _new_key_refusal(state, key):
         return refusal
@@ -455,7 +459,8 @@ def _add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobK
     framework = state.frameworks.get(command.framework_id)
     if framework is None or framework.removed:
         return NotApplied("invalid", f"Framework {command.framework_id} has ended")
-    owner, name = framework.info.principal, key_id(command.public)
+    owner = framework.info.principal
+    name = key_id(command.public)
     key = KeyRecord(name, command.public, JOB_PRINCIPAL + owner, "", "", owner, command.now_us, command.framework_id)
     owners = [one.invited_by for one in state.keys.values() if one.framework_id]
     if state.access.is_full_for(owner, len(owners), MAX_JOB_KEYS, owners):
@@ -542,7 +547,8 @@ def _weight(state: RegistryState, secret: SecretRecord) -> int:
 
 def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecret) -> Applied | NotApplied:
     records: dict[str, SecretRecord] = state.tables[SecretRecord]
-    before, team = records.get(command.path), set(state.access.teammates(Principal(command.principal)))
+    before = records.get(command.path)
+    team = set(state.access.teammates(Principal(command.principal)))
     record = SecretRecord(command.path, command.sealed, command.principal, command.now_us)
     most = MAX_SECRETS * MAX_SECRET_BYTES
     if before is None and (command.replaces or not command.sealed):

@@ -197,13 +197,15 @@ class Replica:
     def _is_free_to_campaign(self) -> bool:
         if not self.members.may_campaign:
             return False
-        free, self._may_campaign = self._may_campaign or not self.members.others, False
+        free = self._may_campaign or not self.members.others
+        self._may_campaign = False
         return free
 
     def _start_pre_vote(self) -> None:
         """Start a pre-vote (dissertation 9.6), so that a partitioned replica cannot increase the term."""
         engine = self.engine
-        self._asked_term, self._granted = engine.term + 1, set()
+        self._asked_term = engine.term + 1
+        self._granted = set()
         question = RequestVote(self.origin, self.journal.last_index, Term(self.journal.last_term), pre=True)
         for peer in self.members.others:
             self.send(peer, question)
@@ -233,7 +235,8 @@ class Replica:
         """Handle a message from the master `peer`, which may be newer than our list. Raises StorageError if this disk
         must no longer be used."""
         self.now_s = now_s
-        ours, theirs = self.members.cluster_id, message.origin.cluster_id
+        ours = self.members.cluster_id
+        theirs = message.origin.cluster_id
         if ours and theirs and ours != theirs:
             self.members.warnings.append(
                 f"{peer} belongs to cluster {theirs} and this master to {ours}; check --masters and the work "
@@ -263,7 +266,8 @@ class Replica:
 
     def ask_for_vote(self, peer: str, term: int, last_index: int, last_term: int) -> None:
         """Engine hook: we are starting an election."""
-        self._asked_term, self._granted = term, set()
+        self._asked_term = term
+        self._granted = set()
         self.send(peer, RequestVote(self.origin, last_index, Term(last_term), transfer=self._taking_over))
 
     def give_vote(self, peer: str, term: int) -> None:
@@ -272,7 +276,8 @@ class Replica:
         self.send(peer, Vote(self.origin, Term(term), True))
 
     def _on_request_vote(self, peer: str, message: RequestVote) -> None:
-        engine, term = self.engine, message.origin.term
+        engine = self.engine
+        term = message.origin.term
         if not self.members.may_vote or not self._may_be_member(peer, message):
             return
         self._unrest.is_excused |= message.transfer
@@ -337,7 +342,9 @@ class Replica:
         if peer != engine.leader:
             self._assembly = Assembly()  # another leader's snapshot may be an older one
         engine.follow(peer, self.now_s, self.grace_s)
-        self.heard_s, self._link_lost, self._may_campaign = self.now_s, False, self._taking_over
+        self.heard_s = self.now_s
+        self._link_lost = False
+        self._may_campaign = self._taking_over
         if self._taking_over:  # a heartbeat in the same turn must not cancel a TakeOver, which is sent only once
             engine.election_deadline_s = 0.0
         return True
@@ -350,11 +357,14 @@ class Replica:
         if message.is_idle and not self._taking_over:
             self.engine.postpone_idle_election(self.now_s + self.grace_s, self._rng.random())
         self.ahead_us = message.ahead_us
-        journal, previous, entries = self.journal, message.prev_index, message.entries
+        journal = self.journal
+        previous = message.prev_index
+        entries = message.entries
         if entries and any(entry.index != previous + 1 + at for at, entry in enumerate(entries)):
             self.members.warnings.append(f"{peer} sent entries with a hole")
             return
-        first, last = journal.first_index, journal.last_index
+        first = journal.first_index
+        last = journal.last_index
         if previous > last:
             self._refuse(peer, message, last + 1)
             return
@@ -371,7 +381,8 @@ class Replica:
 
     def _resend_index(self, previous: int) -> int:
         """The index from which the leader should resend, skipping back over the whole conflicting term."""
-        journal, lowest = self.journal, max(self.journal.first_index, self.engine.commit_index) + 1
+        journal = self.journal
+        lowest = max(self.journal.first_index, self.engine.commit_index) + 1
         wrong = journal.term_at(previous)
         while previous > lowest and journal.term_at(previous - 1) == wrong:
             previous -= 1
@@ -427,7 +438,8 @@ class Replica:
 
     def _install(self, snapshot: Snapshot) -> None:
         """Install a leader's snapshot. On DiskFull our state is unchanged, and the leader sends it again."""
-        journal, image = self.journal, decode_image(snapshot.state)
+        journal = self.journal
+        image = decode_image(snapshot.state)
         self._snapshots.save(snapshot)
         replaced = journal.term_at(snapshot.index) != snapshot.term
         if replaced:
@@ -491,7 +503,8 @@ class Replica:
         assert term is not None
         image = self.machine.image()
         self._snapshots.save(Snapshot(index, term, image))  # must be durable before the log is trimmed
-        self.snapshot_index, self.applied_bytes = index, 0
+        self.snapshot_index = index
+        self.applied_bytes = 0
         self.members.changed = False
         self.journal.trim(index, keep_entries)
         return len(image)

@@ -26,7 +26,8 @@ class Room:
         self.text = ""
         self.since_us = 0
         #: Since when writes have been failing, and why; 0: the last write succeeded.
-        self.blocked_since_us, self._blocked_by = 0, ""
+        self.blocked_since_us = 0
+        self._blocked_by = ""
         #: The error text while the file system is read-only, even if no write was attempted.
         self.read_only = ""
 
@@ -46,10 +47,13 @@ class Room:
             if report.kind != "disk-read-only":
                 log("unexpected_condition", "warning", kind=report.kind)
                 return
-            self.read_only, self.since_us = report.text, self._now_us()
-            event, lacks = "registry_disk_read_only", bool(report.text)
+            self.read_only = report.text
+            self.since_us = self._now_us()
+            event = "registry_disk_read_only"
+            lacks = bool(report.text)
         else:
-            event, lacks = "registry_disk_full", self.record_space(report)
+            event = "registry_disk_full"
+            lacks = self.record_space(report)
         if lacks:
             log(event, "warning", text=report.text)
             if replica.engine.leads and replica.engine.others:

@@ -156,12 +156,14 @@ class Replayed:
         if not entries or header.reset:
             if header.current_term < self.current_term:
                 refuse(name, 0, f"it goes back from term {self.current_term} to {header.current_term}")
-            self.current_term, self.vote = header.current_term, header.vote
+            self.current_term = header.current_term
+            self.vote = header.vote
             self.entries = [(b"", header.index, header.term)]
             return
         if (header.current_term, header.vote) != (self.current_term, self.vote):
             refuse(name, 0, f"a record of term {header.current_term} is missing before it")
-        base, last = entries[0][1], entries[-1][1]
+        base = entries[0][1]
+        last = entries[-1][1]
         if header.index > last:
             refuse(name, 0, f"the entries {last + 1} to {header.index} are missing before it")
         if header.index < base:  # the log was compacted, then truncated: no entry read so far is left
@@ -174,9 +176,16 @@ class Replayed:
     def read(self, name: str, header: Header, data: bytes, last: bool) -> int:
         """Replay a segment's records up to its end or, only in the `last` segment, a torn tail. Returns the number of
         valid bytes. Raises StorageError for any other damage."""
-        entries, seed, size = self.entries, header.seed, len(data)
-        view, unpack, crc32, decode = memoryview(data), _RECORD.unpack_from, zlib.crc32, _DECODER.decode
-        at, next_index, lowest = HEADER_BYTES, entries[-1][1] + 1, header.index + 1
+        entries = self.entries
+        seed = header.seed
+        size = len(data)
+        view = memoryview(data)
+        unpack = _RECORD.unpack_from
+        crc32 = zlib.crc32
+        decode = _DECODER.decode
+        at = HEADER_BYTES
+        next_index = entries[-1][1] + 1
+        lowest = header.index + 1
         while at + _RECORD_BYTES <= size:
             magic, checksum, length, _ = unpack(data, at)
             begin = at + _RECORD_BYTES
@@ -208,7 +217,8 @@ class Replayed:
         assert isinstance(record, VoteRecord)
         if record.term < self.current_term:
             refuse(name, at, f"it goes back from term {self.current_term} to {record.term}")
-        self.current_term, self.vote = record.term, record.vote
+        self.current_term = record.term
+        self.vote = record.vote
 
 
 def _check_tail(name: str, data: bytes, at: int, seed: int, last: bool) -> None:

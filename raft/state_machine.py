@@ -231,18 +231,21 @@ class RegistryStateMachine:
         image = self._image()
         # The records are the first field: msgpack's empty array is replaced by the header of an "array 32".
         before, _, after = encode_image(msgspec.structs.replace(image, records=())).partition(b"\x90")
-        parts, size_bytes = [before, b"\xdd", len(image.records).to_bytes(4)], 0
+        parts = [before, b"\xdd", len(image.records).to_bytes(4)]
+        size_bytes = 0
         for record in image.records:
             parts.append(_ENCODER.encode(record))
             size_bytes += len(parts[-1])
             if size_bytes >= piece_bytes:
                 yield b"".join(parts)
-                parts, size_bytes = [], 0
+                parts = []
+                size_bytes = 0
         yield b"".join([*parts, after])
 
     def _image(self) -> Image:
         clients = tuple(ProposerHistory(name, tuple(mine.items())) for name, mine in self._clients.items())
-        requests, state = tuple(self._requests.items()), self.state
+        requests = tuple(self._requests.items())
+        state = self.state
         return Image(state.records(), clients, requests, state.size_bytes, state.version)
 
     def restore(self, image: bytes) -> None:

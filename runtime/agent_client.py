@@ -16,7 +16,8 @@ from ..protocol.task_state import TERMINAL, TaskState
 from .client import Client, Row, new_id
 
 CHUNK_BYTES = 256 * 1024
-FOLLOW_LEAST_S, FOLLOW_MOST_S = 0.05, 1.0
+FOLLOW_LEAST_S = 0.05
+FOLLOW_MOST_S = 1.0
 """Bounds of the polling interval for a file that is not growing."""
 MAX_SILENCES = 3
 """A client with a failover timeout asks a silent agent so often. After a short outage, two requests can be lost."""
@@ -48,7 +49,8 @@ class SandboxClient:
         self._task = task or self._task | {"state": TaskState.GONE}
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
-        agent, timeout_s = self._task["agent_address"], self.client.timeout_s
+        agent = self._task["agent_address"]
+        timeout_s = self.client.timeout_s
         silences = 0
         while (answer := await self.client.ask(agent, request, request.operation_id, timeout_s)) is None:
             outages = self.client.outages
@@ -110,7 +112,8 @@ class SandboxClient:
         """Yield a file's content from an offset on; with `follow`, until the task has ended. `on_dropped` gets the
         number of bytes in a gap that rotation has left. `on_truncated` is called before a file that has shrunk is read
         again from its start."""
-        waits_s, ended = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S), not follow or self._task["state"] in TERMINAL
+        waits_s = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S)
+        ended = not follow or self._task["state"] in TERMINAL
         end_bytes = 0
         while True:
             piece = await self.read(path, offset_bytes)
@@ -141,7 +144,8 @@ async def send_signal(client: Client, task: Row, number: int) -> None:
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, InvalidInput for an executor's
     task, and MesosActorError for a refusal.
     """
-    agent, request = agent_of(task), SignalContainer(new_id(), task["container_id"], number)
+    agent = agent_of(task)
+    request = SignalContainer(new_id(), task["container_id"], number)
     if executor := task["executor_id"]:
         raise InvalidInput(f"task {task['task_id']!r} has no process of its own: executor {executor!r} runs it")
     if result_of(await client.ask(agent, request, request.operation_id, client.timeout_s)) is None:

@@ -47,7 +47,8 @@ if TYPE_CHECKING:
 
 Row = dict[str, Any]
 
-ASK_FIRST_S, ASK_AGAIN_S = 0.3, 1.0
+ASK_FIRST_S = 0.3
+ASK_AGAIN_S = 1.0
 """Timeouts of the first and of later attempts. After a timeout, the same or the next master is tried."""
 LOOK_AGAIN_S = 0.02
 """The retry delay if a master knows no leader, or names an unresponsive one. An election takes under a second."""
@@ -166,8 +167,10 @@ class Client:
     async def wait_for(self, framework_id: str, until: str, limit_s: float) -> Row | None:
         """Return a job's row of the query `frameworks` as soon as it is `started` or `over` (see `CONDITIONS`), or as
         it is after `limit_s`; None if the leader knows no such job. Raises Unavailable."""
-        deadline_s, match = time.monotonic() + limit_s, {"framework_id": framework_id}
-        rows, asked_s = await self.query("frameworks", match), -math.inf
+        deadline_s = time.monotonic() + limit_s
+        match = {"framework_id": framework_id}
+        rows = await self.query("frameworks", match)
+        asked_s = -math.inf
         while rows and not CONDITIONS[until](rows[0]) and time.monotonic() < deadline_s:
             await self.sleep(max(0.0, min(asked_s + POLL_S, deadline_s) - time.monotonic()))
             hold_s = max(0.0, min(HOLD_S, deadline_s - (asked_s := time.monotonic())))
@@ -260,7 +263,8 @@ class Client:
         search = LeaderSearch(self.masters)
         search.current = self._leader
         search.found()
-        attempt, self._heard_follower = 0, False
+        attempt = 0
+        self._heard_follower = False
         while (left_s := deadline - time.monotonic()) > 0:
             wait_s = ASK_FIRST_S if attempt < len(self.masters) else ASK_AGAIN_S
             answer = await ask(search.current, min(wait_s, left_s))
@@ -268,7 +272,9 @@ class Client:
                 search.lost()
                 search.advance()
             elif not isinstance(answer, Refused) or answer.reason not in ASK_ELSEWHERE:
-                self._leader, self._heard_follower, self._has_met_leader = search.current, False, True
+                self._leader = search.current
+                self._heard_follower = False
+                self._has_met_leader = True
                 return search.current, answer
             else:
                 self._heard_follower = True

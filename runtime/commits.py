@@ -56,7 +56,8 @@ class CommittingLoop(MessageLoop):
     def __init__(self, store: Store | None, log: Log, supervisor: Supervisor, settings: RuntimeSettings) -> None:
         super().__init__(log, supervisor, settings)
         self._store = store
-        self._open, self._syncing = Group(), Group()
+        self._open = Group()
+        self._syncing = Group()
         threaded = settings.commit_thread and isinstance(store, SqliteStore)
         self._thread = ThreadPoolExecutor(1, "commit") if threaded else None
         #: the commit of `_syncing` on the thread
@@ -119,7 +120,8 @@ class CommittingLoop(MessageLoop):
         return time.monotonic() >= self._open.due_s
 
     def _begin(self) -> None:
-        self._open, self._syncing = Group(), self._open
+        self._syncing = self._open
+        self._open = Group()
         if self._thread is None or self._stopping or (self._last_sync_s < QUICK_SYNC_S and not self._inbox):
             self._complete()
             return
@@ -151,7 +153,8 @@ class CommittingLoop(MessageLoop):
             self._wait_for_room(group, full)
             return
         if self._full_since_s:
-            full_s, self._full_since_s = round(time.monotonic() - self._full_since_s, 1), 0.0
+            full_s = round(time.monotonic() - self._full_since_s, 1)
+            self._full_since_s = 0.0
             self._log("info", "records_kept_again", {"after_s": full_s, "held": len(group.held)}, "", "")
         for cell in group.cells:
             cell.holding = cell in self._open.cells

@@ -185,7 +185,8 @@ def host_and_port(where: str, value: object) -> tuple[str, int]:
         raise refused(where, value, "is not HOST:PORT", f"write only {shown(place)}" if place else "write HOST:PORT")
     head, colon, tail = one.rpartition(":")
     if not colon or one.endswith("]"):
-        head, tail = one, str(DEFAULT_MASTER_PORT)
+        head = one
+        tail = str(DEFAULT_MASTER_PORT)
     elif ":" in head and not head.startswith("["):
         raise refused(where, value, "is ambiguous", "put an IPv6 address in brackets, like [fd00::1]:5050")
     if not tail.isascii() or not tail.isdecimal():

@@ -87,14 +87,16 @@ def known_masters(given: Sequence[Address], directory: Path | None) -> KnownMast
         return KnownMasters(given)
 
     def store(present: Sequence[Address], former: Sequence[Address]) -> None:
-        stored, before = stored_masters(directory), stored_masters(directory, FORMER_FILE)
+        stored = stored_masters(directory)
+        before = stored_masters(directory, FORMER_FILE)
         if stored and {*stored, *before}.isdisjoint((*present, *former)):
             return
         if gone := [one for one in dict.fromkeys((*before, *former)) if one not in present]:
             store_masters(directory, gone[-MAX_ADDRESSES:], FORMER_FILE)
         store_masters(directory, present)
 
-    known, stored = KnownMasters(given, store), stored_masters(directory)
+    known = KnownMasters(given, store)
+    stored = stored_masters(directory)
     former = [one for one in stored_masters(directory, FORMER_FILE) if one not in stored] if stored else []
     if not {*stored, *former}.isdisjoint(given):
         known.extend(stored, former)
@@ -126,7 +128,8 @@ def given_key_dir(key_dir: str | Path | None, masters: Sequence[Address] = ()) -
     """Return the key directory that is named by the first of: `key_dir`, MESOS_ACTOR_KEY_DIR or MESOS_ACTOR_CONTEXT, a
     task's secrets with a `client.key`, the current context. None: use the user's own, which is also preferred to a
     current context that has none of `masters`. Raises ConfigError."""
-    variable, context = os.environ.get("MESOS_ACTOR_KEY_DIR"), os.environ.get(CONTEXT_VARIABLE)
+    variable = os.environ.get("MESOS_ACTOR_KEY_DIR")
+    context = os.environ.get(CONTEXT_VARIABLE)
     if context and not key_dir:
         if variable:
             raise ConfigError(f"MESOS_ACTOR_KEY_DIR and {CONTEXT_VARIABLE} both name the keys; unset one of them")

@@ -49,8 +49,10 @@ class LocalProcess:
     def __init__(
         self, name: str, directory: Path, command: Sequence[str], env: Mapping[str, str], *, apart: bool = False
     ) -> None:
-        self.name, self.directory = name, directory
-        self.command, self.env = list(command), dict(env)
+        self.name = name
+        self.directory = directory
+        self.command = list(command)
+        self.env = dict(env)
         self.output = directory / f"{name}.{'out' if apart else 'log'}"
         self.log = directory / f"{name}.{'err' if apart else 'log'}"
         self.ready = directory / f"{name}.ready"

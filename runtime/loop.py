@@ -197,7 +197,8 @@ class Runtime(CommittingLoop):
             self._alarm = None
         if due_us is not None and self._loop is not None:
             delay_us = max(0, due_us - time.monotonic_ns() // 1_000)
-            self._alarm, self._alarm_us = self._loop.call_later(delay_us / 1e6, self._on_alarm), due_us
+            self._alarm = self._loop.call_later(delay_us / 1e6, self._on_alarm)
+            self._alarm_us = due_us
 
     def _on_alarm(self) -> None:
         self._alarm = None

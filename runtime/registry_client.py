@@ -161,7 +161,9 @@ async def change_masters(client: Client, name: str, adds: bool, show: Callable[[
         message = ChangeMasters(new_id(), name, adds)
         return await client.ask(_registry(name_of(master)), message, message.operation_id, wait_s)
 
-    step, deadline, has_begun = "", math.inf, False
+    step = ""
+    deadline = math.inf
+    has_begun = False
     while time.monotonic() < deadline:
         _, answer = await client.first_answer(ask)
         if answer is None:
@@ -172,7 +174,8 @@ async def change_masters(client: Client, name: str, adds: bool, show: Callable[[
             raise InvalidInput(_words(answer))
         has_begun = has_begun or answer.reason == CHANGING
         if answer.text != step:
-            step, deadline = answer.text, time.monotonic() + client.timeout_s
+            step = answer.text
+            deadline = time.monotonic() + client.timeout_s
             show(step)
         await asyncio.sleep(LOOK_AGAIN_S)
     raise Unavailable(

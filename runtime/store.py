@@ -107,7 +107,11 @@ class Seals:
         """Execute the writes in the open transaction, with the summary in the last row. Pass the result to
         `committed`."""
         kept = kept or NOTHING
-        before, total, count, seed, crc32 = self._of, self.total, len(self._of), self._seed, zlib.crc32
+        before = self._of
+        total = self.total
+        count = len(self._of)
+        seed = self._seed
+        crc32 = zlib.crc32
         seals = {}
         rows: list[tuple[str, str, bytes, int, bytes | None]] = []
         for actor, key, record in kept:  # inlines `of`: a call per record would cost a third more

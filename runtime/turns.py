@@ -351,7 +351,8 @@ class MessageLoop(ActorSystem):
 
     def _send_unrouted(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
         """Like `_send_from`, for an address that is not in `_routes`."""
-        node, transport = to.rpartition("/")[0], self.transport
+        node = to.rpartition("/")[0]
+        transport = self.transport
         if not node or transport is None or node == transport.node:
             self._dead_letter(actor_of(to) if not node or transport else to, sender, cause, message)
         else:

@@ -78,7 +78,9 @@ class _State(NamedTuple):
 
 def _search(calls: list[Call], initial: int, max_steps: int) -> str:
     begun = _with_reads(calls, _State(0, 0, initial))
-    stack, known, furthest = [begun], {begun}, begun
+    stack = [begun]
+    known = {begun}
+    furthest = begun
     while stack:
         state = stack.pop()
         if all(calls[at].ended_us is None or state.has(at) for at in range(state.first, len(calls))):

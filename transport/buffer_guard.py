@@ -44,7 +44,8 @@ def to_close(connections: Iterable[Buffered], max_bytes: int) -> list[Buffered]:
     for one in reversed([one for one in connections if one.size_bytes > FREE_BYTES]):
         sums[one.account] += one.size_bytes
         of_account.setdefault(one.account, []).append(one)
-    closed, excess_bytes = list[Buffered](), sums.total() - max_bytes
+    closed = list[Buffered]()
+    excess_bytes = sums.total() - max_bytes
     while excess_bytes > 0:
         closed.append(one := of_account[max(sums, key=sums.__getitem__)].pop())
         sums[one.account] -= one.size_bytes
@@ -79,7 +80,9 @@ class BufferGuard:
     def __init__(
         self, state: TransportState, limit: int, refuse: Callable[[Connection, str], None], relayed_bytes: Sequence[int]
     ) -> None:
-        self._state, self._refuse, self._relayed_bytes = state, refuse, relayed_bytes
+        self._state = state
+        self._refuse = refuse
+        self._relayed_bytes = relayed_bytes
         self.handshakes = Handshakes(limit)
         self._growth = Growth()
         self._timer: asyncio.TimerHandle | None = None
@@ -125,7 +128,8 @@ class BufferGuard:
             return
         assert self._state.listener is not None
         self._state.listener.monitor.drain()
-        numbers, known = self.handshakes.numbers(), self._state.connections.by_descriptor()
+        numbers = self.handshakes.numbers()
+        known = self._state.connections.by_descriptor()
         self._closing &= {*numbers.values()}
         for one in to_close(self._buffered(), self._state.settings.max_buffered_bytes):
             self._state.count("buffering_connections_closed", account=one.account, size_bytes=one.size_bytes)

@@ -393,9 +393,11 @@ def _read_frame_by_message(data: bytes | memoryview) -> tuple[Frame, list[Unread
 def _unreadable(item: _RawEnvelope, error: Exception) -> Unreadable:
     tag = _tag_of(item.message)
     if tag and tag not in messages.MESSAGES:
-        reason, text = "unknown-message", f"no message '{tag[:MAX_TEXT_LENGTH]}' is known to this version"
+        reason = "unknown-message"
+        text = f"no message '{tag[:MAX_TEXT_LENGTH]}' is known to this version"
     else:
-        reason, text = "malformed", f"{tag or 'message'} cannot be read: {_text(error)}"
+        reason = "malformed"
+        text = f"{tag or 'message'} cannot be read: {_text(error)}"
     return Unreadable(item.to, item.sender, item.cause, reason, text, tag[:MAX_TEXT_LENGTH])
 
 

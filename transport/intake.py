@@ -23,7 +23,8 @@ from .security import ANONYMOUS, CLUSTER
 MESSAGE_COST_BYTES = 96
 """The approximate memory overhead of a queued, undecoded message."""
 
-PORTION, TRUSTED_PORTION = 8, 64
+PORTION = 8
+TRUSTED_PORTION = 64
 """Messages delivered per account and round: for a client (fewer while handling is slow), and for a holder of the
 cluster's key."""
 

@@ -55,7 +55,8 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     def new(cls, user: str, keys: Keys, masters: Sequence[str]) -> Token:
         """Return a token with a new secret, for the cluster of `keys`."""
         publics = filter(None, (keys.server_public, keys.previous_public, *(one.public for one in keys.masters)))
-        secret, first = z85.decode(zmq.curve_keypair()[1]), z85.decode(keys.first_public or b"")
+        secret = z85.decode(zmq.curve_keypair()[1])
+        first = z85.decode(keys.first_public or b"")
         return cls(user, secret, tuple(map(z85.decode, publics)), first, ",".join(masters))
 
     @classmethod
@@ -80,8 +81,10 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     @property
     def keys(self) -> Keys:
         """The keys with which its holder connects."""
-        secret, (cluster, *others) = z85.encode(self.secret), map(z85.encode, self.listeners)
-        first, masters = z85.encode(self.first_public) or None, tuple(MasterKey("", one, b"") for one in others)
+        secret = z85.encode(self.secret)
+        (cluster, *others) = map(z85.encode, self.listeners)
+        first = z85.encode(self.first_public) or None
+        masters = tuple(MasterKey("", one, b"") for one in others)
         return Keys(cluster, zmq.curve_public(secret), secret, first_public=first, masters=masters)
 
 
@@ -93,7 +96,8 @@ class Joining:
         """Changes nothing. Refuses a directory with a key of another kind or cluster."""
         from ..protocol.keys import key_id
 
-        self._directory, self._id = directory, key_id(token.keys.public.decode())
+        self._directory = directory
+        self._id = key_id(token.keys.public.decode())
         self._final = directory / ("client.key" if token.user else "agent.key")
         self._draft = directory / f"{self._id}.joining"
         elsewhere = "name another --context or --key-dir" if token.user else "name another --work-dir or --key-dir"

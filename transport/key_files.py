@@ -104,7 +104,8 @@ def has_own_key(key_dir: Path, host: str) -> bool:
 def revoke(key_dir: Path, host: str) -> list[str]:
     """Withdraw the keys of the master and of the agents on `host`. Returns the files that changed or were removed.
     Only a master's key needs `cluster.key` in `key_dir`."""
-    keys, changed = load_keys(key_dir), []
+    keys = load_keys(key_dir)
+    changed = []
     others = tuple(one for one in keys.masters if one.host != host)
     if others != keys.masters:
         _publish(key_dir, replace(master_keys(key_dir), masters=others))

@@ -46,7 +46,8 @@ class KeyRing:
         """Load the directory again if its files have changed, and return whether the keys have. While it is unusable,
         as in the middle of a copy, the old keys stay."""
         before = self.keys
-        directory, published = before.directory, before.published
+        directory = before.directory
+        published = before.published
         files = [directory / name for name in _FILES] if directory else [published] if published else []
         if (stamp := _stamp(files)) != self._stamp:
             self._stamp = stamp
@@ -65,7 +66,8 @@ class KeyRing:
         with the cluster's new key only after the previous one was retired, so that ends the rotation here too."""
         if public_key != self.keys.server_public or self.keys.previous_public is None:
             return False
-        self._in_use, self.keys = public_key, self.keys.without_previous()
+        self._in_use = public_key
+        self.keys = self.keys.without_previous()
         return True
 
     def is_cluster(self, public_key: bytes) -> bool:

@@ -161,7 +161,8 @@ class LaneListener:
     Raises OSError if it cannot listen.
     """
 
-    _max_spared, _max_queued_frames = 1, MAX_QUEUED_FRAMES
+    _max_spared = 1
+    _max_queued_frames = MAX_QUEUED_FRAMES
 
     def __init__(
         self, host: str, ports: Sequence[int], client_key: str, max_frame_bytes: int, on_frame: Callable[[bytes], None]
@@ -223,7 +224,8 @@ class LaneListener:
 class SharedLaneListener(LaneListener):
     """A listener for many clients that share `client_key`. `on_request` gets a frame's connection and the frame."""
 
-    _max_spared, _max_queued_frames = MAX_CLIENT_CONNECTIONS, MAX_SHARED_FRAMES
+    _max_spared = MAX_CLIENT_CONNECTIONS
+    _max_queued_frames = MAX_SHARED_FRAMES
 
     def __init__(
         self,
@@ -269,7 +271,10 @@ class _Lane:
         routes: Routes,
         on_message: Callable[[list[zmq.Frame]], None],
     ) -> None:
-        self._make_socket, self._endpoint, self._routes, self._deliver = make_socket, endpoint, routes, on_message
+        self._make_socket = make_socket
+        self._endpoint = endpoint
+        self._routes = routes
+        self._deliver = on_message
         self._loop = asyncio.get_running_loop()
         self._via: Route | None = None
         self._reader: _Reader | None = None
@@ -292,7 +297,8 @@ class _Lane:
             self._early.append(frame)
         self._asked_s = self._asked_s or self._loop.time()
         if self._loop.time() - self._asked_s > SILENT_S and (self._search is None or self._search.done()):
-            self._asked_s, self._search = 0.0, self._loop.create_task(self._find())
+            self._asked_s = 0.0
+            self._search = self._loop.create_task(self._find())
 
     def _receive(self, parts: list[zmq.Frame]) -> None:
         self._asked_s = 0.0
@@ -310,7 +316,10 @@ class _Lane:
             on_error.pop_all()
         self._hang_up()
         self._bridge = bridge
-        self._via, self._reader, early, self._early = via, _Reader(dealer, self._receive), self._early, []
+        self._via = via
+        self._reader = _Reader(dealer, self._receive)
+        early = self._early
+        self._early = []
         for frame in early:
             self._reader.send(*_split(frame))
 
@@ -334,7 +343,8 @@ class LaneDialer:
     ) -> None:
         public, self._secret = zmq.curve_keypair()
         self.key = public.decode()
-        self._max_frame_bytes, self._max_queued_frames = max_frame_bytes, max_queued_frames
+        self._max_frame_bytes = max_frame_bytes
+        self._max_queued_frames = max_queued_frames
         self._routes = routes or Routes()
         self._context: Context | None = None
         self._links: dict[str, _Lane] = {}
@@ -358,7 +368,8 @@ class LaneDialer:
         with contextlib.ExitStack() as on_error:
             dealer = on_error.enter_context(_link_socket(self._context, zmq.DEALER, self._max_queued_frames))
             dealer.curve_serverkey = key
-            dealer.curve_publickey, dealer.curve_secretkey = zmq.curve_public(secret), secret
+            dealer.curve_publickey = zmq.curve_public(secret)
+            dealer.curve_secretkey = secret
             keep_alive(dealer, HEARTBEAT_MS, 2 * HEARTBEAT_MS)
             on_error.pop_all()
         return dealer

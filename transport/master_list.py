@@ -60,7 +60,9 @@ class ListFollower:
         self._masters = masters
         self._changes = self._turn = 0
         #: the master that was asked last, and whether it has answered; the leader that was asked last
-        self._asked, self._has_answered, self._leader = Node(""), False, Address("")
+        self._asked = Node("")
+        self._has_answered = False
+        self._leader = Address("")
         self._timer: TimerHandle | None = None
 
     def start(self, outlet: Outlet) -> None:
@@ -71,7 +73,8 @@ class ListFollower:
     def watch(self, master: Address) -> None:
         """Ask this master for its list, unless it was asked last."""
         if node_of(master) != self._asked:
-            self._asked, self._has_answered = node_of(master), False
+            self._asked = node_of(master)
+            self._has_answered = False
             self._outlet.send(address(self._asked, MAILBOX), WatchMasters())
 
     def _look(self) -> None:
@@ -81,7 +84,8 @@ class ListFollower:
             self.watch(self._leader)
         elif not self._has_answered:
             candidates = [*filter(None, [self._leader]), *self._masters]
-            self._asked, self._turn = Node(""), self._turn + 1
+            self._asked = Node("")
+            self._turn = self._turn + 1
             self.watch(candidates[self._turn % len(candidates)])
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:

@@ -9,7 +9,8 @@ import socket
 from ..protocol.validation.network import is_loopback
 from .routes import Route, Routes, probe, split
 
-_IPV6_ADDR_PREFERENCES, _PREFER_SRC_PUBLIC = 72, 2
+_IPV6_ADDR_PREFERENCES = 72
+_PREFER_SRC_PUBLIC = 2
 """RFC 5014. Python has no names for them."""
 
 

@@ -158,8 +158,11 @@ class Bridge:
     def __init__(self, listening: socket.socket, route: Route, held: contextlib.ExitStack) -> None:
         self.is_open = False
         """Whether the relay has granted the present connection."""
-        self._listening, self._route, self._held = listening, route, held
-        self._is_closing, self._ended = False, threading.Event()
+        self._listening = listening
+        self._route = route
+        self._held = held
+        self._is_closing = False
+        self._ended = threading.Event()
         self._loop = _bridges_loop(os.getpid())
         listening.setblocking(False)
         self._loop.call_soon_threadsafe(self._start)
@@ -234,7 +237,8 @@ async def _copy(source: socket.socket, target: socket.socket) -> None:
 
 async def open_connection(address: str, request: socks.Request | None = None) -> socket.socket:
     """Return a non-blocking connection to a numeric `host:port`, once `request` is granted. Raises OSError."""
-    loop, (host, port) = asyncio.get_running_loop(), split(address)
+    loop = asyncio.get_running_loop()
+    (host, port) = split(address)
     with contextlib.ExitStack() as on_error:
         connection = on_error.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
         connection.setblocking(False)
@@ -251,7 +255,8 @@ async def open_connection(address: str, request: socks.Request | None = None) ->
 
 async def receive(connection: socket.socket, size_bytes: int) -> bytes:
     """Read so many bytes; fewer if the connection ends. Raises OSError."""
-    data, loop = b"", asyncio.get_running_loop()
+    data = b""
+    loop = asyncio.get_running_loop()
     while len(data) < size_bytes and (more := await loop.sock_recv(connection, size_bytes - len(data))):
         data += more
     return data
@@ -266,7 +271,8 @@ class Routes:
 
     def __init__(self, masters: Sequence[Address] = (), word: str = "") -> None:
         """`word` is the cluster's `relay_pass`."""
-        self.masters, self.word = masters, word
+        self.masters = masters
+        self.word = word
 
     def usual(self, node: str) -> Route | None:
         """Return the route that was last found, or else the direct one; None while a name has no address."""

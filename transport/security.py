@@ -241,7 +241,8 @@ def load_keys(key_dir: Path, remedy: str = ASK_FOR_INVITATION) -> Keys:
 
 
 def _master_keys(key_dir: Path) -> Keys:
-    secret, published = _read_secret(key_dir / "cluster.key"), key_dir / "cluster.pub"
+    secret = _read_secret(key_dir / "cluster.key")
+    published = key_dir / "cluster.pub"
     public = zmq.curve_public(secret)
     keys = Keys(public, public, secret, secret, key_dir / "authorized", key_dir)
     if not published.exists():
@@ -295,7 +296,8 @@ def with_published(keys: Keys, path: Path) -> Keys:
     named: dict[bytes, bytes] = {}
     masters = []
     for line in lines:
-        name, key, host, sealed, *_ = *line.split(), b"", b"", b"", b""
+        fields = [*line.split(), b"", b"", b"", b""]
+        name, key, host, sealed = fields[:4]
         named[name] = _checked_key(path, key)
         if name == b"master":
             masters.append(MasterKey(host.decode(errors="replace"), key, sealed))

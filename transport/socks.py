@@ -13,9 +13,12 @@ from __future__ import annotations
 from typing import NamedTuple
 
 VERSION = b"\x05"
-GREETING, GREETED = b"\x05\x01\x00", b"\x05\x00"
+GREETING = b"\x05\x01\x00"
+GREETED = b"\x05\x00"
 GRANTED = b"\x05\x00\x00\x01" + bytes(6)
-CONNECT, PROBE, ANSWER = 0x01, 0x02, 0x03
+CONNECT = 0x01
+PROBE = 0x02
+ANSWER = 0x03
 """To connect; to learn whether that would work; and an agent's end of a tunnel, whose token follows the pass."""
 FORWARDED = 0x40
 """Added to the command by a master that passes a request on, so that it is passed on only once."""

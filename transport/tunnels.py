@@ -36,7 +36,8 @@ class TunnelPort:
     """`routes()` are the agent's. `bind` is the host on which it listens; empty for every interface."""
 
     def __init__(self, routes: Callable[[], Routes], bind: str) -> None:
-        self._routes, self._bind = routes, bind
+        self._routes = routes
+        self._bind = bind
         self._tunnels: set[asyncio.Task[None]] = set()
 
     def start(self, outlet: Outlet) -> None:

@@ -145,7 +145,8 @@ class Authenticator:
 
     def _reload(self) -> None:
         """Reload the key directory if it has changed."""
-        directory, began_s = self._directory, self._loop.time()
+        directory = self._directory
+        began_s = self._loop.time()
         if directory is None or began_s < self._next_scan_s:
             return
         stamp = _stamp(directory)
@@ -183,7 +184,8 @@ class Authenticator:
             self._report("authentication_malformed", {"parts": len(parts)})
             return
         routing_id, empty, version, request_id, _domain, where, _identity, mechanism, *credentials = parts
-        principal, key = None, b""
+        principal = None
+        key = b""
         if mechanism == b"CURVE" and len(credentials) == 1 and len(credentials[0]) == 32:
             key = z85.encode(credentials[0])
             if not self._ring.is_cluster(key):

@@ -122,7 +122,9 @@ class ZmqTransport:
         self._settings = settings = settings or TransportSettings()
         self._loop = asyncio.get_running_loop()
         self._state = state = TransportState(settings, self._loop, report or _log_event, self._end_link)
-        self.counters, self._links, self._connections = state.counters, state.links, state.connections
+        self.counters = state.counters
+        self._links = state.links
+        self._connections = state.connections
         self._keys = security
         self.routes = Routes(masters, relay_pass(security))
         self._ring: KeyRing | None = None
@@ -147,7 +149,8 @@ class ZmqTransport:
         self._sender = Sender(state, self._on_ended)
         self._receiver = Receiver(state, self, self._sender, self._admit, on_deliver, on_link_lost)
         self._guard = BufferGuard(state, limit, self._refuse, relayed_bytes)
-        self.regulate, self.deliver_waiting = self._receiver.regulate, self._receiver.deliver_waiting
+        self.regulate = self._receiver.regulate
+        self.deliver_waiting = self._receiver.deliver_waiting
         self._context: Context = zmq.Context()
         self._context.set(_ZERO_COPY_RECV, 0)  # else a frame of a few bytes can keep a whole receive buffer
         # A DEALER, its monitor, and the monitor's other end.
@@ -218,7 +221,8 @@ class ZmqTransport:
             self._state.count("new_key_not_used", error=str(error))
             self._loop.call_later(_REKEY_RETRY_S, self._review_keys)
             return
-        ended, self._unprobed = self._connections.take_all(), []
+        ended = self._connections.take_all()
+        self._unprobed = []
         self._guard.handshakes.clear()
         self._authenticator.revoke_unseeded()
         self._state.listener = self._new_listener(descriptor)
@@ -365,7 +369,8 @@ class ZmqTransport:
         link.ready_frame = link.path = None
         self.counters["links_lost"] += 1
         if reason == "peer:claimed":
-            pause_s, self._last_claimed_s = self._loop.time() - self._last_claimed_s, self._loop.time()
+            pause_s = self._loop.time() - self._last_claimed_s
+            self._last_claimed_s = self._loop.time()
             self.claimed_s = self.claimed_s + pause_s if pause_s < _CLAIMS_APART_S else 0.0
         if reason not in _ORDINARY_ENDS:
             self._state.count("link_ended", node=link.node, reason=reason)
@@ -566,9 +571,11 @@ class ZmqTransport:
         principal, key = (ANONYMOUS, b"") if self._keys is None else read_user_id(str(part.get("User-Id")))
         descriptor = int(part.get(zmq.SRCFD))
         epoch = self._mint.next(time.time_ns() // 1_000)
-        is_client, room = not is_trusted(principal), room_for(principal)
+        is_client = not is_trusted(principal)
+        room = room_for(principal)
         connection = Connection(routing_id, descriptor, principal, key, frame.node, is_client, room, Outgoing(epoch))
-        connection.born_us, connection.read_bytes = monotonic_us(), len(part) + FRAMING_BYTES
+        connection.born_us = monotonic_us()
+        connection.read_bytes = len(part) + FRAMING_BYTES
         if not self._is_valid(connection):
             objection = REVOKED  # between its handshake and its first frame
         elif len(self._connections) >= self._max_connections:

@@ -18,8 +18,12 @@ from .settings import TransportSettings
 from .zap import Report
 from .zmq_sockets import Dialled, Listener
 
-SENDS_TOO_MUCH, FRAME_TOO_FULL, FULL = "sends-more-than-is-taken", "too-many-messages-in-a-frame", "full"
-TOO_MANY, DOES_NOT_READ, REVOKED = "too-many-connections", "does-not-read", "revoked"
+SENDS_TOO_MUCH = "sends-more-than-is-taken"
+FRAME_TOO_FULL = "too-many-messages-in-a-frame"
+FULL = "full"
+TOO_MANY = "too-many-connections"
+DOES_NOT_READ = "does-not-read"
+REVOKED = "revoked"
 """Reasons for ending a link, which the peer is told."""
 _TCP = re.compile(r"tcp://(?:\[[0-9A-Fa-f:.]{2,45}\]|[A-Za-z0-9._-]{1,253}):([0-9]{1,5})")
 _PEER = re.compile(r"peer:[0-9a-f]{1,64}")

@@ -79,9 +79,13 @@ class Receiver:
         deliver: Deliver,
         lost: LinkLost,
     ) -> None:
-        self._state, self._counters = state, state.counters
-        self._transport, self._sender, self._admit = transport, sender, admit
-        self._deliver, self._on_link_lost = deliver, lost
+        self._state = state
+        self._counters = state.counters
+        self._transport = transport
+        self._sender = sender
+        self._admit = admit
+        self._deliver = deliver
+        self._on_link_lost = lost
         self.intake = Intake()
         #: Read for every frame.
         self._turns = self.intake.turns
@@ -264,7 +268,9 @@ class Receiver:
                 self._sender.after_sending()
             return 1
         link.used_us = monotonic_us()
-        node, principal, deliver = link.node, source.principal, self._deliver_of(source.principal)
+        node = link.node
+        principal = source.principal
+        deliver = self._deliver_of(source.principal)
         # A short frame is a Bulk only while the intake is not empty.
         is_bulk = size_bytes > SHORT_FRAME_BYTES and isinstance(frame, Bulk)
         if self._turns or is_bulk or self._waiting() + count > source.room:

@@ -29,7 +29,8 @@ class Sender:
     """Sends frames. `on_ended` is called with an inbound connection that turns out to be closed."""
 
     def __init__(self, state: TransportState, on_ended: Callable[[Connection], None]) -> None:
-        self._state, self._counters = state, state.counters
+        self._state = state
+        self._counters = state.counters
         self._on_ended = on_ended
         #: Links whose socket was full, in order.
         self.blocked: dict[Link, None] = {}

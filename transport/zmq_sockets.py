@@ -47,17 +47,20 @@ _EVENTS = (
 _EVENT = struct.Struct("=HI")
 _BYTES_RECEIVED = struct.Struct("=128xQ")
 """struct tcp_info of linux/tcp.h, up to tcpi_bytes_received."""
-_READINESS, _READABLE = int(zmq.EVENTS), int(zmq.POLLIN)  # plain integers, because every send uses them
+_READINESS = int(zmq.EVENTS)
+_READABLE = int(zmq.POLLIN)  # plain integers, because every send uses them
 FRAMING_BYTES = 42
 """The most that ZMTP and CURVE add to a frame (ZeroMQ's RFCs 23 and 26)."""
 HANDSHAKE_TIMEOUT_MS = 10_000
 """A connection that has not shown a valid key by then is closed."""
 RECONNECT_MAX_MS = 1_000
-LISTENER_SEND_FRAMES, LISTENER_RECEIVE_FRAMES = 64, 4
+LISTENER_SEND_FRAMES = 64
+LISTENER_RECEIVE_FRAMES = 4
 """Caps on `high_water_frames` for inbound connections, whose peer may not read, and may send frames of 17 MiB."""
 KERNEL_UNSENT_BYTES = 128 << 10
 _TCP_NOTSENT_LOWAT = 25  # Linux's number; conda's Python lacks the name
-NO_WAIT, MORE = int(zmq.NOBLOCK), int(zmq.NOBLOCK | zmq.SNDMORE)
+NO_WAIT = int(zmq.NOBLOCK)
+MORE = int(zmq.NOBLOCK | zmq.SNDMORE)
 
 _LISTEN_FIXES = {
     errno.EADDRINUSE: "is taken: stop the process that listens there, or choose another port (0: any free one)",
@@ -130,7 +133,8 @@ class Dialled:
         on_readable: Callable[[Dialled], None],
     ) -> None:
         """Raises zmq.ZMQError if the address is invalid or a host limit is reached."""
-        self.node, self.via = node, via
+        self.node = node
+        self.via = via
         self.handshake = handshake
         self.failures = 0
         #: Who the peer is once it has proved the key of the handshake.
@@ -200,7 +204,8 @@ class Listener:
         """`inherited` is a descriptor from `release`, to listen on instead of a new one. Raises ConfigError, naming
         address and fix, when we cannot listen there."""
         self._loop = loop
-        self._on_event, self.on_readable = on_event, on_readable
+        self._on_event = on_event
+        self.on_readable = on_readable
         self._listening = -1
         #: The secret key with which it listens; None without security.
         self.secret = None if keys is None else keys.listener_secret
@@ -344,5 +349,6 @@ def keep_alive(socket: Socket, interval_ms: int, timeout_ms: int) -> None:
     An `interval_ms` of 0 disables both. ZeroMQ's own heartbeats must stay off (libzmq's issue 4364).
     """
     if interval_ms:
-        socket.tcp_keepalive, socket.tcp_maxrt = 1, timeout_ms
+        socket.tcp_keepalive = 1
+        socket.tcp_maxrt = timeout_ms
         socket.tcp_keepalive_idle = socket.tcp_keepalive_intvl = max(1, interval_ms // 1_000)

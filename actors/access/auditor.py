@@ -70,7 +70,8 @@ class Auditor(TermPart):
         an earlier write is in flight, so that an order that does not change the registry is soon on record."""
         key = (sender, getattr(order, "operation_id", OperationId("")))
         principal = "executor" if ctx.principal.startswith("executor:") else ctx.principal  # they are countless
-        known, digest = self.open.get(key), hashlib.blake2b(text.encode(errors="backslashreplace")).digest()
+        known = self.open.get(key)
+        digest = hashlib.blake2b(text.encode(errors="backslashreplace")).digest()
         if known is not None and known[0] == digest:
             return
         self._count += 1

@@ -87,7 +87,8 @@ class Authorizer(TermPart):
     def _audit_submission(self, ctx: Context, sender: Address, message: Subscribe | SubmitJob) -> None:
         if isinstance(message, Subscribe) and message.framework_id:
             return
-        info, own = message.info, ctx.principal
+        info = message.info
+        own = ctx.principal
         kind = f" kind={message.kind}" if isinstance(message, SubmitJob) else ""
         user = f" user={info.user[:MAX_NAME_CHARS]}" if info.user else ""
         roles = ",".join(info.roles[:MAX_ITEMS])[: 2 * MAX_NAME_CHARS]
@@ -166,11 +167,14 @@ class Authorizer(TermPart):
     @handles(OnBehalf, sender=Sender.KEY_HOLDER)
     def on_behalf(self, ctx: Context, sender: Address, message: OnBehalf) -> None:
         """Handle the order as if the gateway's client had sent it."""
-        own, ctx.principal, self._client = ctx.principal, message.principal, f"{message.client} (HTTP)"
+        own = ctx.principal
+        ctx.principal = message.principal
+        self._client = f"{message.client} (HTTP)"
         try:
             self.dispatch(ctx, sender, message.order)
         finally:
-            ctx.principal, self._client = own, ""
+            ctx.principal = own
+            self._client = ""
 
     @handles(ChangeAccess, sender=Sender.OPERATOR)
     def on_change_access(self, ctx: Context, sender: Address, message: ChangeAccess) -> None:

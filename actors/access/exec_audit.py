@@ -55,6 +55,7 @@ class ExecAudit:
         if not self._registration.connected:
             ctx.set_timer(TIMER, SECOND_US)
             return
-        lines, self._held = [line for held in self._held.values() for line in held], {}
+        lines = [line for held in self._held.values() for line in held]
+        self._held = {}
         for at in range(0, len(lines), MAX_FEW):
             ctx.send(self._registration.master, ContainersEntered(tuple(lines[at : at + MAX_FEW])))

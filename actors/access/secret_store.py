@@ -51,7 +51,8 @@ class SecretStore:
 
     def row(self, record: SecretRecord) -> dict[str, object]:
         """Describe a secret for a query, without its value."""
-        (role, _, name), key = record.path.rpartition("/"), self.key_of(record)
+        (role, _, name) = record.path.rpartition("/")
+        key = self.key_of(record)
         age = "lost" if key is None else "current" if key == self.keys()[0] else "previous"
         return {"role": role, "name": name, "principal": record.principal, "since_us": record.since_us, "key": age}
 

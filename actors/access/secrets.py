@@ -117,7 +117,8 @@ class Secrets(TermPart):
         used = _claims(one.info for one in self.cluster.frameworks.values())
         ended = _claims(one.info for one in self.cluster.removed.values())
         for record in records:
-            claim, subject = (record.principal, _name(record)), ("sweep", record.path)
+            claim = (record.principal, _name(record))
+            subject = ("sweep", record.path)
             is_over = claim not in used and (claim in ended or ctx.now_us > record.since_us + UNCLAIMED_US)
             if is_over and self.registry.pending.about(subject) is None:
                 self.registry.propose(ctx, subject, SetSecret(record.path, b""))

@@ -74,7 +74,8 @@ class Viewer:
         if self.sees_all:
             return True
         if framework_id not in self._seen:
-            cluster, name = self._cluster, FrameworkId(framework_id)
+            cluster = self._cluster
+            name = FrameworkId(framework_id)
             known = cluster.frameworks.get(name) or cluster.removed.get(name)
             self._seen[name] = known is not None and cluster.access.may_see(self.principal, known.info)
         return self._seen[framework_id]
@@ -104,7 +105,8 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: s
     would otherwise look free. Its frameworks are added to `shown`, which decides whose removal it is told of: by then
     the framework's record may be gone.
     """
-    access, viewer = cluster.access, Viewer(cluster, principal)
+    access = cluster.access
+    viewer = Viewer(cluster, principal)
     own = replace(
         changes,
         master=changes.master and replace(changes.master, access=_own_table(access, principal)),

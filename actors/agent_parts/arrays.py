@@ -31,7 +31,8 @@ class Array:
 
     def __init__(self, record: ArrayRecord) -> None:
         self._record = record
-        self.framework_id, self.name = record.framework_id, record.name
+        self.framework_id = record.framework_id
+        self.name = record.name
         self.key = f"array/{record.framework_id}/{record.name.seed:012x}"
         self.open = set(arrays.indexes_in(record.open))
         self.ends = dict(zip(arrays.indexes_in(record.finished), record.ends, strict=True))
@@ -43,7 +44,8 @@ class Array:
 
     def task_record(self, index: int) -> TaskRecord:
         """The record that an open instance would have as an ordinary task."""
-        record, container_id = self._record, arrays.container_of(self.name, index)
+        record = self._record
+        container_id = arrays.container_of(self.name, index)
         task = arrays.instance(record.template, index)
         return TaskRecord(record.framework_id, record.role, task, container_id, container_id, origin=record.origin)
 

@@ -112,9 +112,11 @@ class ClientRequests:
                 break
             if not isinstance(waiting.request, ListFiles):  # a slow listing still has its place in the port
                 del self._waiting[name]
-        alike, limit = list(self._waiting.values()), MAX_WAITING
+        alike = list(self._waiting.values())
+        limit = MAX_WAITING
         if isinstance(request, ListFiles):
-            alike, limit = [one for one in alike if isinstance(one.request, ListFiles)], MAX_LISTINGS
+            alike = [one for one in alike if isinstance(one.request, ListFiles)]
+            limit = MAX_LISTINGS
         if self._workload.access.is_full_for(ctx.principal, len(alike), limit, (one.principal for one in alike)):
             self._refuse(ctx, sender, request, "full", f"the agent answers {len(alike)} questions already")
             return None
@@ -137,7 +139,8 @@ class ClientRequests:
             self._refuse(ctx, sender, message, "unauthorized", f"{text}; use a key with its role, or the cluster's")
         elif (name := self._add_pending(ctx, sender, message)) is not None:
             if isinstance(message, ReadFile):
-                access, owner = self._workload.access, _info_of(self._workload, message.framework_id).principal
+                access = self._workload.access
+                owner = _info_of(self._workload, message.framework_id).principal
                 team = access.team_of(owner) if access.enforced else ""
                 length_bytes = max(0, min(message.length_bytes, MAX_READ_BYTES))
                 message = replace(message, length_bytes=length_bytes, team_name=team)

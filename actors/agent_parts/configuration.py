@@ -162,7 +162,9 @@ class Configuration:
         return command_error(entry.command, "With its variables replaced, the task")
 
     def _release(self, ctx: Context, entry: _Entry, texts: Sequence[str]) -> None:
-        launch, entry.launch, run = entry.launch, None, entry.run
+        launch = entry.launch
+        entry.launch = None
+        run = entry.run
         assert launch is not None
         pairs = list(zip(entry.command.templates, texts, strict=True))
         _change(entry, templates=tuple(one.with_digest_of(text) for one, text in pairs))
@@ -234,7 +236,8 @@ class Configuration:
             (self._follow if entry.launch is None else self._prepare)(ctx, entry)
 
     def _follow(self, ctx: Context, entry: _Entry) -> None:
-        run, lists = entry.run, dict(entry.seen or {})
+        run = entry.run
+        lists = dict(entry.seen or {})
         if not run.pid or ctx.now_us < run.stream.running_since_us + SETTLE_US or run.stream.terminal:
             return
         for name, needs_a_copy in entry.services.items():
@@ -282,7 +285,9 @@ class Configuration:
             self._release(ctx, entry, message.texts)
 
     def _on_rewritten(self, ctx: Context, entry: _Entry, message: TemplatesRendered) -> None:
-        run, before, is_new = entry.run, entry.command.templates, message.error != entry.error
+        run = entry.run
+        before = entry.command.templates
+        is_new = message.error != entry.error
         entry.error = message.error
         if message.error:
             entry.render_at_us = ctx.now_us + SLOW_POLL_US

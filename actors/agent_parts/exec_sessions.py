@@ -129,7 +129,8 @@ class ExecSessions:
         request: StartExec | AttachContainer | SignalContainer | ReadExec | WriteExec | ControlExec,
     ) -> None:
         """Serve a ZeroMQ client. Each request renews the session's lease."""
-        operation_id, source = request.operation_id, ctx.origin_of(node_of(sender)) or node_of(sender)
+        operation_id = request.operation_id
+        source = ctx.origin_of(node_of(sender)) or node_of(sender)
 
         def reply(ctx: Context, result: ExecResult) -> None:
             ctx.send(sender, replace(result, operation_id=operation_id))
@@ -170,7 +171,8 @@ class ExecSessions:
                 then(ctx, session.end or ExecResult(request.operation_id, request.session))
             return session
         entry = self._entered(ctx, principal, source, request)
-        launch, owner = self.launch_of(entry), self._workload.frameworks[entry.framework_id].info.principal
+        launch = self.launch_of(entry)
+        owner = self._workload.frameworks[entry.framework_id].info.principal
         if problem := self._access_error(principal, entry):
             raise ExecRefused("unauthorized", problem)
         account = owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal
@@ -207,7 +209,8 @@ class ExecSessions:
     def _access_error(self, principal: Principal, entry: TaskRun | Executor) -> str | None:
         """Why the principal may not have a session in the container, or None. The container may be older than the
         access table, or than its owner's loss of its role or user."""
-        access, info = self._workload.access, self._workload.frameworks[entry.framework_id].info
+        access = self._workload.access
+        info = self._workload.frameworks[entry.framework_id].info
         if principal == info.principal:
             user = self.launch_of(entry).command.user or AGENT_USER
             return access.user_error(principal, user) or access.roles_error(principal, (entry.role,))
@@ -267,7 +270,8 @@ class ExecSessions:
     def container(self, principal: Principal, container_id: ContainerId) -> TaskRun | Executor:
         """Return a running container. Raises ExecRefused if it is unknown or `principal` may not act in it. One that
         `principal` may not see is refused as an unknown one."""
-        entry, access = self._workload.containers.get(container_id), self._workload.access
+        entry = self._workload.containers.get(container_id)
+        access = self._workload.access
         unknown = "unknown-container", f"container '{container_id}' does not run on this agent"
         if entry is None or not entry.pid:
             raise ExecRefused(*unknown)
@@ -288,9 +292,13 @@ class ExecSessions:
             environment.AGENT_ID: self._registration.agent_id,
         }
         if isinstance(entry, TaskRun):
-            variable, name, grace_ms = environment.TASK_ID, str(entry.task.task_id), entry.task.kill_grace_ms
+            variable = environment.TASK_ID
+            name = str(entry.task.task_id)
+            grace_ms = entry.task.kill_grace_ms
         else:
-            variable, name, grace_ms = environment.EXECUTOR_ID, entry.info.executor_id, entry.info.shutdown_grace_ms
+            variable = environment.EXECUTOR_ID
+            name = entry.info.executor_id
+            grace_ms = entry.info.shutdown_grace_ms
         launch = LaunchContainer(
             entry.container_id, entry.framework_id, as_user(command, framework), Resources(), env | {variable: name}
         )

@@ -70,12 +70,17 @@ _CODES = range(-(1 << 31), 1 << 31)
 
 def bounded(reported: Status, now_us: int) -> Status:
     """Return only the fields that an executor may set. What exceeds a limit is left out, or replaced by `now_us`."""
-    data, labels, text = reported.data, reported.labels, reported.message[:MAX_STATUS_CHARS]
+    data = reported.data
+    labels = reported.labels
+    text = reported.message[:MAX_STATUS_CHARS]
     if len(data) > MAX_STATUS_BYTES:
-        data, text = b"", f"{text} (its data, {len(data)} bytes, was left out: at most {MAX_STATUS_BYTES} are sent)"
+        text = f"{text} (its data, {len(data)} bytes, was left out: at most {MAX_STATUS_BYTES} are sent)"
+        data = b""
     if sum(len(key) + len(value) + 1 for key, value in labels) > MAX_LABELS_BYTES:
-        labels, text = (), f"{text} (its labels were left out: at most {MAX_LABELS_BYTES} characters are sent)"
-    check, used = reported.check_status, reported.statistics
+        labels = ()
+        text = f"{text} (its labels were left out: at most {MAX_LABELS_BYTES} characters are sent)"
+    check = reported.check_status
+    used = reported.statistics
     if used is not None:
         amounts = (used.cpu_time_ms, used.memory_peak_bytes)
         used = Statistics(*amounts) if all(0 <= amount < 1 << 48 for amount in amounts) else None
@@ -159,7 +164,8 @@ class Executors:
         self, ctx: Context, framework: HostedFramework, order: RunTasks, info: ExecutorInfo, first_task: Resources
     ) -> Executor | str:
         """Return the executor for a new task, or the reason why there is none. Launches its container if needed."""
-        executor, role = framework.executors.get(info.executor_id), order.role
+        executor = framework.executors.get(info.executor_id)
+        role = order.role
         if executor is None:
             if self._workload.is_full_for(framework.info.principal, self._settings.max_executors, executors=True):
                 return f"The agent runs {self._workload.executor_count} executors already (max_executors)"
@@ -249,7 +255,8 @@ class Executors:
             ctx.warn("unknown_executor", sender=sender, executor=message.executor_id, container=message.container_id)
             ctx.send(sender, ShutdownYourself(executor.info.shutdown_grace_ms if executor is not None else 0))
             return
-        executor.address, executor.channel = sender, None
+        executor.address = sender
+        executor.channel = None
         self.connect(ctx, executor, message.unacknowledged_tasks, message.unacknowledged_updates)
 
     def connect(self, ctx: Context, executor: Executor, tasks: Sequence[TaskId], updates: Sequence[Status]) -> None:
@@ -379,7 +386,8 @@ class Executors:
 
     def disconnect(self, ctx: Context, executor: Executor) -> None:
         """Forget the executor's address. It is killed unless it registers again within the registration timeout."""
-        executor.address, executor.channel = Address(""), None
+        executor.address = Address("")
+        executor.channel = None
         if not executor.stopping:
             self.await_registration(ctx, executor, self._settings.executor_registration_timeout_ms)
 

@@ -213,7 +213,8 @@ def batches(tasks: Iterable[Task]) -> Iterator[tuple[Task, ...]]:
         size += len(task.data)
         if len(batch) >= BATCH_TASKS or size >= BATCH_BYTES:
             yield tuple(batch)
-            batch, size = [], 0
+            batch = []
+            size = 0
     if batch:
         yield tuple(batch)
 

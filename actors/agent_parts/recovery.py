@@ -108,7 +108,8 @@ class Recovery:
             ctx.warn("record_without_framework", framework=record.framework_id)
             return
         executor = Executor.new(record.framework_id, record.role, record.executor, record.container_id)
-        executor.must_stop, executor.has_published_ports = record.must_stop, record.has_published_ports
+        executor.must_stop = record.must_stop
+        executor.has_published_ports = record.has_published_ports
         executor.gpus = record.gpus
         self._workload.add_executor(framework, executor)
 
@@ -126,7 +127,9 @@ class Recovery:
         elif not stream.history:
             stream.history.append((stream.running_since_us or launched_us, stream.state, "", ""))
         run = TaskRun(record.framework_id, record.role, record.task, record.container_id, stream)
-        run.group_container, run.origin, run.gpus = record.group_container, record.origin, record.gpus
+        run.group_container = record.group_container
+        run.origin = record.origin
+        run.gpus = record.gpus
         self._workload.add_run(framework, run)
         if record.task.executor is None:
             if stream.terminal:
@@ -139,7 +142,9 @@ class Recovery:
     def _join_array(self, array: Array) -> None:
         for index in array.open:
             if (run := self._workload.run(array.framework_id, array.task_id(index))) is not None:
-                run.array, run.index, run.may_be_saved = array, index, True
+                run.array = array
+                run.index = index
+                run.may_be_saved = True
 
     def _join_executor(self, framework: HostedFramework, run: TaskRun) -> None:
         """Attach a task to its executor. If that was removed at the crash, the task ends after container recovery."""

@@ -199,7 +199,8 @@ class Registration:
         request = self._build_request(ctx, self)
         self._backoff_us.wait = max(self._backoff_us.wait, US_PER_TASK * len(request.tasks))
         request = msgspec.structs.replace(request, attempt=self.attempt, term=self.term)
-        self._encoded, self._sent_bytes = msgspec.msgpack.encode(request), 0
+        self._encoded = msgspec.msgpack.encode(request)
+        self._sent_bytes = 0
         if len(self._encoded) > MAX_ORDER_BYTES:
             self._send_part(ctx)
         else:
@@ -211,7 +212,8 @@ class Registration:
     def _send_part(self, ctx: Context) -> None:
         offset_bytes = self._sent_bytes
         self._sent_bytes += PART_BYTES
-        data, is_last = self._encoded[offset_bytes : self._sent_bytes], self._sent_bytes >= len(self._encoded)
+        data = self._encoded[offset_bytes : self._sent_bytes]
+        is_last = self._sent_bytes >= len(self._encoded)
         ctx.send(self._search.current, RegistrationPart(self.attempt, offset_bytes, data, is_last))
         if is_last:
             self._encoded = b""
@@ -278,7 +280,9 @@ class Registration:
         known_number = self._streams.task_number if mine.term == message.term else 0  # a reply can be repeated
         self._streams.task_number = max(known_number, message.task_number)
         self._search.found()
-        self.connected, self.is_searching, self._has_sent_request = True, False, False
+        self.connected = True
+        self.is_searching = False
+        self._has_sent_request = False
         self._ping_timeout_us = max(message.ping_timeout_ms, _MIN_PING_TIMEOUT_MS) * 1_000
         ctx.cancel_timer(REGISTER_TIMER)
         ctx.set_timer(PING_TIMER, self._ping_timeout_us)

@@ -111,7 +111,8 @@ class StatusUpdates:
         if run.array is None or run.task.has_checks:
             self.send_state(ctx, run, TaskState.RUNNING)
         elif run not in self._started:
-            run.stream.running_since_us, self._started[run] = ctx.now_us, None
+            run.stream.running_since_us = ctx.now_us
+            self._started[run] = None
             self.send_batch_within(ctx, BATCH_US)
 
     def send_start(self, ctx: Context, run: TaskRun) -> None:
@@ -130,7 +131,8 @@ class StatusUpdates:
 
     def send_health(self, ctx: Context, run: TaskRun, state: CheckState) -> None:
         """Tell only the master of a change in health, by resending a pending update with `latest_healthy`."""
-        stream, healthy = run.stream, is_healthy(run.task, state, self._uses_mesos_api(run))
+        stream = run.stream
+        healthy = is_healthy(run.task, state, self._uses_mesos_api(run))
         if healthy != stream.healthy:
             stream.healthy = healthy
             ctx.persist(stream.record_key, self.streams.save(stream))
@@ -239,18 +241,21 @@ class StatusUpdates:
 
     def _send_finished(self, ctx: Context, array: Array, finished: list[tuple[TaskRun, InstanceEnd]]) -> None:
         """Give each instance its update, as `record` would, but persist and send them as one."""
-        agent_id, ended = self._registration.agent_id, []
+        agent_id = self._registration.agent_id
+        ended = []
         for run, end in finished:
             status = arrays.finished_status(array.name, run.index, end, agent_id)
             self.streams.add(run.stream, status, ctx.now_us)
-            run.stream.history, array.ends[run.index] = history_of(end), end
+            run.stream.history = history_of(end)
+            array.ends[run.index] = end
             run.stream.ended = run.report(whole=True)
             ended.append((run, status))
         self.counts.update(dict.fromkeys(_BATCHED, len(finished)))
         array.save(ctx)
         self.extensions.emit("array_finished", ctx, ended)
         if self.streams.connected:
-            indexes, ends = arrays.ranges_of(run.index for run, _ in finished), tuple([end for _, end in finished])
+            indexes = arrays.ranges_of(run.index for run, _ in finished)
+            ends = tuple([end for _, end in finished])
             number = self.streams.task_number
             told = ArrayFinished(array.framework_id, agent_id, array.name, indexes, ends, task_number=number)
             ctx.send(self._registration.master, told)
@@ -304,7 +309,8 @@ class StatusUpdates:
         stream = run.stream
         is_outdated = stream.is_bulky
         if stream.ended is None:  # the end had no recipient
-            stream.ended, is_outdated = run.report(whole=True), True
+            stream.ended = run.report(whole=True)
+            is_outdated = True
         self.streams.drop(stream)
         if is_outdated:
             ctx.persist(stream.record_key, self.streams.save(stream))
@@ -440,7 +446,8 @@ class StatusUpdates:
     def resume(self, ctx: Context) -> None:
         """Send all unacknowledged updates after the agent has registered."""
         self._send(ctx, self.streams.resume(ctx.now_us))
-        self.sent_end_reports, self._has_registered = 0, True
+        self.sent_end_reports = 0
+        self._has_registered = True
         self._report_ends(ctx)
 
     def sent_reports(self) -> int:

@@ -137,7 +137,8 @@ class TaskKills:
     @handles(ShutdownExecutor, sender=Sender.LEADER)
     def on_shutdown_executor(self, ctx: Context, _sender: Address, message: ShutdownExecutor) -> None:
         """Shut down a custom executor, or kill the tasks that Mesos' default or command executor would run."""
-        framework, name = self._workload.frameworks.get(message.framework_id), message.executor_id
+        framework = self._workload.frameworks.get(message.framework_id)
+        name = message.executor_id
         if framework is None:
             return
         if name in framework.executors:
@@ -164,7 +165,8 @@ class TaskKills:
         framework = self._workload.frameworks.get(framework_id)
         if framework is None or framework.leaving:
             return
-        framework.leaving, framework.left_us = True, ctx.now_us
+        framework.leaving = True
+        framework.left_us = ctx.now_us
         for run in list(framework.runs.values()):
             if run.executor is None:
                 grace_ms = max(0, run.task.kill_grace_ms)

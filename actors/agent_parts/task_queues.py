@@ -87,7 +87,8 @@ class TaskQueues:
 
     def open(self, ctx: Context, order: RunTasks, slots: Iterable[TaskId]) -> Queue | None:
         """Make an empty queue behind those of `slots` that run; None if none does."""
-        framework_id, template = order.framework_id, order.tasks[-1]
+        framework_id = order.framework_id
+        template = order.tasks[-1]
         runs = [run for task_id in slots if (run := self._live_run(framework_id, task_id)) is not None]
         if not runs:
             return None
@@ -96,7 +97,8 @@ class TaskQueues:
             name = ArrayName(prefix_of(template), ctx.rng.getrandbits(48))
             queue.array = Array(ArrayRecord(framework_id, order.role, template, name, order.origin))
         for run in runs:
-            run.has_queue, self.behind[framework_id, run.task.task_id] = True, queue
+            run.has_queue = True
+            self.behind[framework_id, run.task.task_id] = queue
         self._named[queue.name] = queue
         ctx.set_timer(TIMER + queue.name, QUEUE_TIMEOUT_US)
         return queue
@@ -142,7 +144,8 @@ class TaskQueues:
 
     def _start_first(self, ctx: Context, queue: Queue, launch: Launcher) -> bool:
         """Returns False, and deletes the task's record, if the agent refuses it."""
-        framework_id, task_id = queue.order.framework_id, next(iter(queue.tasks))
+        framework_id = queue.order.framework_id
+        task_id = next(iter(queue.tasks))
         waiting = self._take(queue, task_id)
         record = queue.record_of(waiting)
         info = self._workload.frameworks[framework_id].info  # a later order may have changed it
@@ -151,8 +154,11 @@ class TaskQueues:
             queue.delete(ctx, {task_id: waiting})
             return False
         if isinstance(waiting, int):
-            run.array, run.index = queue.array, waiting
-        run.has_queue, queue.running[task_id], self.behind[framework_id, task_id] = True, None, queue
+            run.array = queue.array
+            run.index = waiting
+        run.has_queue = True
+        queue.running[task_id] = None
+        self.behind[framework_id, task_id] = queue
         return True
 
     def _take(self, queue: Queue, task_id: TaskId) -> TaskRecord | int:

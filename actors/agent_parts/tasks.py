@@ -120,7 +120,8 @@ class Tasks:
         master = self._registration.master
         framework = self._update_framework(ctx, message)
         for_executors: dict[Executor, list[Task]] = {}
-        streams, access = self._reports.streams.streams, self._workload.access
+        streams = self._reports.streams.streams
+        access = self._workload.access
         version = message.resource_version
         has_operations = bool(version or self._resources.record.version)
         first: TaskId | None = None
@@ -168,7 +169,8 @@ class Tasks:
 
     def _queue_array(self, ctx: Context, framework: HostedFramework, order: RunTasks, slots: list[TaskId]) -> None:
         """Queue the order's `queued_indexes` behind those of `slots` that have been launched."""
-        queue, size_bytes = self._queues.open(ctx, order, slots), self._workload.size_bytes(order.tasks[-1])
+        queue = self._queues.open(ctx, order, slots)
+        size_bytes = self._workload.size_bytes(order.tasks[-1])
         for index, task_id in zip(indexes_in(order.queued_indexes), queued_ids(order), strict=True):
             key = (framework.framework_id, task_id)
             if key in self._reports.streams.streams or task_id in framework.runs or key in self._queues.waiting:
@@ -184,8 +186,11 @@ class Tasks:
 
     def _capacity_error(self, framework: HostedFramework) -> str:
         """Why the agent cannot keep another task of this framework; empty if it can."""
-        workload, principal, most = self._workload, framework.info.principal, self._max_tasks
-        count, is_shared = workload.run_count + len(self._queues.waiting), workload.access.enforced
+        workload = self._workload
+        principal = framework.info.principal
+        most = self._max_tasks
+        count = workload.run_count + len(self._queues.waiting)
+        is_shared = workload.access.enforced
         if count >= most or (is_shared and 2 * count >= most and workload.is_full_for(principal, most)):
             return f"The agent holds {count} tasks already (max_tasks)"
         if workload.task_bytes >= MAX_TASK_BYTES:
@@ -212,7 +217,8 @@ class Tasks:
             self._workload.frameworks[message.framework_id] = framework
         elif framework.info == message.framework:
             return framework
-        before, framework.info = framework.info.roles, message.framework
+        before = framework.info.roles
+        framework.info = message.framework
         framework.note_roles(before, self._workload.access)
         ctx.persist(framework.record_key, framework.record())
         return framework
@@ -223,7 +229,8 @@ class Tasks:
         """Launch one command task of `order` in its own container."""
         assert task.command is not None
         name = recorded or run_id(task.task_id, ctx.rng.getrandbits(48))
-        framework_id, role = framework.framework_id, order.role
+        framework_id = framework.framework_id
+        role = order.role
         run = TaskRun(
             framework_id, role, task, name, self._reports.streams.open(framework_id, task.task_id, name, ctx.now_us)
         )
@@ -334,7 +341,8 @@ class Tasks:
             run = self._workload.run(message.framework_id, task_id)
             if run is None or run.stream.terminal or run.overdue or run.task.max_completion_ms == limit_ms:
                 continue
-            run.task, run.is_warned = replace(run.task, max_completion_ms=limit_ms), False
+            run.task = replace(run.task, max_completion_ms=limit_ms)
+            run.is_warned = False
             run.save(ctx)
             if self._workload.limited.pop(run.stream.run_id, None) or run.stream.running_since_us:
                 self.start_time_limit(ctx, run)

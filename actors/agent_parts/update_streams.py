@@ -140,7 +140,8 @@ class UpdateStreams:
     def set_retries(self, retry_us: int, retry_max_us: int) -> None:
         """Change the retry intervals, also of the existing streams. A retry that is due keeps its time."""
         if (retry_us, retry_max_us) != (self._retry_us, self._retry_max_us):
-            self._retry_us, self._retry_max_us = retry_us, retry_max_us
+            self._retry_us = retry_us
+            self._retry_max_us = retry_max_us
             for stream in self.streams.values():
                 stream.retries_us = Backoff(retry_us, retry_max_us)
 
@@ -162,11 +163,14 @@ class UpdateStreams:
         self._pending_bytes += sum(map(_size_bytes, record.pending))
         if record.received:
             stream.received = deque(record.received, MAX_RECEIVED)
-        stream.saved, stream.is_bulky = True, any(map(_is_bulky, record.pending))
+        stream.saved = True
+        stream.is_bulky = any(map(_is_bulky, record.pending))
         stream.history = list(record.history if record.ended is None else record.ended.history)
         stream.ended = record.ended
-        stream.healthy, stream.checks = record.healthy, record.checks
-        stream.kill_grace_ms, stream.sidecar_failure = record.kill_grace_ms, record.sidecar_failure
+        stream.healthy = record.healthy
+        stream.checks = record.checks
+        stream.kill_grace_ms = record.kill_grace_ms
+        stream.sidecar_failure = record.sidecar_failure
         return stream
 
     def verdict(self, stream: Stream, state: TaskState, name: str) -> UpdateVerdict:
@@ -317,7 +321,8 @@ class UpdateStreams:
         status = stream.pending[position]
         if position:
             status = replace(status, after_update_id=stream.pending[position - 1].update_id)
-        state, number = stream.state.value, self.task_number
+        state = stream.state.value
+        number = self.task_number
         return Update(stream.framework_id, status, state, latest_healthy=stream.healthy, task_number=number)
 
     def _restart_timeout(self, stream: Stream, now_us: int) -> None:

@@ -92,7 +92,8 @@ class EndedTasks:
         self._tasks[self._newest] = (key, task)
         if len(self._tasks) <= self.limit:
             return []
-        numbers, teams = list(self._tasks), [task.role.partition("/")[0] for task in self]
+        numbers = list(self._tasks)
+        teams = [task.role.partition("/")[0] for task in self]
         count = len(self._tasks) - self.limit + self.limit // 10
         return [self._tasks.pop(numbers[at])[0] for at in sorted(evicted(teams, count))]
 
@@ -117,7 +118,8 @@ class EndedTasks:
                 continue
             if len(page) >= PORTION_TASKS or size_bytes >= PORTION_BYTES:
                 return tuple(page), last
-            (_, task), last = self._tasks[known], known
+            (_, task) = self._tasks[known]
+            last = known
             page.append(task)
             size_bytes += decoded_bytes(task)
         return tuple(page), 0
@@ -541,18 +543,21 @@ def size_of(
     """Return the present resources, limits, closed ports and team of a command task's or an executor's container, on
     the agent at `node`. An executor's resources include its and its tasks' ports, if they are limited or published.
     A task may bind the ports of all tasks of its `group`."""
-    access, principal = workload.access, workload.frameworks[owner.framework_id].info.principal
+    access = workload.access
+    principal = workload.frameworks[owner.framework_id].info.principal
     team = access.team_in_role(principal, owner.role)
     own_ports: Ranges = ()
     if isinstance(owner, Executor):
-        command, (resources, limits) = owner.info.command, owner.total.now()
+        command = owner.info.command
+        (resources, limits) = owner.total.now()
         if team or owner.has_published_ports:
             members = (owner.info.resources, *(run.task.resources for run in owner.runs.values()))
             if ports := canonical(one for member in members for one in member.ranges("ports")):
                 resources += Resources((Resource("ports", ranges=ports),))
     else:
         assert owner.task.command is not None
-        command, limits = owner.task.command, owner.task.limits
+        command = owner.task.command
+        limits = owner.task.limits
         resources = owner.task.resources - owner.task.resources.volumes()
         if owner.task.group:
             own_ports = ports_of(group)

@@ -84,7 +84,9 @@ class AgentPool:
     def split(self) -> tuple[str, Bundle, Bundle] | None:
         """(role, unreserved, reserved): the two parts of the free resources, if exactly one role has a reservation in
         them. None otherwise, or if any are revocable or shared."""
-        role, unreserved, reserved = "", [], []
+        role = ""
+        unreserved = []
+        reserved = []
         for entry in self.free.entries:
             if entry.details is not None and entry.is_shared:
                 return None
@@ -110,7 +112,8 @@ class AgentPool:
     def take_all(self, client: RoleMember) -> Bundle:
         """Allocate all free resources to `client`, and return them."""
         bundle = (self.free, self.free_vector)
-        self.free, self.free_vector = NOTHING, self._kinds.zero
+        self.free = NOTHING
+        self.free_vector = self._kinds.zero
         self.version += 1
         if client in self.taken:
             self._hold(client, *bundle)
@@ -217,10 +220,12 @@ class AgentPool:
             left = self.total
             for resources, _ in self.taken.values():
                 left = left.without(resources)
-            self.free, self.free_vector = left, self._kinds.vector(left)
+            self.free = left
+            self.free_vector = self._kinds.vector(left)
         else:
             self.is_short = False
-            self.free, self.free_vector = self.total, self.total_vector
+            self.free = self.total
+            self.free_vector = self.total_vector
 
 
 def _is_plain(total: Resources) -> bool:
@@ -271,7 +276,8 @@ def trimmed(bundle: Bundle, most: Sequence[int], kinds: Kinds) -> Bundle:
 
 def _amounts(entries: Sequence[Resource], most: Sequence[int], kinds: Kinds) -> dict[Resource, int]:
     """How much of each divisible entry fits in `most`, reserved ones first."""
-    left, kept = [max(0, bound) for bound in most], {}
+    left = [max(0, bound) for bound in most]
+    kept = {}
     for entry in sorted(entries, key=lambda entry: entry.role == "*"):
         if entry.is_general and (place := kinds.place_of(entry)) is not None:
             kept[entry] = min(entry.scalar, left[place])

@@ -17,7 +17,8 @@ from .vectors import Kinds, Vector
 
 MAX_SHAPES_PER_ROLE = 100
 """Limit on shapes per framework and role; further ones are ignored."""
-WORK_PER_DEMAND, WORK_PER_PATTERN = 2, 20
+WORK_PER_DEMAND = 2
+WORK_PER_PATTERN = 20
 """The cost of checking an agent against a demand, and against a regular expression. Other constraints cost 1."""
 NOWHERE = 1 << 200
 """More than any agent has."""

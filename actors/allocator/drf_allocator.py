@@ -431,9 +431,11 @@ class DrfAllocator:
     def shares(self, top_roles: tuple[str, ...] | None = None) -> list[tuple[Role, FrameworkId | None, int]]:
         """See `Allocator`. The shares are unweighted, so that they can be compared with the weights."""
         self.state.refresh()
-        tree, found = self.state.tree, list[tuple[Role, FrameworkId | None, int]]()
+        tree = self.state.tree
+        found = list[tuple[Role, FrameworkId | None, int]]()
         for path in sorted(tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))):
-            node, role = tree.roles[path], Role(path)
+            node = tree.roles[path]
+            role = Role(path)
             found.append((role, None, tree.share_of(node.amounts)))
             found += [(role, name, tree.share_of(node.clients[name].amounts)) for name in sorted(node.clients)]
         return found
@@ -447,16 +449,21 @@ class DrfAllocator:
         return counts
 
     def explain(self, framework: FrameworkId, now_us: int) -> list[Refusal]:
-        state, clients = self.state, self._clients_in(framework, ())
+        state = self.state
+        clients = self._clients_in(framework, ())
         state.refresh()
-        refusals, ranges, suitability = [], state.priority_ranges(), Suitability(state.suitability.unmet)
+        refusals = []
+        ranges = state.priority_ranges()
+        suitability = Suitability(state.suitability.unmet)
         for pool in state.agents.values():
             for client in clients:
                 reason, text = _why(state, state.frameworks[framework], client, pool, now_us)
                 if reason not in _GENERAL and (unmet := suitability.exclusion(client.wanted, pool.agent_id)):
-                    reason, text = "constraint", unmet
+                    reason = "constraint"
+                    text = unmet
                 if reason == "share" and ranges.is_outranked(client):
-                    reason, text = "priority", "it has room; higher priorities in its role go first"
+                    reason = "priority"
+                    text = "it has room; higher priorities in its role go first"
                 refusals.append(Refusal(pool.agent_id, client.role, reason, text))
         return refusals
 

@@ -214,7 +214,8 @@ class OfferBackoff:
                     backoff.turn = FrameworkId("")
             for line in (backoff.new, backoff.silent) if not backoff.turn else ():
                 if line.waiting and line.next_us <= now_us:
-                    backoff.turn, backoff.turn_is_new = line.waiting.popitem()[0], line is backoff.new
+                    backoff.turn = line.waiting.popitem()[0]
+                    backoff.turn_is_new = line is backoff.new
                     backoff.turn_check_us = now_us + IDLE_TURN_US
                     found.append(backoff.turn)
                     break

@@ -55,9 +55,11 @@ class Meter:
     def add(self, amount: int, headroom: int = 0) -> bool:
         """Add consumption and children's headroom here and in all ancestors. A parent's load changes only as far as
         the child's load is above its guarantee. Returns whether every load is below its limit."""
-        has_room, change = True, amount + headroom
+        has_room = True
+        change = amount + headroom
         for meter in reversed(self.chain):
-            before, guarantee = meter.load, meter.guarantee
+            before = meter.load
+            guarantee = meter.guarantee
             meter.load = load = before + change
             if load >= meter.limit:
                 has_room = False
@@ -77,7 +79,8 @@ class Meter:
             if room > (left := meter.limit - load):
                 room = left
                 if left < 0:  # not all guarantees below can be kept, and together they get only what the limit allows
-                    room, allowed = 0, min(allowed, max(0, left + meter.below))
+                    room = 0
+                    allowed = min(allowed, max(0, left + meter.below))
         return room if room < allowed else allowed
 
 

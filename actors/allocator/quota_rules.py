@@ -73,10 +73,12 @@ def quota_text(book: QuotaBook, account: Account, wanted: Vector) -> str:
     """Which limit or headroom leaves the account less than `wanted`, in words."""
     names = {place: name for name, place in book.places.items()}
     at = min(range(len(account.meters)), key=lambda at: _room_millionths(account.meters[at], wanted))
-    meter, name = account.meters[at], names[account.meters[at].place]
+    meter = account.meters[at]
+    name = names[account.meters[at].place]
     room = meter.room()
     for holder in reversed(account.chain[1:]):
-        limit, consumed = holder.meters[at].limit, holder.meters[at].consumed
+        limit = holder.meters[at].limit
+        consumed = holder.meters[at].consumed
         if limit - consumed <= room:
             if book.is_paused:
                 return f"role '{holder.role}' has a limit, and not all agents have told the new leader what it consumes"

@@ -238,7 +238,9 @@ class RoleTree:
         """Move a role's frameworks into its virtual leaf when it gets its first child role."""
         leaf = Group(".", role, role.amounts)
         leaf.picks = role.picks
-        leaf.order, role.order, role.own = role.order, [], leaf
+        leaf.order = role.order
+        role.order = []
+        role.own = leaf
         for client in role.clients.values():
             client.parent = leaf
         if leaf.order:
@@ -247,7 +249,8 @@ class RoleTree:
 
     def _close_leaf(self, role: RoleNode) -> None:
         """Move the frameworks back when the last child role is removed."""
-        role.order, role.own = role.own.order, role
+        role.order = role.own.order
+        role.own = role
         for client in role.clients.values():
             client.parent = role
 

@@ -19,7 +19,8 @@ from .nodes import RoleMember
 from .quota_rules import OwedRoles
 from .state import AllocatorState
 
-VISITS_PER_RUN, VISITS_PER_BATCH = 50, 20_000
+VISITS_PER_RUN = 50
+VISITS_PER_BATCH = 20_000
 """How many agents the searches of all gangs may visit with each run and each batch run. Shapes and constraints count
 too. No search begins while a whole batch's are owed. So gangs that do not fit cannot slow down the master."""
 Part = tuple[AgentPool, Bundle, list[int]]
@@ -102,10 +103,12 @@ def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) 
         state.gang_visits = max(0, state.gang_visits - VISITS_PER_RUN)
     if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
         rng.shuffle(candidates)
-    offers, starving = this.offers, this.starving
+    offers = this.offers
+    starving = this.starving
     first = state.tree.first
     owed, first_owed = ([], first) if this.owed is None else (this.owed.order, this.owed.first)
-    move, still_open = state.tree.move, state.open
+    move = state.tree.move
+    still_open = state.open
     has_rules = bool(state.offer_limit.is_set or this.ranks or state.claims)
     for pool in candidates:
         client = first_owed() if owed else first()
@@ -160,7 +163,8 @@ class _Run:
         """The fast path for an agent with one role's reservation, in a run without further rules: `client`, who is next
         and has no filters or demand, gets the unreserved part, and the next client of that role gets the rest.
         Returns False at the first step that needs the checks of `visit`, which must then continue."""
-        state, tree = self.state, self.state.tree
+        state = self.state
+        tree = self.state.tree
         if (parts := pool.split()) is None:
             return False
         role, unreserved, reserved = parts
@@ -191,7 +195,8 @@ class _Run:
 
     def _choose(self, pool: AgentPool, only_reserved: bool) -> tuple[RoleMember, list[Part]] | None:
         """The first client that may get anything on the agent, and what it gets: for a gang, also on other agents."""
-        found, without_room = None, []
+        found = None
+        without_room = []
         for client in self._clients_in_order(pool, only_reserved):
             offer = self.state.offer_for(client, pool)
             if isinstance(offer, str):

@@ -153,7 +153,8 @@ class AllocatorState:
         lowest: dict[Hashable, int] = {}
         highest: dict[Hashable, int] = {}
         for client in self.tree.clients() if self.prioritized else ():
-            group, priority = self.priority_group(client), self.priority_of(client)
+            group = self.priority_group(client)
+            priority = self.priority_of(client)
             if client.holds:
                 lowest[group] = min(priority, lowest.get(group, priority))
             if client in self.waiting and client not in unplaceable:
@@ -224,16 +225,19 @@ class AllocatorState:
     def set_revocable(self, agent: AgentId, revocable: Resources) -> None:
         """Set what an agent can lend, including what is lent already. An unknown agent is ignored."""
         if (pool := self.agents.get(agent)) is not None:
-            total, pool.revocable = pool.total - pool.revocable + revocable, revocable
+            total = pool.total - pool.revocable + revocable
+            pool.revocable = revocable
             self.resize(pool, total, pool.attributes)
 
     def set_preferences(self, framework: FrameworkId, principal: str, priority: int, takes_revocable: bool) -> None:
         """Set a known framework's owner and priority, and whether it is offered revocable resources."""
         known = self.frameworks[framework]
-        known.principal, known.priority = principal, priority
+        known.principal = principal
+        known.priority = priority
         (self.prioritized.add if priority else self.prioritized.discard)(framework)
         if takes_revocable != known.takes_revocable:
-            known.takes_revocable, self.all_dirty = takes_revocable, True
+            known.takes_revocable = takes_revocable
+            self.all_dirty = True
             for client in known.clients.values():
                 client.scopes ^= {REVOCABLE}
                 self.filters.drop_client(client)
@@ -371,7 +375,8 @@ class AllocatorState:
     def grant(self, pool: AgentPool, client: RoleMember, bundle: Bundle, counts: list[int] | None = None) -> None:
         """Allocate `bundle`, which must be free, to `client` for an offer. `counts` are its tasks of a gang."""
         resources, vector = bundle
-        book, account = self.book, client.account
+        book = self.book
+        account = client.account
         pool.take(client, resources, vector)
         if book is None or account is None or pool.is_plain or (roles := resources.roles()) == {"*"}:
             self.tree.charge(client, vector, 1)

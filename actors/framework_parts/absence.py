@@ -42,7 +42,10 @@ class Absence:
     def __init__(
         self, link: Link, subscription: Subscription, known: TrackedTasks, end: Callable[[Context, str], None]
     ) -> None:
-        self._link, self._subscription, self._known, self._end = link, subscription, known, end
+        self._link = link
+        self._subscription = subscription
+        self._known = known
+        self._end = end
         self._since_us = self._probed_us = 0
 
     def begin(self, ctx: Context) -> None:
@@ -72,7 +75,8 @@ class Absence:
     @timer("absence")
     def expire(self, ctx: Context, _rest: str = "") -> None:
         """Report all tasks as gone, and subscribe as a new framework."""
-        link, author = self._link, self._link.author
+        link = self._link
+        author = self._link.author
         self.finish(ctx)
         self._subscription.start_over(ctx)
         if link.is_stopping():

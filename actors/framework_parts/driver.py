@@ -89,16 +89,26 @@ class FrameworkActor(CallbackActor):
         framework.tasks = MappingProxyType(self.known.tasks)
         framework.kept = MappingProxyType(self.kept)
         # The actions that the author can call (SchedulingActions).
-        self.accept, self.decline = self.offers.accept, self.offers.decline
-        self.accept_gang, self.watch_gang = self.offers.accept_gang, self.known.gangs.watch
+        self.accept = self.offers.accept
+        self.decline = self.offers.decline
+        self.accept_gang = self.offers.accept_gang
+        self.watch_gang = self.known.gangs.watch
         self.answer_inverse_offer = self.offers.answer_inverse_offer
-        self.revive, self.suppress = self.roles.revive, self.roles.suppress
+        self.revive = self.roles.revive
+        self.suppress = self.roles.suppress
         self.request_demand = self.roles.request_demand
-        self.kill, self.acknowledge, self.reconcile = self.known.kill, self.known.acknowledge, self.known.reconcile
-        self.signal, self.shutdown = self.requests.signal, self.requests.shutdown
-        self.read_file, self.write_file = self.requests.read_file, self.requests.write_file
-        self.message, self.query, self.answer = self.requests.message, self.requests.query, self.requests.answer
-        self.order, self.hurry = self.requests.order, self.absence.hurry
+        self.kill = self.known.kill
+        self.acknowledge = self.known.acknowledge
+        self.reconcile = self.known.reconcile
+        self.signal = self.requests.signal
+        self.shutdown = self.requests.shutdown
+        self.read_file = self.requests.read_file
+        self.write_file = self.requests.write_file
+        self.message = self.requests.message
+        self.query = self.requests.query
+        self.answer = self.requests.answer
+        self.order = self.requests.order
+        self.hurry = self.absence.hurry
         self.set_time_limits = self.known.set_time_limits
 
     def _handle(self, ctx: Context, sender: Address, message: Message) -> None:
@@ -110,7 +120,8 @@ class FrameworkActor(CallbackActor):
             if isinstance(record, UserRecord):
                 self.kept[key.removeprefix(USER_KEY)] = record.data
             elif isinstance(record, SubscriptionRecord):
-                self.link.framework_id, self.subscription.operation_id = record.framework_id, record.operation_id
+                self.link.framework_id = record.framework_id
+                self.subscription.operation_id = record.operation_id
                 self.subscription.incarnation = record.incarnation
                 ending = record if record.ending else None
         self.author.framework_id = self.link.framework_id
@@ -149,7 +160,8 @@ class FrameworkActor(CallbackActor):
         if self.link.leader and not self.offers.rescind_all(ctx):
             return
         again = sender == self.link.leader
-        self.subscription.cluster_id, self.subscription.term = message.cluster_id, message.term
+        self.subscription.cluster_id = message.cluster_id
+        self.subscription.term = message.term
         self.link.leader = self.subscription.search.current = sender
         self.subscription.search.found()
         ctx.cancel_timer("subscribe")
@@ -430,7 +442,8 @@ class FrameworkActor(CallbackActor):
 
     def _mark_ended(self) -> None:
         super()._mark_ended()
-        self.link.leader, self.author.connected = Address(""), False
+        self.link.leader = Address("")
+        self.author.connected = False
 
     def _on_stop_request(self, ctx: Context, failover: bool) -> None:
         if not self.ended and self.link.teardown is None:

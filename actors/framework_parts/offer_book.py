@@ -73,7 +73,8 @@ class OfferBook:
             raise LocalError("accept_gang: the tasks of a gang start together; unset 'queued_indexes'")
         if not 0 < max(len(task_ids), len(parts)) <= MAX_GANG_TASKS:
             raise LocalError(f"accept_gang: {len(task_ids)} tasks; a gang has from 1 to {MAX_GANG_TASKS}")
-        framework_id, filters = self.link.framework_id, Filters(refuse_ms)
+        framework_id = self.link.framework_id
+        filters = Filters(refuse_ms)
         accepts = tuple(Accept(framework_id, (offer.offer_id,), tuple(ops), filters) for offer, ops in parts)
         message = AcceptGang(framework_id, accepts)
         encoded("accept_gang", message, MAX_ACCEPT_BYTES)

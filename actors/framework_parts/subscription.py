@@ -139,7 +139,8 @@ class Subscription:
         self.operation_id = OperationId("")
         self.incarnation = 0
         #: the number of the latest Subscribe, and its suppressed roles
-        self.attempt, self._asked_suppressed = 1, tuple[Role, ...]()
+        self.attempt = 1
+        self._asked_suppressed = tuple[Role, ...]()
         self.cluster_id = ClusterId("")
         self.term = Term(0)
         #: times of the leader's last message and of our last probe
@@ -147,7 +148,8 @@ class Subscription:
 
     def record(self) -> SubscriptionRecord:
         teardown = self.link.teardown
-        ending, outcome = teardown is not None, "" if teardown is None else teardown.outcome
+        ending = teardown is not None
+        outcome = "" if teardown is None else teardown.outcome
         return SubscriptionRecord(self.link.framework_id, self.operation_id, ending, outcome, self.incarnation)
 
     def subscribe(self, ctx: Context) -> None:
@@ -155,7 +157,8 @@ class Subscription:
         ctx.watch(node_of(self.search.current))
         suppressed = tuple(self.roles.suppressed)
         if suppressed != self._asked_suppressed:
-            self.attempt, self._asked_suppressed = self.attempt + 1, suppressed
+            self.attempt = self.attempt + 1
+            self._asked_suppressed = suppressed
         subscribe = Subscribe(
             self.info, self.link.framework_id, suppressed, self.operation_id, self.incarnation, self.attempt
         )
@@ -174,7 +177,8 @@ class Subscription:
 
     def start_heartbeats(self, ctx: Context) -> None:
         """Start monitoring the leader that was just found."""
-        self.heard_us, self._probed_us = ctx.now_us, 0
+        self.heard_us = ctx.now_us
+        self._probed_us = 0
         ctx.set_timer("heartbeat", HEARTBEAT_US)
 
     def check_heartbeat(self, ctx: Context) -> bool:
@@ -186,7 +190,8 @@ class Subscription:
         self._probed_us = 0
         left_us = self.heard_us + HEARTBEAT_US - ctx.now_us
         if left_us <= 0:
-            left_us, self._probed_us = HEARTBEAT_US, ctx.now_us
+            left_us = HEARTBEAT_US
+            self._probed_us = ctx.now_us
             ctx.send(self.link.leader, Heartbeat(self.link.framework_id))
         ctx.set_timer("heartbeat", left_us)
         return True

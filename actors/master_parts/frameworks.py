@@ -285,7 +285,8 @@ class Frameworks(TermPart):
         answer = Subscribed(
             framework.framework_id, self.term.cluster_id, self.term.number, message.operation_id, message.attempt
         )
-        attempt, known = (message.incarnation, message.attempt), (framework.incarnation, framework.attempt)
+        attempt = (message.incarnation, message.attempt)
+        known = (framework.incarnation, framework.attempt)
         if message.attempt and attempt == known and framework.connected and framework.address == sender:
             ctx.send(sender, answer)
             return
@@ -298,7 +299,8 @@ class Frameworks(TermPart):
             ctx.send(framework.address, refused)
         framework.suppressed = message.suppressed_roles
         framework.incarnation, framework.attempt = attempt
-        framework.driver, framework.origin = message.driver, ctx.origin_of(node_of(sender))
+        framework.driver = message.driver
+        framework.origin = ctx.origin_of(node_of(sender))
         self.cluster.connect_framework(framework, sender)
         if framework.registered_us:
             framework.reregistered_us = ctx.now_us
@@ -450,7 +452,8 @@ class Frameworks(TermPart):
 
     def _remove(self, ctx: Context, framework: FrameworkEntry, record: FrameworkRecord) -> Portions[Context]:
         """Shut the framework down on its agents. Mark its tasks KILLED and free its resources without waiting."""
-        framework_id, size = framework.framework_id, self.portions.portion_of(ctx)
+        framework_id = framework.framework_id
+        size = self.portions.portion_of(ctx)
         self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
         self.allocator.set_framework_active(framework_id, False)

@@ -103,12 +103,17 @@ class Kills(TermPart):
     @handles(Kill, sender=Sender.FRAMEWORK)
     def on_kill(self, ctx: Context, framework: FrameworkEntry, message: Kill) -> None:
         task = framework.tasks.get(message.task_id)
-        ok, reason, text = True, "", ""
+        ok = True
+        reason = ""
+        text = ""
         if task is None:
-            ok, reason, text = False, "unknown-task", f"Task '{message.task_id}' is not known"
+            ok = False
+            reason = "unknown-task"
+            text = f"Task '{message.task_id}' is not known"
             self._kill_unknown(ctx, framework, message)
         elif message.agent_id and message.agent_id != task.agent_id:
-            ok, reason = False, "invalid"
+            ok = False
+            reason = "invalid"
             text = f"Task '{message.task_id}' is on agent {task.agent_id}, not on {message.agent_id}"
             ctx.warn("kill_ignored", framework=framework.framework_id, task=message.task_id, text=text)
         else:
@@ -167,7 +172,8 @@ class Kills(TermPart):
         allowed = [task for task in found if self.cluster.access.may(order.principal, "kill", self._info_of(task))]
         if len(allowed) == 1:
             task = allowed[0]
-            order.framework_id, task.killed_by = task.framework_id, order.principal
+            order.framework_id = task.framework_id
+            task.killed_by = order.principal
             ctx.log("killed_by_order", task=task.task_id, framework=task.framework_id, principal=order.principal)
             self.kill(ctx, task, message.grace_ms)
             if task.state in TERMINAL:

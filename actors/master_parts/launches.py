@@ -96,7 +96,8 @@ class Launches(TermPart):
 
     @handles(Accept, sender=Sender.FRAMEWORK)
     def on_accept(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> None:
-        room, team_of = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN, self.cluster.access.team_of
+        room = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN
+        team_of = self.cluster.access.team_of
         if problem := next(filter(None, (array_error(one) for one in message.operations if one.queued_indexes)), None):
             self.offers.release(ctx, framework, message.offer_ids)
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
@@ -123,9 +124,11 @@ class Launches(TermPart):
     def launch_on_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept, room: int) -> None:
         """Launch tasks on validated offers, and return the unused resources."""
         grant = self._take_offers(ctx, framework, message)
-        agent_id, role = grant.agent.agent_id, grant.role
+        agent_id = grant.agent.agent_id
+        role = grant.role
         later = self._apply_operations(ctx, framework, message.operations, room, grant)
-        offered, rest = grant.offered, grant.rest
+        offered = grant.offered
+        rest = grant.rest
         refuse_us = validation.refuse_us(message.filters)
         if rest is offered or not self.backoff.is_clear(framework.framework_id):
             self.offers.answered(ctx, framework, rest is not offered, refuse_us)
@@ -231,7 +234,8 @@ class Launches(TermPart):
             return self._drop(ctx, framework, place, tasks)
         problem = self._group_error(framework, place, launch) if tasks and tasks[0].group else None
         is_limited = framework.usage is not None or self.cluster.access.enforced
-        place.array, place.queued_indexes = launch if launch.queued_indexes else None, ()
+        place.array = launch if launch.queued_indexes else None
+        place.queued_indexes = ()
         result = (self._launch_within_limit if is_limited else self._launch)(ctx, framework, place, tasks, problem)
         if left := ranges.subtract(launch.queued_indexes, place.queued_indexes):
             text = "The task was not queued: another of its launch was refused, or its id or its owner's share is taken"
@@ -252,7 +256,8 @@ class Launches(TermPart):
         room = min(len(task_ids), self.settings.max_tasks_per_framework - len(framework.tasks))
         if framework.usage is not None or self.cluster.access.enforced:
             room = min(room, self.limits.task_room(framework.info.principal))
-        template, queue = framework.tasks[launch.tasks[-1].task_id], deque[TaskEntry]()
+        template = framework.tasks[launch.tasks[-1].task_id]
+        queue = deque[TaskEntry]()
         for task_id in task_ids[:room]:
             queue.append(template.copy(self.cluster.next_number(), task_id))
             self.cluster.add_task(framework, grant.agent, queue[-1])
@@ -270,7 +275,8 @@ class Launches(TermPart):
             )
         elif done := self.operations.on_offer(ctx, framework, place.agent, place.role, place.rest, operation):
             consumed, result = done
-            place.offered, place.rest = place.offered - consumed + result, place.rest - consumed + result
+            place.offered = place.offered - consumed + result
+            place.rest = place.rest - consumed + result
 
     def _group_error(self, framework: FrameworkEntry, grant: _Grant, launch: Launch) -> str | None:
         if isinstance(launch, PartialLaunch) and launch.text:
@@ -323,14 +329,17 @@ class Launches(TermPart):
 
         With `rehearsed`, the executors that there would be, it changes only those and the grant.
         """
-        agent, rest = grant.agent, grant.rest
+        agent = grant.agent
+        rest = grant.rest
         executors = self._executors(framework, agent) if rehearsed is None else rehearsed
         started: list[Task] = []
         secrets: dict[str, SecretValue] = {}
         run: Remainder | None = None  # stands for `rest` while the tasks are as large as the first
         first: tuple[Task, TaskEntry] | None = None  # the task behind which the next one can be queued
-        first_problem, is_enforced = "", self.cluster.access.enforced
-        denial, is_judged = None, False  # a group is judged once, whole
+        first_problem = ""
+        is_enforced = self.cluster.access.enforced
+        denial = None
+        is_judged = False  # a group is judged once, whole
         for task in tasks:
             valid = started[-1] if started else None
             first = first if task.queued else None
@@ -393,7 +402,8 @@ class Launches(TermPart):
         secrets: tuple[SecretValue, ...],
     ) -> None:
         """Send the tasks to their agent, after the access table and the keys if those are new to the agent."""
-        agent, term = grant.agent, self.term.number
+        agent = grant.agent
+        term = self.term.number
         if any(command_of(task).credential for task in tasks):
             secrets += self.job_keys.issue(ctx, framework)
         agent.send_access(ctx, term, self.cluster.access)
@@ -401,7 +411,8 @@ class Launches(TermPart):
         if grant.array is not None and len(tasks) == len(grant.array.tasks):
             grant.queued_indexes = self._queue_array(framework, grant, grant.array)
         version = "" if agent.ledger is None else agent.ledger.version
-        info, number = framework.info, self.cluster.last_number
+        info = framework.info
+        number = self.cluster.last_number
         order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)
         ctx.send(agent.address, replace(order, queued_indexes=grant.queued_indexes))
 
@@ -422,7 +433,9 @@ class Launches(TermPart):
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, task: Task, behind: TaskEntry | None
     ) -> TaskEntry:
         """Enter the task, which holds its resources unless it is queued `behind` another."""
-        agent, role, executor = grant.agent, grant.role, task.executor
+        agent = grant.agent
+        role = grant.role
+        executor = task.executor
         entry = TaskEntry.of(self.cluster.next_number(), framework.framework_id, agent.agent_id, role, task, ctx.now_us)
         self.cluster.add_task(framework, agent, entry)
         if behind is None:
@@ -450,7 +463,10 @@ class Launches(TermPart):
 
     def _refuse_task(self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, task: Task) -> None:
         """Send the update for a refused launch, and record the refusal for `why` queries."""
-        agent_id, reason, text, state = rejection.agent_id, rejection.reason, rejection.text, rejection.state
+        agent_id = rejection.agent_id
+        reason = rejection.reason
+        text = rejection.text
+        state = rejection.state
         self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
         self.cluster.add_refusal(framework, (ctx.now_us, agent_id, task.task_id, text))
         status = Status(

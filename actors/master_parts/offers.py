@@ -32,12 +32,14 @@ from .tables.entries import AgentEntry, FrameworkEntry
 from .tables.offer_table import Outstanding
 from .tables.term_tables import TermPart, TermTables
 
-MAX_OFFERS_PER_MESSAGE, MAX_RESERVED_OFFERS_PER_MESSAGE = 500, 100
+MAX_OFFERS_PER_MESSAGE = 500
+MAX_RESERVED_OFFERS_PER_MESSAGE = 100
 """Further offers for the same framework are sent in additional messages. The second limit applies once there are
 dynamic reservations, which add up to MAX_ROLE_BYTES to an offer."""
 DECLINES_PER_TURN = 1_000
 """Limit on offers that one message declines per turn; the rest follow in the next. Expiry has the same limit."""
-MAX_LATE, MAX_CLAIMANTS = 100, 10_000
+MAX_LATE = 100
+MAX_CLAIMANTS = 10_000
 """A batch stops after checking this many unanswered offers or competing frameworks; the next one continues."""
 BACKOFF_TURN_US = 1_000_000
 """Offer timeout for a framework in doubt (allocator/offer_backoff.py). For others, see `offer_patience_ms`."""
@@ -103,7 +105,8 @@ class Offers(TermPart):
     def update_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
         gets no offers and preempts nothing."""
-        name, owner = framework.framework_id, framework.info.principal
+        name = framework.framework_id
+        owner = framework.info.principal
         roles = [role for role in framework.info.roles if self.cluster.access.may_use_role(owner, role)]
         self.allocator.update_framework(name, roles, framework.suppressed)
         lost_before, framework.lost_roles = framework.lost_roles, frozenset(framework.info.roles).difference(roles)
@@ -228,7 +231,8 @@ class Offers(TermPart):
 
     def _may_fix_ports(self, framework_id: FrameworkId) -> bool:
         """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
-        info, access = self.cluster.frameworks[framework_id].info, self.cluster.access
+        info = self.cluster.frameworks[framework_id].info
+        access = self.cluster.access
         is_job = info.labels.get("mesos-actor/kind") in ("batch", "service", "commands")
         return is_job and (not access.enforced or access.has(info.principal, "all"))
 
@@ -287,7 +291,8 @@ class Offers(TermPart):
 
     def _rescind_wanted(self, ctx: Context) -> None:
         """Rescind long-unanswered offers whose resources another framework is waiting for."""
-        table, self._claimants = self.outstanding, 0
+        table = self.outstanding
+        self._claimants = 0
         due_us = ctx.now_us + table.timeout_us - BACKOFF_TURN_US
         self._late = deque(filter(table.get, self._late)) or deque(table.expired(due_us, len(table)))
         turns = range(min(MAX_LATE, len(self._late)))
@@ -322,7 +327,8 @@ class Offers(TermPart):
             if found is None or self.backoff.has_answered(found.framework_id):
                 continue
             principal = self.cluster.frameworks[found.framework_id].info.principal
-            least_ms, most_ms = self.settings.first_offer_patience_ms, self.settings.offer_patience_ms
+            least_ms = self.settings.first_offer_patience_ms
+            most_ms = self.settings.offer_patience_ms
             patience_ms = self.backoff.first_patience_ms(found.framework_id, least_ms, most_ms)
             if patience_ms >= most_ms:
                 continue  # the usual rule applies
@@ -383,7 +389,8 @@ class Offers(TermPart):
 
     @handles(Decline, sender=Sender.FRAMEWORK)
     def on_decline(self, ctx: Context, framework: FrameworkEntry, message: Decline) -> None:
-        now, later = message.offer_ids[:DECLINES_PER_TURN], message.offer_ids[DECLINES_PER_TURN:]
+        now = message.offer_ids[:DECLINES_PER_TURN]
+        later = message.offer_ids[DECLINES_PER_TURN:]
         refuse_us = validation.refuse_us(message.filters)
         if self.release(ctx, framework, now, refuse_us, message.text):
             self.answered(ctx, framework, used=False, refuse_us=refuse_us)

@@ -29,7 +29,8 @@ from .tables.term_tables import TermPart, TermTables
 
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""
-FEW_INSTRUCTIONS, MAX_OWNER_INSTRUCTIONS = 16, 10_000
+FEW_INSTRUCTIONS = 16
+MAX_OWNER_INSTRUCTIONS = 10_000
 """A framework with the first number takes no more while all of its owner's frameworks together have the second."""
 
 
@@ -88,13 +89,17 @@ class Operators(TermPart):
         text = ""
         if framework is None or not framework.connected:
             state = "has ended, or is not known" if framework is None else "is not connected"
-            reason, text = "unavailable", f"Framework {message.framework_id} {state}"
+            reason = "unavailable"
+            text = f"Framework {message.framework_id} {state}"
         elif not self._may_instruct(ctx.principal, framework, message):
-            reason, text = "unauthorized", f"Framework {message.framework_id} belongs to another principal"
+            reason = "unauthorized"
+            text = f"Framework {message.framework_id} belongs to another principal"
         elif not (is_control(message) or self.cluster.access.may(ctx.principal, "exec", framework.info)):
-            reason, text = "unauthorized", "Changing what another principal runs needs the rights 'kill' and 'exec'"
+            reason = "unauthorized"
+            text = "Changing what another principal runs needs the rights 'kill' and 'exec'"
         elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
-            reason, text = "full", f"{len(asked)} instructions wait for this framework; ask again later"
+            reason = "full"
+            text = f"{len(asked)} instructions wait for this framework; ask again later"
         else:
             self.instructions.setdefault(message.framework_id, {})[message.operation_id] = sender
             ctx.send(framework.address, Instruction(message.operation_id, sender, message.data))
@@ -159,7 +164,8 @@ class Operators(TermPart):
         """Answer with the rights of the framework's owner, and only to an agent that runs something of it."""
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is not None and any(name == message.framework_id for name, _ in agent.used):
-            viewer, match = Viewer(self.cluster, framework.info.principal), {"service": message.service}
+            viewer = Viewer(self.cluster, framework.info.principal)
+            match = {"service": message.service}
             found = endpoints.candidates(viewer, self.cluster, self.term.number, match, (-1, -1), ctx.now_us)
             rows = list(islice((build() for _, build, _ in found if build is not None), endpoints.MAX_FOR_AGENTS))
             ctx.send(agent.address, ServiceEndpoints(message.framework_id, message.service, msgspec.json.encode(rows)))

@@ -88,21 +88,27 @@ def explicit(
     lost = framework.unreachable.get(task_id)
     since_us = 0
     if agent is not None:
-        state, text = TaskState.GONE, "Reconciliation: Task is unknown to the agent"
+        state = TaskState.GONE
+        text = "Reconciliation: Task is unknown to the agent"
     elif agent_id in cluster.inactive_agents:
         record = cluster.inactive_agents[agent_id]
         if record.state == "gone":
-            state, text = TaskState.GONE_BY_OPERATOR, "Reconciliation: Agent has been marked gone"
+            state = TaskState.GONE_BY_OPERATOR
+            text = "Reconciliation: Agent has been marked gone"
         else:
-            state, text, since_us = TaskState.UNREACHABLE, "Reconciliation: Agent is unreachable", record.since_us
+            state = TaskState.UNREACHABLE
+            text = "Reconciliation: Agent is unreachable"
+            since_us = record.since_us
             if lost is None:
                 cluster.awaited.add(framework.info.principal, framework.framework_id, task_id, agent_id)
     elif lost is not None:
         agent_id = lost.agent_id
         since_us = cluster.inactive_agents[agent_id].since_us if agent_id in cluster.inactive_agents else 0
-        state, text = TaskState.UNREACHABLE, "Reconciliation: Agent is unreachable"
+        state = TaskState.UNREACHABLE
+        text = "Reconciliation: Agent is unreachable"
     else:
-        state, text = TaskState.UNKNOWN, "Reconciliation: Task is unknown"
+        state = TaskState.UNKNOWN
+        text = "Reconciliation: Task is unknown"
     return Status(
         task_id=task_id,
         state=state,
@@ -143,7 +149,8 @@ class Backlog:
 
     def ask(self, framework: FrameworkEntry, questions: Sequence[Question]) -> bool:
         """Queue the states of the given tasks. Returns False if too many are queued."""
-        framework_id, principal = framework.framework_id, framework.info.principal
+        framework_id = framework.framework_id
+        principal = framework.info.principal
         if len(self._explicit.get(framework_id, ())) + len(questions) > MAX_QUESTIONS:
             return False
         size_bytes = _size_bytes(questions)

@@ -117,7 +117,8 @@ class Pending:
         """Create an operation for a subject that has none. Returns None if the table is full; one client, or the
         principals of its `team` together, may use at most half of it."""
         assert subject not in self._by_subject
-        count, half = len(self._by_id), max(1, self.limit // 2)
+        count = len(self._by_id)
+        half = max(1, self.limit // 2)
         own = (self._of_principal[name] for name in team or (principal,))
         if count >= self.limit or (count >= half and principal not in TRUSTED and sum(own) >= half):
             return None
@@ -226,7 +227,8 @@ class RegistryClient(TermPart):
                     text = f"{len(self.pending)} operations wait for the registry, the most that may; ask again"
                     self.replies.refuse(ctx, request.sender, request.message, "full", text)
                 return False
-            operation.request_id, operation.proposed_us = request_id, ctx.now_us
+            operation.request_id = request_id
+            operation.proposed_us = ctx.now_us
             operation.audit = None if request is None else self.audit_of(request)
             self._send_proposal(ctx, operation)
             self.timers.arm(ctx, "proposals", self.pending.deadline_us)

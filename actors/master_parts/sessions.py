@@ -68,7 +68,9 @@ class PartialLaunch(Launch, frozen=True):
     def of(cls, launch: Launch, asked: int, refused: int, problem: str) -> PartialLaunch:
         """The rest of `launch` after its next `asked` tasks, of which `refused` were refused."""
         if isinstance(launch, PartialLaunch):
-            asked, refused, problem = launch.asked + asked, launch.refused + refused, launch.problem or problem
+            asked = launch.asked + asked
+            refused = launch.refused + refused
+            problem = launch.problem or problem
             done = asked - launch.asked
         else:
             done = asked
@@ -224,7 +226,8 @@ class Sessions(TermPart):
         self.timers.arm(ctx, "postponed", PORTION_PAUSE_US)
 
     def _postpone(self, ctx: Context, framework: FrameworkEntry, message: Message) -> None:
-        first, team = self.catching_up == framework.framework_id, self.cluster.access.team_of(framework.info.principal)
+        first = self.catching_up == framework.framework_id
+        team = self.cluster.access.team_of(framework.info.principal)
         if not self.postponed.put(framework.framework_id, team, message, first):
             text = "Too many messages of this framework or its principal wait for launches: send this one again later"
             self.replies.refuse(ctx, framework.address, message, "full", text)

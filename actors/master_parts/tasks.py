@@ -115,7 +115,8 @@ class Tasks(TermPart):
         self, ctx: Context, agent: AgentEntry, framework: FrameworkEntry, task: TaskEntry, status: Status, told: Update
     ) -> bool:
         """Apply an update to the tables. Returns whether all earlier updates have arrived."""
-        latest, newest = _REPORTED.get(told.latest_state, status.state), task.history[-1]
+        latest = _REPORTED.get(told.latest_state, status.state)
+        newest = task.history[-1]
         freed, is_next = self._observe(framework, task, status, latest, ctx.now_us)
         if status.state in UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
             self.journal.task_ended(ctx, agent, task)
@@ -156,7 +157,9 @@ class Tasks(TermPart):
     def _keep_waiting(self, framework: FrameworkEntry, task: TaskEntry, status: Status, now_us: int) -> bool:
         """Cache an update until it is acknowledged. False if its predecessor was lost or its owner has no room for it:
         the agent sends it again."""
-        waiting, update_id, after = task.waiting, status.update_id, status.after_update_id
+        waiting = task.waiting
+        update_id = status.update_id
+        after = status.after_update_id
         if task.acknowledged and covers_update(task.acknowledged, update_id):
             return False
         is_next = not after or after == task.acknowledged
@@ -164,7 +167,8 @@ class Tasks(TermPart):
             if known.update_id == update_id:
                 return True
             is_next = is_next or known.update_id == after
-        usage, is_cached = framework.usage, update_id and is_next and len(waiting) < MAX_WAITING
+        usage = framework.usage
+        is_cached = update_id and is_next and len(waiting) < MAX_WAITING
         if usage is not None and is_cached:
             size_bytes = update_bytes(status)
             if (waiting or size_bytes > SMALL_UPDATE_BYTES) and self._is_full(usage.update_bytes):

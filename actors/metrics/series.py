@@ -142,7 +142,8 @@ class Histogram:
 
     def series(self, family: str) -> Metrics:
         """Return the cumulative buckets, the count and the sum."""
-        name, bounds = PREFIX + family, (*map(str, BUCKETS_S), "+Inf")
+        name = PREFIX + family
+        bounds = (*map(str, BUCKETS_S), "+Inf")
         found = {
             f'{name}_bucket{{le="{le}"}}': float(n) for le, n in zip(bounds, accumulate(self._counts), strict=True)
         }

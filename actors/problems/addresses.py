@@ -22,7 +22,8 @@ _ADVERTISE = "with --advertise and an address by which other hosts reach it"
 
 def of_addresses(view: View) -> Iterator[Problem]:
     """Yield the problems of all agents' addresses and links."""
-    agents, since_us = view.cluster.agents.values(), view.now_us - SHOWN_US
+    agents = view.cluster.agents.values()
+    since_us = view.now_us - SHOWN_US
     if not is_loopback(host_of(view.leader)) and (found := [one for one in agents if one.is_on_loopback]):
         yield _problem(
             found,

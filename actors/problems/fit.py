@@ -23,7 +23,8 @@ from ..master_parts.inspection.queries import Candidate, View, agent_mode
 from ..master_parts.tables.entries import AgentEntry
 from .problem import command, quoted
 
-MAX_WORK, WORK_PER_HOST = 200_000, 10
+MAX_WORK = 200_000
+WORK_PER_HOST = 10
 """The work of one query, in the allocator's units of about 1 us. Beyond it, no obstacle is found."""
 AWAY_GRACE_US = 5 * SECOND_US
 """An agent that restarts, or looks for a new leader, is back within this time."""
@@ -59,7 +60,8 @@ class Fit:
         unmet: dict[Constraint, None] = {}
         sizes: list[dict[str, int]] = []
         closed: list[Host] = []
-        room, is_unique = 0, any(map(is_one_per_agent, constraints))
+        room = 0
+        is_unique = any(map(is_one_per_agent, constraints))
         for host in self._hosts:
             self._work_left -= work
             if self._work_left < 0:
@@ -103,15 +105,21 @@ class Fit:
         return None
 
     def _of_closed(self, hosts: Sequence[Host], of_volume: bool) -> Obstacle:
-        host, name = hosts[0], hosts[0].info.hostname
+        host = hosts[0]
+        name = hosts[0].info.hostname
         mode = agent_mode(self._cluster, host)
         if mode == "down":
-            state, remedy, line = "down for maintenance", "end its maintenance", command("maintenance", "up", name)
+            state = "down for maintenance"
+            remedy = "end its maintenance"
+            line = command("maintenance", "up", name)
         elif host.cordon is not None:
-            state, remedy, line = mode, "let it take tasks again", command("uncordon", name)
+            state = mode
+            remedy = "let it take tasks again"
+            line = command("uncordon", name)
         else:
             state = "unhealthy" if isinstance(host, AgentEntry) and host.connected else "away"
-            remedy, line = "bring that host back", command("why", name)
+            remedy = "bring that host back"
+            line = command("why", name)
         text = f"the only host that can hold it, {name}, is {state}"
         if of_volume:
             text = f"its volume is on {name}, which is {state}"
@@ -137,14 +145,16 @@ def _of_constraints(unmet: Sequence[Constraint]) -> Obstacle:
 
 
 def _of_size(needs: Needs, wanted: Mapping[str, int], sizes: Sequence[Mapping[str, int]], nobody: str) -> Obstacle:
-    remedy, line = "ask for less, or add a larger host", command("hosts")
+    remedy = "ask for less, or add a larger host"
+    line = command("hosts")
     for name, milli in wanted.items():
         if milli > (most := max(size.get(name, 0) for size in sizes)):
             if not most:
                 return Obstacle(f"{nobody} has any {name}", "leave that out, or add such a host", line)
             return Obstacle(f"{nobody} has {_amount(name, milli)}: the largest has {_amount(name, most)}", remedy, line)
     if needs.resources.ranges("ports"):
-        remedy, line = "choose ports among the hosts' resources, or add them there", command("hosts", "-o", "wide")
+        remedy = "choose ports among the hosts' resources, or add them there"
+        line = command("hosts", "-o", "wide")
     return Obstacle(f"{nobody} has all of {quoted(str(needs.resources))}", remedy, line)
 
 
@@ -161,7 +171,8 @@ def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candi
         raise InvalidInput(f"needs: {error}") from None
     if problem := needs.resources.error():
         raise InvalidInput(f"needs: {problem}")
-    cluster, text = view.cluster, None
+    cluster = view.cluster
+    text = None
     if after < 1 and cluster.access.may_use_role(view.viewer.principal, needs.role):
         text = cluster.secrets.resolve(needs.role, needs.secrets, {})
         if found := Fit(view).obstacle(needs):

@@ -81,7 +81,8 @@ def of_suspects(view: View) -> Iterator[Problem]:
 
 def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool) -> Iterator[Problem]:
     """Only a problem with a `framework_id` names tasks, so that the others may be shown to everybody."""
-    host, frameworks = agent.info.hostname, len({one.task.framework_id for one in suspect.streak})
+    host = agent.info.hostname
+    frameworks = len({one.task.framework_id for one in suspect.streak})
     problem = partial(
         Problem,
         title=f"{host} fails every task quickly",
@@ -180,7 +181,8 @@ def _listed(names: Sequence[str]) -> str:
 
 
 def _of_condition(found: Sequence[tuple[AgentEntry, Condition]]) -> Problem:
-    (agent, condition), names = found[0], [one.info.hostname for one, _ in found]
+    (agent, condition) = found[0]
+    names = [one.info.hostname for one, _ in found]
     has, remedy = _CONDITIONS.get(condition.kind, (f"the condition {condition.kind}", "Check the host."))
     blocks = any(one.blocks_launches for _, one in found)
     return Problem(
@@ -197,7 +199,8 @@ def _of_condition(found: Sequence[tuple[AgentEntry, Condition]]) -> Problem:
 
 
 def _disconnected(view: View, away: Sequence[AgentEntry]) -> Problem:
-    names, tasks = [agent.info.hostname for agent in away], sum(len(agent.tasks) for agent in away)
+    names = [agent.info.hostname for agent in away]
+    tasks = sum(len(agent.tasks) for agent in away)
     text = f"The state of {counted(tasks, 'task')} is unknown." if tasks else "No new task starts there."
     if view.held_removals:
         text += " So many are missing that none is marked unreachable (recovery_removal_limit_permille)."
@@ -236,7 +239,8 @@ def _unreachable(view: View) -> Iterator[Problem]:
 def _slow_drains(view: View) -> Iterator[Problem]:
     draining = (one for one in view.cluster.vacating.values() if one.deadline_us and one.connected and not one.drained)
     if slow := [one for one in draining if view.now_us > one.deadline_us + DRAIN_GRACE_US]:
-        names, tasks = [one.info.hostname for one in slow], sum(len(one.tasks) for one in slow)
+        names = [one.info.hostname for one in slow]
+        tasks = sum(len(one.tasks) for one in slow)
         yield Problem(
             kind="drain-overdue",
             severity="warning",
@@ -257,16 +261,19 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
         if framework.scheduler_problem or view.now_us - since_us >= FRAMEWORK_GRACE_US:
             yield _away(framework, max(0, since_us), view.now_us)
         return
-    progress, obstacle = framework.progress or Progress(), _obstacle(fit, framework)
+    progress = framework.progress or Progress()
+    obstacle = _obstacle(fit, framework)
     is_hopeless = obstacle is not None and obstacle.is_lasting
     for fault in progress.faults:
-        since_us, waits = framework.faults_since_us[fault.kind], fault.kind in WAITING
+        since_us = framework.faults_since_us[fault.kind]
+        waits = fault.kind in WAITING
         if view.now_us - since_us >= FAULT_GRACE_US.get(fault.kind, 0) or (waits and is_hopeless):
             problem = _of_fault(framework, progress, fault, since_us, is_name_unique)
             cause = (obstacle or _of_quota(view, framework, progress)) if waits else None
             yield replace(problem, **_advice(cause)) if cause else problem
     if obstacle is not None and is_hopeless and WAITING.isdisjoint(framework.faults_since_us):
-        title, framework_id = f"A task of {framework.info.name} cannot start", framework.framework_id
+        title = f"A task of {framework.info.name} cannot start"
+        framework_id = framework.framework_id
         yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
 
 
@@ -293,15 +300,20 @@ def _advice(obstacle: Obstacle) -> dict[str, Any]:
 
 
 def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
-    info, job, framework_id = framework.info, framework.job, framework.framework_id
+    info = framework.info
+    job = framework.job
+    framework_id = framework.framework_id
     left = lasting(now_us, framework.deadline_us).removeprefix("for ")
     text = f"Nothing new is launched. In {left} it is cancelled, with its {counted(len(framework.tasks), 'task')}."
-    remedy, line = "Wait for its program to return, or cancel it.", command("cancel", framework_id)
+    remedy = "Wait for its program to return, or cancel it."
+    line = command("cancel", framework_id)
     if job is not None and not job.is_complete:
-        text, remedy = "Its submission is incomplete.", "If the submission was interrupted, cancel the job."
+        text = "Its submission is incomplete."
+        remedy = "If the submission was interrupted, cancel the job."
     elif job is not None:
         text = f"The leading master is starting it. {sentence(framework.scheduler_problem)}".strip()
-        remedy, line = "Read the leading master's log.", command("why", framework_id)
+        remedy = "Read the leading master's log."
+        line = command("why", framework_id)
     return Problem(
         kind="scheduler-away",
         severity="critical" if framework.scheduler_problem else "warning",
@@ -317,7 +329,8 @@ def _away(framework: FrameworkEntry, since_us: int, now_us: int) -> Problem:
 def _of_fault(
     framework: FrameworkEntry, progress: Progress, fault: Fault, since_us: int, is_name_unique: bool
 ) -> Problem:
-    name, framework_id = framework.info.name, framework.framework_id
+    name = framework.info.name
+    framework_id = framework.framework_id
     severity: Severity = "critical" if progress.ready < progress.wanted else "warning"
     unit = ("actor", "actors") if framework.job is not None and framework.job.kind == "actors" else ("copy", "copies")
     ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
@@ -330,42 +343,60 @@ def _of_fault(
             who = f"The update of {name}" if progress.outdated else name
             title = ready if severity == "critical" else f"{who} waits for room"
             text = f"No host takes {copies} of {_needs(progress)}."
-            remedy, line = "Free resources, add a host, or ask for less.", why
+            remedy = "Free resources, add a host, or ask for less."
+            line = why
             if framework.completed and (last := framework.completed[-1]).state is TaskState.DROPPED:
-                text, remedy = f"{text} {_last_end(framework, last.task_id)}", "Correct that, or add a host."
+                text = f"{text} {_last_end(framework, last.task_id)}"
+                remedy = "Correct that, or add a host."
         case "failing" if refusal := _refusal(framework, fault.task_id):
-            title, text = f"{name} cannot start", f"{ready}. {refusal}"
-            remedy, line = "Correct that. The next attempt comes by itself.", command("service", "retry", name)
+            title = f"{name} cannot start"
+            text = f"{ready}. {refusal}"
+            remedy = "Correct that. The next attempt comes by itself."
+            line = command("service", "retry", name)
         case "failing":
-            title, text = f"{name} keeps failing", f"{ready}. {_last_end(framework, fault.task_id)}".strip()
-            remedy, line = "Read the output of the last attempt. The next attempt comes by itself.", logs
+            title = f"{name} keeps failing"
+            text = f"{ready}. {_last_end(framework, fault.task_id)}".strip()
+            remedy = "Read the output of the last attempt. The next attempt comes by itself."
+            line = logs
         case "unready":
             cause = _failed_check(framework, fault.task_id) or fault.text
-            title, text = ready, f"{fault.task_id} runs but is not ready. {sentence(cause)}"
-            remedy, line = "Read its output, and check what its checks depend on.", logs
+            title = ready
+            text = f"{fault.task_id} runs but is not ready. {sentence(cause)}"
+            remedy = "Read its output, and check what its checks depend on."
+            line = logs
         case "given-up":
-            title, text = ready, sentence(fault.text)
-            remedy, line = "Correct the service, and retry.", command("service", "retry", name)
+            title = ready
+            text = sentence(fault.text)
+            remedy = "Correct the service, and retry."
+            line = command("service", "retry", name)
         case "update-stopped":
             title = f"The update of {name} has stopped"
             text = sentence(f"version {progress.version} did not come up: {fault.text}")
             remedy = "Correct the service's file and apply it" + (", or roll back." if progress.can_roll_back else ".")
             line = command("service", "rollback", name) if progress.can_roll_back else why
         case "rolled-back":
-            severity, title, text = "warning", f"The update of {name} was rolled back", sentence(fault.text)
+            severity = "warning"
+            title = f"The update of {name} was rolled back"
+            text = sentence(fault.text)
             remedy = "Correct the service's file and apply it, or accept the return to the last good version."
             line = command("service", "rollback", name)
         case "stranded":
             title = f"{name} has {copies} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
-            remedy, line = "Make room on another host, or uncordon this one. A volume does not move.", why
+            remedy = "Make room on another host, or uncordon this one. A volume does not move."
+            line = why
         case "starved":
-            severity, title = "warning", f"{name} has no running task"
+            severity = "warning"
+            title = f"{name} has no running task"
             text = f"No host takes {counted(fault.count, 'task')} of {_needs(progress)}."
-            remedy, line = "Wait for other work to end, add a host, or ask for less.", why
+            remedy = "Wait for other work to end, add a host, or ask for less."
+            line = why
         case "run-failed":
-            severity, title, text = "warning", f"The last run of {name} did not finish", sentence(fault.text)
-            remedy, line = "Correct the cause, and start a run.", command("cron", "trigger", name)
+            severity = "warning"
+            title = f"The last run of {name} did not finish"
+            text = sentence(fault.text)
+            remedy = "Correct the cause, and start a run."
+            line = command("cron", "trigger", name)
     kind = f"{'job' if framework.job is None else framework.job.kind}-{fault.kind}"
     return problem(kind=kind, severity=severity, title=title, text=text, remedy=remedy, command=line)
 
@@ -415,7 +446,8 @@ def problems(view: View) -> list[Problem]:
 
 def _of_limits(view: View) -> Iterator[Problem]:
     """Yield a problem for each limit at which the cluster refuses new frameworks or agents."""
-    cluster, settings = view.cluster, view.cluster.settings
+    cluster = view.cluster
+    settings = view.cluster.settings
     for what, count, limit in (
         ("framework", len(cluster.frameworks), settings.max_frameworks),
         ("agent", len(cluster.agents), settings.max_agents),

@@ -32,7 +32,8 @@ EVIDENCE_WAIT_US = 5 * SECOND_US
 MAX_BLAMES = 64
 """Frameworks from which one agent is withheld."""
 MAX_DOUBLINGS = 5
-FORGET_US, FORGET_INTERVAL_US = 3_600 * SECOND_US, 60 * SECOND_US
+FORGET_US = 3_600 * SECOND_US
+FORGET_INTERVAL_US = 60 * SECOND_US
 """A streak is forgotten an hour after its last failure or measure."""
 TALLY_US = 600 * SECOND_US
 """A framework's earlier failures no longer count after this long without one."""
@@ -92,7 +93,8 @@ class Quarantine(TermPart):
                 self._tallies.setdefault(one.task.framework_id, _Tally()).streaks[task.agent_id] += 1
 
     def _uncount(self, failure: Failure) -> _Tally | None:
-        tally, agent_id = self._tallies.get(failure.task.framework_id), failure.task.agent_id
+        tally = self._tallies.get(failure.task.framework_id)
+        agent_id = failure.task.agent_id
         if tally is not None:
             tally.streaks[agent_id] -= 1
             if tally.streaks[agent_id] <= 0:
@@ -101,7 +103,8 @@ class Quarantine(TermPart):
 
     def _note_survivors(self, ctx: Context, agent_id: AgentId) -> None:
         """Count the agent's newest task that has outlived its streak as a success."""
-        agent, suspect = self.cluster.agents.get(agent_id), self.suspects[agent_id]
+        agent = self.cluster.agents.get(agent_id)
+        suspect = self.suspects[agent_id]
         if agent is not None and (task := next(worked(reversed(agent.tasks), suspect.outlive_us(), ctx.now_us), None)):
             self.succeeded(ctx, task)
 
@@ -111,7 +114,8 @@ class Quarantine(TermPart):
     def judge(self, ctx: Context, _rest: str) -> None:
         """Judge the frameworks with long streaks in turn, until each has had no failure for a while."""
         for framework_id in list(islice(self._open, MAX_JUDGED)):
-            failure, tally = self._open.pop(framework_id), self._tallies.get(framework_id)
+            failure = self._open.pop(framework_id)
+            tally = self._tallies.get(framework_id)
             if tally is None:
                 continue
             wait_us = self._judge(ctx, failure, tally)
@@ -146,7 +150,8 @@ class Quarantine(TermPart):
         return outlive_us + EVIDENCE_WAIT_US
 
     def _blame(self, ctx: Context, agent_id: AgentId, framework: FrameworkEntry, count: int) -> None:
-        suspect, framework_id = self.suspects[agent_id], framework.framework_id
+        suspect = self.suspects[agent_id]
+        framework_id = framework.framework_id
         before = suspect.blames.get(framework_id)
         failure = next(one for one in reversed(suspect.streak) if one.framework is framework)
         if before is not None and failure.task.history[0][0] < before.until_us:
@@ -170,7 +175,8 @@ class Quarantine(TermPart):
 
     def _enforce(self, ctx: Context, agent_id: AgentId, why_ended: str) -> None:
         """Make the withheld offers and the agent's condition agree with its record, and set the timer of their end."""
-        suspect, agent = self.suspects.get(agent_id, Suspect()), self.cluster.agents.get(agent_id)
+        suspect = self.suspects.get(agent_id, Suspect())
+        agent = self.cluster.agents.get(agent_id)
         ends_us = {name: one.until_us for name, one in suspect.blames.items() if one.until_us > ctx.now_us}
         if suspect.until_us <= ctx.now_us or not suspect.has_independent_blames(self.cluster.access.team_of):
             suspect.until_us = 0

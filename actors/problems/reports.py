@@ -23,7 +23,8 @@ class ProgressReports(TermPart):
             self.journal.add(ctx, "service-changed", text, framework_id=framework.framework_id)
         if new.running and not framework.first_report[0]:
             framework.first_report = (ctx.now_us, new.done + new.failed + new.skipped)
-        before, framework.progress = framework.faults_since_us, new
+        before = framework.faults_since_us
+        framework.progress = new
         framework.faults_since_us = {one.kind: before.get(one.kind, ctx.now_us) for one in new.faults}
         self.cluster.changes.note(("framework", framework.framework_id))
 

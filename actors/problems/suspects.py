@@ -97,7 +97,8 @@ def worked(tasks: Iterable[TaskEntry], outlive_us: int, now_us: int) -> Iterator
 
 def successes(like: Failure, outlive_us: int, now_us: int) -> list[TaskEntry]:
     """Return the framework's recent tasks that worked and have the failed task's size, and so are likely its kind."""
-    framework, size = like.framework, like.task.resources.scalars()
+    framework = like.framework
+    size = like.task.resources.scalars()
     recent = (islice(reversed(some), MAX_SAMPLED) for some in (framework.completed, framework.tasks.values()))
     return [task for task in worked(chain(*recent), outlive_us, now_us) if task.resources.scalars() == size]
 

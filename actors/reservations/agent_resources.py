@@ -165,7 +165,8 @@ class VolumeSizes:
         if gauge is None or gauge.directory != directory or gauge.asked_us is None:
             return
         ctx.set_timer(REST_TIMER + name, REST_FACTOR * max(0, ctx.now_us - gauge.asked_us))
-        gauge.asked_us, gauge.is_resting = None, True
+        gauge.asked_us = None
+        gauge.is_resting = True
         if answer.error:
             ctx.warn("volume_not_measured", volume=name, text=answer.error)
         else:
@@ -265,7 +266,8 @@ class AgentResources:
     def _adopt(self, ctx: Context, record: ResourcesRecord) -> None:
         """Compute the total. An agent that was restarted with too few resources keeps all its volumes, and launches
         nothing until that is corrected."""
-        declared, needed = self._settings.resources, as_declared(record.checkpointed)
+        declared = self._settings.resources
+        needed = as_declared(record.checkpointed)
         self.record = record
         self.total = declared.without(needed) + record.checkpointed
         self.volumes = {(entry.role, entry.volume_id): entry for entry in record.checkpointed.volumes()}
@@ -299,19 +301,23 @@ class AgentResources:
 
     def _applied(self, message: ApplyOperations) -> ResourcesRecord:
         """The checkpoint after the operations. Raises InvalidInput if the master's view differs from ours."""
-        record, total, version = self.record, self.total, message.status.version
+        record = self.record
+        total = self.total
+        version = message.status.version
         if message.attempt != self._registration.attempt:
             raise InvalidInput("it was sent before the latest registration")
         if message.base_version != record.version:
             raise InvalidInput(f"the master expects version {message.base_version!r}, not {record.version!r}")
         directories = {(one.role, one.volume_id): one for one in record.directories}
-        created, deleted = list(record.to_create), list(record.to_delete)
+        created = list(record.to_create)
+        deleted = list(record.to_delete)
         for number, operation in enumerate(message.operations):
             if problem := operation.error():
                 raise InvalidInput(problem)
             total = apply(operation, total)
             for entry in operation.resources:
-                key, root = (entry.role, entry.volume_id), entry.details.root if entry.details else ""
+                key = (entry.role, entry.volume_id)
+                root = entry.details.root if entry.details else ""
                 if operation.kind == "CREATE":
                     directories[key] = VolumeDirectory(*key, f"{version}{number:x}", root)
                     created.append(directories[key])
@@ -343,7 +349,9 @@ class AgentResources:
 
     @handles(VolumeTended, sender=Sender.PORT)
     def on_tended(self, ctx: Context, _sender: Address, message: VolumeTended) -> None:
-        action, directory, record = message.request.action, message.request.directory, self.record
+        action = message.request.action
+        directory = message.request.directory
+        record = self.record
         if action == "measure":
             self.sizes.on_measured(ctx, message)
         elif action == "limit":

@@ -36,7 +36,8 @@ class Ledger:
         self.used_bytes: dict[tuple[str, str], int] = {}
 
     def set(self, total: Resources, version: str) -> None:
-        self.total, self.version = total, version
+        self.total = total
+        self.version = version
         self.shared = Resources(tuple(entry for entry in total if entry.is_shared))
 
     def statuses(self) -> tuple[OperationStatus, ...]:

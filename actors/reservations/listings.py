@@ -49,7 +49,8 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
 
     `prefix` matches the start of an id. With it, the first row has the `state` `visible`. The access filter removes
     that row together with the role's volumes, so the asker can tell hidden volumes from absent ones."""
-    role, prefix = match.get("role"), match.get("prefix", "")
+    role = match.get("role")
+    prefix = match.get("prefix", "")
 
     def is_wanted(of_role: str, volume_id: str) -> bool:
         return bool(volume_id) and volume_id.startswith(prefix) and role in (None, of_role)
@@ -77,7 +78,8 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
 
 
 def _row(agent: AgentEntry, entry: Resource, free: Resources) -> Row:
-    details, alone = entry.details or NO_DETAILS, Resources((entry,))
+    details = entry.details or NO_DETAILS
+    alone = Resources((entry,))
     last = details.reservations[-1] if details.reservations else None
     unused = alone.without(alone.without(free))
     return {

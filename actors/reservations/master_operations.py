@@ -165,7 +165,8 @@ class ResourceOperations(TermPart):
     ) -> tuple[Resources, Resources] | None:
         """Apply an operation of an accept to the `offered` resources. Returns what it takes from them and what it adds;
         or None, after reporting the error."""
-        framework_id, principal = framework.framework_id, framework.info.principal
+        framework_id = framework.framework_id
+        principal = framework.info.principal
         try:
             self._check(agent, principal, operation.operation_id, (operation,))
             if problem := framework_error(self.cluster.access, operation, framework.info, role):
@@ -176,7 +177,8 @@ class ResourceOperations(TermPart):
         except InvalidInput as error:
             self.refuse(ctx, framework, operation, f"{error}; on agent {agent.agent_id}")
             return None
-        consumed, result = unshared(operation.consumed), unshared(operation.result)
+        consumed = unshared(operation.consumed)
+        result = unshared(operation.result)
         if consumed != operation.consumed:
             self._rescind(ctx, agent, operation.consumed - consumed)
         self.allocator.recover(framework_id, agent.agent_id, role, consumed)
@@ -256,7 +258,8 @@ class ResourceOperations(TermPart):
         reason = "invalid"
         try:
             self._check(agent, ctx.principal, message.operation_id, message.operations)
-            reason, total = "conflict", agent.total
+            reason = "conflict"
+            total = agent.total
             free = total.without(self.cluster.in_use(agent))
             for operation in message.operations:
                 total = self._converted(agent, ctx.principal, operation, total, free)
@@ -347,7 +350,8 @@ class ResourceOperations(TermPart):
     @handles(OperationUpdate, sender=Sender.AGENT)
     def on_update(self, ctx: Context, agent: AgentEntry, message: OperationUpdate) -> None:
         """The agent has this operation on disk, and so all earlier ones."""
-        ledger, version = agent.ledger, message.status.version
+        ledger = agent.ledger
+        version = message.status.version
         if ledger is not None and version in ledger.pending:
             self._confirm(ctx, ledger, version)
             self.cluster.changes.note(("agent", agent.agent_id))
@@ -362,10 +366,12 @@ class ResourceOperations(TermPart):
 
     def on_registration(self, ctx: Context, agent: AgentEntry, sender: Address, message: RegisterAgent) -> None:
         """Adopt the resources that an agent reports. The caller then tells the allocator the agent's total."""
-        is_repeated, agent.attempt = agent.attempt == message.attempt != 0, message.attempt
+        is_repeated = agent.attempt == message.attempt != 0
+        agent.attempt = message.attempt
         if is_repeated or (message.resource_state is None and agent.ledger is None):
             return
-        state, before = message.resource_state or ResourceState(agent.info.resources), agent.total
+        state = message.resource_state or ResourceState(agent.info.resources)
+        before = agent.total
         ledger = self._ledger(agent)
         if state.count < ledger.count:
             # A delayed registration, or the agent's disk was restored from a backup. The next one decides.

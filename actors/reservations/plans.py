@@ -58,7 +58,8 @@ def creation(
 
 def resizing(free: Resources, volume: Resource, size_milli: int) -> Plan:
     """Bring `volume` to this size, given the `free` resources. The caller checks that the operations fit."""
-    change, alone = size_milli - volume.scalar, Resources((volume,))
+    change = size_milli - volume.scalar
+    alone = Resources((volume,))
     if not change:
         return []
     resize = ResourceOperation("GROW_VOLUME" if change > 0 else "SHRINK_VOLUME", alone, abs(change))

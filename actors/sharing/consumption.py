@@ -51,7 +51,8 @@ def consumed(cluster: ClusterState, roles: Collection[str]) -> dict[str, Counter
 
 def in_offers(book: QuotaBook, offers: OfferTable) -> dict[Meter, int]:
     """Each meter with a guarantee -> the thousandths that it consumes only because they are offered."""
-    names, roles = {place: name for name, place in book.places.items()}, {one.role for one in book.guaranteed}
+    names = {place: name for name, place in book.places.items()}
+    roles = {one.role for one in book.guaranteed}
     found = consumption(roles, ((one.offer.role, one.offer.resources) for one in offers.all()))
     return {meter: found[one.role][names[meter.place]] for one in book.guaranteed for meter in one.guaranteed}
 

@@ -35,7 +35,9 @@ def with_ranks(accepts: Sequence[Accept], hosts: Sequence[str]) -> list[Accept] 
         environment.GANG_HOSTS: ",".join(host for host, local in zip(hosts, members, strict=True) for _ in local),
         **({environment.GANG_PORTS: ",".join(str(one[0][0]) for one in ports)} if all(ports) else {}),
     }
-    shared_bytes, ranked, first = sum(map(len, shared.values())), [], 0
+    shared_bytes = sum(map(len, shared.values()))
+    ranked = []
+    first = 0
     for accept, local in zip(accepts, members, strict=True):
         if shared_bytes * sum(len(launch.tasks) for launch in accept.operations) > MAX_ADDED_BYTES:
             return None
@@ -50,9 +52,11 @@ def _members(launch: Launch) -> Sequence[Task]:
 
 
 def _ranked(accept: Accept, first_rank: int, shared: dict[str, str]) -> Accept:
-    launches, before = [], 0
+    launches = []
+    before = 0
     for launch in accept.operations:
-        count, tasks = len(_members(launch)), []
+        count = len(_members(launch))
+        tasks = []
         for at, task in enumerate(launch.tasks):
             local = before + min(at, count - 1)
             own = {environment.GANG_RANK: str(first_rank + local), environment.GANG_LOCAL_RANK: str(local)}

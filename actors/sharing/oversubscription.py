@@ -74,7 +74,8 @@ class Oversubscription:
         self.begin(ctx)
 
     def _measured(self, ctx: Context, usages: Mapping[ContainerId, Usage]) -> None:
-        expected, used = [0] * len(KINDS), [0] * len(KINDS)
+        expected = [0] * len(KINDS)
+        used = [0] * len(KINDS)
         revocable: list[tuple[TaskRun, Load]] = []
         known, self._known = self._known, {}
         for container_id, owner in self._workload.containers.items():
@@ -103,7 +104,8 @@ class Oversubscription:
                 excess = [over - amount for over, amount in zip(excess, load, strict=True)]
                 ctx.log("revocable_task_preempted", task=run.task.task_id, framework=run.framework_id)
                 self._workload.counters.executors_preempted += 1
-                run.killed_by, run.owes_delay = PREEMPTION, False
+                run.killed_by = PREEMPTION
+                run.owes_delay = False
                 self._kills.kill(ctx, run, min(max(0, run.task.kill_grace_ms), MAX_GRACE_MS))
 
     def _report(self, ctx: Context) -> None:

@@ -107,7 +107,9 @@ class Evictions:
                 self._ask(ctx, effort, agent_id, victim)
 
     def _ask(self, ctx: Context, effort: Effort, agent_id: AgentId, victim: Holding) -> None:
-        subject, framework_id, agent = victim.subject, victim.client.framework_id, self.cluster.agents[agent_id]
+        subject = victim.subject
+        framework_id = victim.client.framework_id
+        agent = self.cluster.agents[agent_id]
         assert not isinstance(subject, str)
         if isinstance(subject, ExecutorEntry) and not subject.held:  # its id may be a new executor's by now
             return
@@ -236,9 +238,11 @@ class Preemption(TermPart):
         """Plan preemptions and then holds. Returns whether the work sufficed for all."""
         waiting = self.state.waiting if self.state.book is not None or self.state.prioritized else ()
         self._retries = {client: self._retries.get(client, 0) for client in waiting}
-        starving, self._work = self._update_starving(ctx), WORK_PER_PASS
+        starving = self._update_starving(ctx)
+        self._work = WORK_PER_PASS
         for client in self._due(ctx, self._retries):
-            effort, owner = self.efforts.get(client), self._owner(client, is_hold=False)
+            effort = self.efforts.get(client)
+            owner = self._owner(client, is_hold=False)
             if client in self.state.waiting and (effort is None or effort.is_hold) and not self._is_paused(ctx, owner):
                 is_begun = self._preempt(ctx, client, owner, ranges.outranks_a_holder(client))
                 self._retries[client] = ctx.now_us + (0 if is_begun else RETRY_US)
@@ -253,10 +257,12 @@ class Preemption(TermPart):
 
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
-        planner, needs = Planner(self.state, client, True, self._offered), self._needs(client, MAX_PLANNED_TASKS)
+        planner = Planner(self.state, client, True, self._offered)
+        needs = self._needs(client, MAX_PLANNED_TASKS)
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
-        group_of, is_guaranteed = self.state.priority_group, any(planner.is_guaranteed(one.shape) for one in justified)
+        group_of = self.state.priority_group
+        is_guaranteed = any(planner.is_guaranteed(one.shape) for one in justified)
         holds = (one for one in self.efforts.values() if one.is_hold and justified)
         yielding = {
             pool for one in holds if is_guaranteed or group_of(one.client) == group_of(client) for pool in one.claims
@@ -293,7 +299,8 @@ class Preemption(TermPart):
 
     def _update_starving(self, ctx: Context) -> Collection[RoleMember]:
         """Note since when each client needs a hold. Returns those that were skipped too often."""
-        state, from_us = self.state, ctx.now_us + self.settings.demand_patience_ms * 1_000
+        state = self.state
+        from_us = ctx.now_us + self.settings.demand_patience_ms * 1_000
         starving = dict.fromkeys(starving_clients(state))
         if ctx.now_us >= self._behind_until_us:
             self._behind = [one for one in state.waiting if self._is_behind(one)]
@@ -319,7 +326,8 @@ class Preemption(TermPart):
 
     def _needs(self, client: RoleMember, most: int) -> list[Need]:
         """The client's tasks that no offer covers: at most `most`, or its whole gang."""
-        wanted, needs = client.wanted, []
+        wanted = client.wanted
+        needs = []
         if wanted is None or (wanted.is_gang and not wanted.is_untouched):
             return []
         self._work -= len(wanted.demands)
@@ -336,7 +344,8 @@ class Preemption(TermPart):
         `yielding` may end."""
         if not needs:
             return []
-        count, is_gang = sum(need.count for need in needs), needs[0].demand.gang
+        count = sum(need.count for need in needs)
+        is_gang = needs[0].demand.gang
         self._work += is_gang * WORK_PER_GANG
         sites = list(islice(self._candidates(ctx, client, planner, needs, yielding), count + SPARE_SITES))
         self._work -= is_gang * WORK_PER_GANG
@@ -403,7 +412,8 @@ class Preemption(TermPart):
         """Whether the claims were used, are no longer wanted, or have timed out."""
         if not (effort.victims or effort.is_hold):
             effort.deadline_us = min(effort.deadline_us, ctx.now_us + ANSWER_US)
-        client, claims = effort.client, effort.claims
+        client = effort.client
+        claims = effort.claims
         lost = any(self.state.agents.get(pool.agent_id) is not pool or not pool.active for pool in claims)
         if lost or ctx.now_us >= effort.deadline_us or not any(any(claim.vector) for claim in claims.values()):
             return True

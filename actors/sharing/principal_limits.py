@@ -16,10 +16,12 @@ from ..master_parts.tables.entries import FrameworkEntry
 from ..master_parts.tables.offer_table import OfferTable
 
 NO_LIMIT = 1 << 62
-FREE_ITEMS, MAX_EXTRA_ITEMS = 50, 50_000
+FREE_ITEMS = 50
+MAX_EXTRA_ITEMS = 50_000
 """The levels of roles, labels and capabilities that each framework may have, and what a team's may have beyond that.
 The registry limits only their encoded size, and a level takes a hundred times as much memory."""
-FREE_DEMAND_BYTES, MAX_EXTRA_DEMAND_BYTES = 2 << 10, 4 << 20
+FREE_DEMAND_BYTES = 2 << 10
+MAX_EXTRA_DEMAND_BYTES = 4 << 20
 """The same for the encoded size of declared demands."""
 
 
@@ -37,7 +39,8 @@ class PrincipalLimits:
 
     def task_room(self, principal: Principal) -> int:
         """Return how many more tasks the principal may launch."""
-        cluster, most = self._cluster, self._cluster.settings.max_tasks_per_principal
+        cluster = self._cluster
+        most = self._cluster.settings.max_tasks_per_principal
         if self._has_too_many_bytes(principal):
             return 0
         if not most or principal in TRUSTED:
@@ -70,7 +73,8 @@ class PrincipalLimits:
         """Return (the allocations that may become offers, the others). A gang gets all of its offers or none."""
         rooms: dict[str, int] = {}
         gangs: dict[str, bool] = {}
-        kept, withheld = list[Allocation](), list[Allocation]()
+        kept = list[Allocation]()
+        withheld = list[Allocation]()
         for one in allocations:
             framework = self._cluster.frameworks.get(one.framework_id)
             allowed = True
@@ -99,7 +103,8 @@ def items_error(
 ) -> str | None:
     """Return why `info.principal` may not have so many roles and labels, or None. `pending` are the infos that are
     being written, and `old` is the framework that gets the info, if it exists."""
-    extra, team = _extra_items(info), cluster.access.teammates(info.principal)
+    extra = _extra_items(info)
+    team = cluster.access.teammates(info.principal)
     if info.principal in TRUSTED or extra <= (0 if old is None else _extra_items(old.info)):
         return None
     others = [one.info for one in frameworks_of_team(cluster, info.principal) if one is not old]
@@ -119,7 +124,8 @@ def _extra_items(info: FrameworkInfo) -> int:
 
 def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: Sequence[Demand]) -> str | None:
     """Count `demands` instead of the framework's earlier ones. If they do not fit, counts none and returns why."""
-    framework.extra_demand_bytes, owner = 0, framework.info.principal
+    framework.extra_demand_bytes = 0
+    owner = framework.info.principal
     if owner in TRUSTED or (size_bytes := len(msgspec.msgpack.encode(demands))) <= FREE_DEMAND_BYTES:
         return None
     used_bytes = sum(one.extra_demand_bytes for one in frameworks_of_team(cluster, owner))

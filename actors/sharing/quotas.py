@@ -114,7 +114,8 @@ class Quotas(TermPart):
             self.journal.add(ctx, "quota-set", f"ordered by '{operation.principal}': {cause}")
         if changes:
             self.cluster.quotas = updated(self.cluster.quotas, changes)
-            roles, everybody = {quota.role for quota in changes}, any(quota.guarantees for quota in changes)
+            roles = {quota.role for quota in changes}
+            everybody = any(quota.guarantees for quota in changes)
             offers = (one.offer for one in self.outstanding.all())
             stale = [one.offer_id for one in offers if everybody or not roles.isdisjoint(lineage(one.role))]
             self.offers.rescind(ctx, stale, "quota")

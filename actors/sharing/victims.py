@@ -151,9 +151,11 @@ class Planner:
     def _in_order(self, need: Need, sites: list[Site]) -> Iterator[tuple[Site, bool]]:
         """Yield the sites without victims, and then with victims by their cost for one task."""
         yield from ((site, False) for site in sites if not site.is_unwanted)
-        self._level, costs = self._guaranteeing(need.shape), {}
+        self._level = self._guaranteeing(need.shape)
+        costs = {}
         for site in sites:
-            mark, before = len(self._charges), (site.free, site.reserved)
+            mark = len(self._charges)
+            before = (site.free, site.reserved)
             victims = self._choose(site, need.shape_on(site))
             self._take_back(mark)
             site.free, site.reserved = before
@@ -182,8 +184,10 @@ class Planner:
         reserved = tuple(map(min, shape, site.reserved))
         self._charge(self._client, tuple(map(sub, shape, reserved)))
         self._planned = tuple(map(add, self._planned, shape))
-        site.free, site.reserved = tuple(map(sub, site.free, shape)), tuple(map(sub, site.reserved, reserved))
-        site.claimed, site.tasks = tuple(map(add, site.claimed, shape)), site.tasks + 1
+        site.free = tuple(map(sub, site.free, shape))
+        site.reserved = tuple(map(sub, site.reserved, reserved))
+        site.claimed = tuple(map(add, site.claimed, shape))
+        site.tasks = site.tasks + 1
         return True
 
     def _choose(self, site: Site, shape: Vector) -> list[Holding] | None:
@@ -202,14 +206,16 @@ class Planner:
                 streak = 0
                 continue
             chosen += victims
-            start, streak = end, streak + len(victims)
+            start = end
+            streak = streak + len(victims)
         return self._needed(site, shape, chosen)
 
     def _next_victims(
         self, holdings: list[Holding], start: int, lacking: list[int], at_most: int
     ) -> tuple[list[Holding], int]:
         """The first holdings from `start` that have a lacking kind and may end, and the index after the last."""
-        victims, end = list[Holding](), start
+        victims = list[Holding]()
+        end = start
         may_end: dict[Holder, bool] = {}
         amounts_of = itemgetter(*lacking, lacking[0])  # always a tuple
         for index in range(start, len(holdings)):
@@ -284,7 +290,8 @@ class Planner:
         Of a kind without a guarantee, the role may take the same share of the cluster as of its largest guarantee.
         Otherwise a small guarantee of cpus would entitle it to all memory.
         """
-        totals, own = self._state.totals, self._client.account
+        totals = self._state.totals
+        own = self._client.account
         for account in () if own is None else reversed(own.chain):
             meters = {meter.place: meter for meter in account.guaranteed}
             if not any(shape[place] for place in meters):
@@ -394,7 +401,8 @@ class Sites:
     def site(self, client: RoleMember, pool: AgentPool, holders: Container[RoleMember], evicts: bool) -> Site:
         """The agent as `client` sees it, with the holdings of `holders`. With `evicts` False, they are those that will
         end by themselves."""
-        agent, kinds = self._cluster.agents[pool.agent_id], self._state.kinds
+        agent = self._cluster.agents[pool.agent_id]
+        kinds = self._state.kinds
         holdings = self._tasks(client, agent, evicts)
         for framework_id, executors in agent.executors.items():  # last: each takes all its tasks with it
             for one in (one for one in executors.values() if one.held and one.info.resources):
@@ -412,10 +420,12 @@ class Sites:
     def _tasks(self, client: RoleMember, agent: AgentEntry, evicts: bool) -> list[Holding]:
         """The tasks in the order in which they are chosen: those that are ending, and then the youngest. Priorities
         only reorder the tasks of one group, so that a high priority does not shift the loss to another team."""
-        ending, by_age = list[Holding](), list[Holding]()
+        ending = list[Holding]()
+        by_age = list[Holding]()
         for task, sidecars in sorted(self._pods(agent, evicts).items(), key=lambda pod: -pod[0].number):
             resources = sum((one.resources for one in sidecars), task.resources) if sidecars else task.resources
-            holder, has_kill = self._holder(task.framework_id, task.role), is_ending(agent, task)
+            holder = self._holder(task.framework_id, task.role)
+            has_kill = is_ending(agent, task)
             holding = Holding(holder, task, *self._vectors(client, resources), has_kill, sidecars)
             (ending if has_kill else by_age).append(holding)
         if not self._state.prioritized:
@@ -447,7 +457,8 @@ class Sites:
 
     def _vectors(self, client: RoleMember, resources: Resources) -> tuple[Vector, Vector]:
         """The part of `resources` that the client could use, and the unreserved part."""
-        usable, unreserved = resources.for_role(client.role), resources.unreserved()
+        usable = resources.for_role(client.role)
+        unreserved = resources.unreserved()
         vector = self._state.kinds.vector(usable)
         return vector, vector if usable is unreserved else self._state.kinds.vector(unreserved)
 

@@ -47,7 +47,8 @@ class HostOperator:
     """Changes hosts until `over` is set, and undoes each change. `done` counts the changes."""
 
     def __init__(self, rng: random.Random, done: Counter[str]) -> None:
-        self.rng, self.done = rng, done
+        self.rng = rng
+        self.done = done
         self.over = False
         self.drained: set[str] = set()
         """Ids of the agents on which a drain may have killed tasks."""
@@ -57,13 +58,15 @@ class HostOperator:
         while not self.over:
             if not (agents := await self._agents(client, {})):
                 continue
-            agent, what = self.rng.choice(agents), self.rng.choice(("cordon", "schedule", "drain", "drain"))
+            agent = self.rng.choice(agents)
+            what = self.rng.choice(("cordon", "schedule", "drain", "drain"))
             self.done[f"{what} agent"] += 1
             if what == "schedule":
                 window = MaintenanceWindow((MachineId(agent["hostname"]),), Unavailability(time.time_ns()))
                 await self._order(client, ChangeMaintenance(new_id(), "replace", (window,)))
                 continue
-            agent_id, drain = agent["agent_id"], self.rng.choice(DRAINS) if what == "drain" else None
+            agent_id = agent["agent_id"]
+            drain = self.rng.choice(DRAINS) if what == "drain" else None
             if drain is not None:
                 self.drained.add(agent_id)
             await self._order(client, CordonAgent(new_id(), agent_id, "chaos", drain))
@@ -222,10 +225,13 @@ class Faults:
         host_of: dict[str, int],
         disk_of: dict[str, Path],
     ) -> None:
-        self.parts, self.leads, self.rng = list(parts), leads, rng
+        self.parts = list(parts)
+        self.leads = leads
+        self.rng = rng
         self.chosen = list(chosen)
         #: By process name: its host number, if it can be partitioned, and the directory of its disk.
-        self.host_of, self.disk_of = host_of, disk_of
+        self.host_of = host_of
+        self.disk_of = disk_of
         self.masters = [part for part in parts if part.kind == "master"]
         self.done: Counter[str] = Counter()
         self.killed = 0
@@ -350,7 +356,8 @@ class Faults:
         part.away = False
 
     async def _fill_disk(self, part: ManagedProcess) -> None:
-        disk, from_bytes = self.disk_of[part.name], part.log_bytes()
+        disk = self.disk_of[part.name]
+        from_bytes = part.log_bytes()
         hosts.fill(disk)
         await asyncio.sleep(self.rng.uniform(*STOPPED_S))
         hosts.make_room(disk)

@@ -54,13 +54,15 @@ def flood_once(where: str, keys: Keys | None, kind: str, duration_s: float) -> i
     """Flood the master at `host:port` over one connection for `duration_s`. Returns the number of frames sent."""
     count, envelopes = envelopes_of(kind)
     node = Node(f"peer:{os.urandom(8).hex()}")
-    epoch, sent = time.time_ns() // 1_000, 0
+    epoch = time.time_ns() // 1_000
+    sent = 0
     with zmq.Context() as context, context.socket(zmq.DEALER) as socket:
         socket.linger = 0
         socket.sndtimeo = SEND_LIMIT_MS
         socket.sndhwm = 4
         if keys is not None:
-            socket.curve_serverkey, socket.curve_publickey = keys.server_public, keys.public
+            socket.curve_serverkey = keys.server_public
+            socket.curve_publickey = keys.public
             socket.curve_secretkey = keys.secret
         socket.connect(f"tcp://{where}")
         deadline = time.monotonic() + duration_s

@@ -147,7 +147,8 @@ def make_disk(directory: Path) -> None:
 def fill(directory: Path) -> int:
     """Fill the directory's disk completely. Returns the number of bytes that were free."""
     descriptor = os.open(directory / FILLER, os.O_WRONLY | os.O_CREAT, 0o600)
-    size, step = 0, 1 << 20
+    size = 0
+    step = 1 << 20
     try:
         while step >= 4_096:
             try:

@@ -84,7 +84,8 @@ def _judge_batch(verdict: RunVerdict, history: History, runs: Runs) -> None:
         for attempt in range(one.last + 1):
             task_id = f"{one.group}.{one.index}" + (f".{attempt}" if attempt else "")
             record = history.tasks.get(task_id, TaskRecord(""))
-            ran, name = runs(f"{history.name}-{task_id}"), f"{history.name}-{task_id}"
+            ran = runs(f"{history.name}-{task_id}")
+            name = f"{history.name}-{task_id}"
             _judge_task(verdict, name, record, ran, {0, FLAKY_STATUS}, forgiving=True)
             finished = any(told.state is TaskState.FINISHED for told in record.told)
             if attempt == one.last and one.state == "done" and not finished:

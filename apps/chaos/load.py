@@ -135,7 +135,8 @@ class Ledger(Framework):
         for key, data in self.kept.items():
             if not key.startswith("task/"):
                 continue
-            task_id, record = key.removeprefix("task/"), decode_record(data)
+            task_id = key.removeprefix("task/")
+            record = decode_record(data)
             job, attempt = parts(task_id)
             if record.settled() is None:
                 self.live[task_id] = record
@@ -155,7 +156,8 @@ class Ledger(Framework):
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         for offer in offers:
-            free, tasks = offer.resources, []
+            free = offer.resources
+            tasks = []
             while len(self.live) < WIDTH and (share := free.take(EACH)) is not None and (job := self.take_job()):
                 free -= share
                 tasks.append(self.task(*job, offer, share))
@@ -182,7 +184,8 @@ class Ledger(Framework):
         self.persist(f"task/{task_id}", msgspec.json.encode(record))
 
     def on_update(self, status: Status) -> None:
-        task_id, told = str(status.task_id), told_of(status)
+        task_id = str(status.task_id)
+        told = told_of(status)
         data = self.kept.get(f"task/{task_id}")
         record = self.live.get(task_id) or (decode_record(data) if data is not None else TaskRecord(""))
         if told in record.told:

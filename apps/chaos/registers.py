@@ -71,11 +71,13 @@ class Weights:
         value = 0
         while not self.over:
             value += 1
-            start_s, end_s = time.monotonic(), math.inf
+            start_s = time.monotonic()
+            end_s = math.inf
             outcome: Literal["ok", "fail", "unknown"]
             try:
                 await self.rng.choice(self.clients).order(SetRoleWeight(new_id(), Role(role), value))
-                outcome, end_s = "ok", time.monotonic()
+                outcome = "ok"
+                end_s = time.monotonic()
             except MesosActorError as error:
                 # A validation error is final; after a timeout or without a leader the outcome is unknown.
                 outcome = "fail" if "must be" in str(error) else "unknown"

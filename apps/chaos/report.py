@@ -73,7 +73,8 @@ class Findings(msgspec.Struct):
 
 def make_report(seed: int, began_s: float, findings: Findings, faults: Faults, leads: Leads) -> Report:
     """The report of a run that is over."""
-    verdict, history = findings.verdict, findings.history
+    verdict = findings.verdict
+    history = findings.history
     reads = {(op.start_s, op.end_s) for op in history if op.kind == "read"}
     violations = {
         "tasks lost": verdict.lost,

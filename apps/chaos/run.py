@@ -141,10 +141,13 @@ class Chaos:
     """One chaos run, performed by `run`. Leaves no process behind unless it is itself killed with SIGKILL."""
 
     def __init__(self, options: Options, directory: Path, say: Callable[[str], None]) -> None:
-        self.options, self.directory, self.say = options, directory, say
+        self.options = options
+        self.directory = directory
+        self.say = say
         self.rng = random.Random(options.seed)
         self.processes = ClusterProcesses(directory)
-        self.keys, self.environment = str(self.processes.key_dir), self.processes.environment()
+        self.keys = str(self.processes.key_dir)
+        self.environment = self.processes.environment()
         self.findings = Findings()
         self.began_s = time.monotonic()
         (directory / RAN_DIRECTORY).mkdir()

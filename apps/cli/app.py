@@ -22,14 +22,17 @@ def well_formed(words: Sequence[str]) -> partial[None] | None:
     """Return the call that a command line stands for; None if it needs Typer (see `read_words`)."""
     entries = COMMANDS
     if words and words[0] in GROUPS:
-        entries, words = members_of(words[0]), words[1:]
+        entries = members_of(words[0])
+        words = words[1:]
     if not words or not (entry := entries.get(words[0])):
         return None
-    command, words = command_of(entry), words[1:]
+    command = command_of(entry)
+    words = words[1:]
     if isinstance(command, Group):
         if callable(command.alone) or not words or words[0] not in command.commands:
             return None
-        command, words = command.commands[words[0]], words[1:]
+        command = command.commands[words[0]]
+        words = words[1:]
     command = with_connection_options(command)
     values = read_words(parameters_of(command), words, entry.options_first)
     return None if values is None else partial(command, **values)

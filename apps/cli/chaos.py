@@ -94,7 +94,8 @@ def chaos(
     options = Options(
         _duration_s(duration), kills or 0, killed, pause, cut, disk_full, bit_rot, flood, clone, masters, agents
     )
-    options.keep, options.drain = keep, drain
+    options.keep = keep
+    options.drain = drain
     if seed is not None:
         options.seed = seed
     options.check()

@@ -70,7 +70,8 @@ def typed_command() -> str:
     """Return the command that is being completed; empty while that is the first word. Prepares bash's words."""
     if "COMP_WORDS" not in os.environ:
         return next(iter(os.environ.get("_TYPER_COMPLETE_ARGS", "").split(" ")[1:-1]), "")
-    line, at = os.environ["COMP_WORDS"], int(os.environ.get("COMP_CWORD", "0"))
+    line = os.environ["COMP_WORDS"]
+    at = int(os.environ.get("COMP_CWORD", "0"))
     words = joined_words([*line.split("\n" if "\n" in line else " "), ""][: at + 1])
     os.environ.update(COMP_WORDS="\n".join(words), COMP_CWORD=str(len(words) - 1))
     return words[1] if len(words) > 2 else ""

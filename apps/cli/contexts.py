@@ -23,7 +23,8 @@ CONTEXTS = (
 
 def list_contexts(as_json: AsJson = False) -> None:
     """List the clusters that this user has joined. `local` is the cluster of a plain `start`."""
-    current, rows = credentials.given_key_dir(None) or credentials.context_dir(LOCAL_CONTEXT), []
+    current = credentials.given_key_dir(None) or credentials.context_dir(LOCAL_CONTEXT)
+    rows = []
     for name in credentials.context_names():
         directory = credentials.context_dir(name)
         masters = ",".join(map(name_of, credentials.stored_masters(directory))) or DEFAULT_MASTERS

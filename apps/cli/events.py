@@ -51,7 +51,8 @@ def events(
     since_us, until_us = period_us(since, until, datetime.now())
     framework = job_id(cluster, framework)
     fields = {"hostname": host, "agent_id": agent, "framework_id": framework, "task_id": task}
-    position, style = "", Style.of(sys.stdout)
+    position = ""
+    style = Style.of(sys.stdout)
     names = {row["framework_id"]: row["name"] for row in cluster.query("frameworks")} if style.width else {}
 
     def show(rows: Sequence[Row]) -> str | None:
@@ -117,7 +118,8 @@ def _moment(option: str, text: str, now: datetime, after: datetime | None = None
 def event_text(row: Row, style: Style = PLAIN, framework: str = "") -> str:
     """Return an event as one line, or several if it does not fit. `framework` is a name to show instead of the id."""
     subject = " ".join(filter(None, (row["task_id"], framework or row["framework_id"], row["hostname"])))
-    kind, text = printable(row["kind"]), printable(f"{subject}{subject and ': '}{row['cause']}")
+    kind = printable(row["kind"])
+    text = printable(f"{subject}{subject and ': '}{row['cause']}")
     start = f"{local_time(row['time_us'])}  {style.paint(kind.ljust(22), colour_of(kind.partition('-')[2]))}  "
     if len(style.wrap(text, len(local_time(0)) + 26)) == 1:
         return start + text

@@ -64,7 +64,8 @@ def signal_command(
     number = signal_number(signal)
 
     async def send(client: Client) -> None:
-        tasks, errors = await chosen_tasks(client, await resolve(client, name, job, exact=True), must_run=True), []
+        tasks = await chosen_tasks(client, await resolve(client, name, job, exact=True), must_run=True)
+        errors = []
         for task in tasks:
             try:
                 await send_signal(client, task, number)

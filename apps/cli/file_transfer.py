@@ -89,7 +89,8 @@ async def print_file(
 async def copy_out(sandbox: SandboxClient, source: str, destination: str, is_exact: bool = False) -> None:
     """Copy a file or a directory tree, as `cp -r` does, or with `is_exact` as `cp -rT`. Links and special files within
     a tree are skipped with a notice. Raises MesosActorError; for an unreadable part, only after the rest is copied."""
-    target, unread = Path(destination), 0
+    target = Path(destination)
+    unread = 0
     try:
         if not is_exact and (target.is_dir() or destination.endswith("/")):
             target /= Path(source).name
@@ -122,7 +123,8 @@ async def _copy_entry(sandbox: SandboxClient, source: str, target: Path, mode: i
     for entry in entries:
         if entry.name in ("", ".", "..") or "/" in entry.name or "\0" in entry.name:
             raise MesosActorError(f"the agent lists {entry.name!r}, which is not a file name")
-        path, local = str(Path(source, entry.name)), target / entry.name
+        path = str(Path(source, entry.name))
+        local = target / entry.name
         if local.is_symlink():  # the task chooses the names, and must not write through a link of ours
             raise MesosActorError(f"{str(local)!r} is a link; remove it, or copy to another directory")
         if stat.S_ISDIR(entry.mode) or stat.S_ISREG(entry.mode):
@@ -145,7 +147,8 @@ async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path,
     def truncated() -> None:
         raise MesosActorError(f"{' or '.join(map(repr, paths))} was truncated during the copy; copy it again")
 
-    partial, gaps = target.with_name(f".{new_id()}.part"), list[int]()
+    partial = target.with_name(f".{new_id()}.part")
+    gaps = list[int]()
     try:
         with (
             os.fdopen(os.open(partial, os.O_WRONLY | os.O_CREAT | os.O_EXCL, mode & 0o777), "wb") as file,

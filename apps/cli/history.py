@@ -209,7 +209,8 @@ def _read(cluster: Connection, query: QueryHistory, most: int, take: Callable[[S
     """Pass each page to `take`, up to `most` rows (0: all). Returns whether there are more."""
 
     async def read(client: Client) -> bool:
-        count, after = 0, ""
+        count = 0
+        after = ""
         while True:
             page_rows = min(MAX_PAGE, most + 1 - count) if most else MAX_PAGE
             rows, after = await client.page(replace(query, operation_id=new_id(), after=after, limit=page_rows))
@@ -247,7 +248,8 @@ def trace(
 ) -> None:
     """Each step of one task, from its submission to its exit, with its time."""
     found = cluster.ask(lambda client: find_task(client, task, job))
-    task, match = found["task_id"], {field: found[field] for field in ("task_id", "framework_id")}
+    task = found["task_id"]
+    match = {field: found[field] for field in ("task_id", "framework_id")}
     rows: list[Row] = []
     has_more = _read(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)
     if not rows:

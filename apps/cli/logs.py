@@ -80,12 +80,16 @@ class _Printer:
     def __init__(
         self, client: Client, target: Target, descriptors: Mapping[str, int], shown: Filter, only_failed: bool
     ) -> None:
-        self._client, self._target, self._only_failed = client, target, only_failed
-        self._descriptors, self._shown = descriptors, shown
+        self._client = client
+        self._target = target
+        self._only_failed = only_failed
+        self._descriptors = descriptors
+        self._shown = shown
         self._has_prefixes = False
         #: The hosts that do not answer, so that each is waited for once.
         self._silent: set[str] = set()
-        self.has_printed, self.is_complete = False, True
+        self.has_printed = False
+        self.is_complete = True
 
     def _wanted(self, tasks: Sequence[Row]) -> list[Row]:
         return [task for task in tasks if task["container_id"] and (task["state"] in FAILURES or not self._only_failed)]
@@ -103,14 +107,17 @@ class _Printer:
 
     async def follow(self, tail: int | None) -> None:
         """Print what there is, and then all that the target's tasks write, also those that start later."""
-        client, target, job = self._client, self._target, self._target.job
+        client = self._client
+        target = self._target
+        job = self._target.job
         tasks = await tasks_of(client, target)
         is_one_task = target.part != instance_of(target.part)
         instances = max(len({instance_of(one["task_id"]) for one in tasks}), job.get("progress", {}).get("wanted", 2))
         self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
         wanted = tasks if self._only_failed else latest_attempts(tasks)
         seen = {task["task_id"] for task in tasks} - {task["task_id"] for task in wanted}
-        turns, is_last = asyncio.Semaphore(MAX_FOLLOWED), has_ended(job)
+        turns = asyncio.Semaphore(MAX_FOLLOWED)
+        is_last = has_ended(job)
 
         async def follow_task(task: Row, tail: int | None) -> None:
             async with turns:
@@ -130,13 +137,15 @@ class _Printer:
             following -= (done := {one for one in following if one.done()})
             await asyncio.gather(*done)
             is_last = has_ended(await find_job(client, job["framework_id"]))
-            tasks, tail = await tasks_of(client, target, 0 if is_last else None), None
+            tasks = await tasks_of(client, target, 0 if is_last else None)
+            tail = None
 
     async def _print(self, task: Row, path: str, tail: int | None, follow: bool) -> None:
         """Print one file. If that fails, say why, and go on with the others."""
         if task["agent_id"] in self._silent:
             return
-        prefix, rest = f"[{printable(task['task_id'])}] ".encode() if self._has_prefixes else b"", b""
+        prefix = f"[{printable(task['task_id'])}] ".encode() if self._has_prefixes else b""
+        rest = b""
         try:
             sandbox = SandboxClient(self._client, task)
             start = 0 if tail is None else await sandbox.start_of_last(path, tail)

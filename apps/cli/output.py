@@ -37,7 +37,8 @@ def print_object(data: Row, as_json: bool) -> None:
     if as_json:
         print(json.dumps(data, indent=2, sort_keys=True))
         return
-    indent, style = max((len(name) for name in data), default=0) + 2, Style.of(sys.stdout)
+    indent = max((len(name) for name in data), default=0) + 2
+    style = Style.of(sys.stdout)
     for name, value in data.items():
         print(name.replace("_", " ").ljust(indent) + f"\n{' ' * indent}".join(style.wrap(printable(value), indent)))
 

@@ -208,7 +208,8 @@ def _rolled_back(row: Row) -> str:
 
 def _awaited_order(row: Row) -> str:
     """What an operator must do for the update to go on; empty if nothing."""
-    update, name = row.get("update") or {}, row["name"]
+    update = row.get("update") or {}
+    name = row["name"]
     if 0 < update.get("canaries", 0) <= update.get("healthy_updated", 0):
         return f"{name}: its canaries are healthy; go on with: mesos-actor service promote {name}"
     return (
@@ -324,7 +325,9 @@ def _change(cluster: Connection, name: str, what: str, wait: bool, **more: objec
 def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
     """Return when every copy runs `version` and is healthy, or its canaries wait for promotion. Ends with status 1 when
     the update has failed, or a new service does not come up."""
-    told, last, since_s = "", "", time.monotonic()
+    told = ""
+    last = ""
+    since_s = time.monotonic()
     with activity(f"waiting for {name}") as shown:
         while True:
             row = _instruct(cluster, _the_service(cluster, name), {"do": "show", "brief": True})
@@ -350,7 +353,8 @@ def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
                 if copy["failures"] >= most and not update["behind"]:
                     fail(_failing(row, copy))
             if problem != last:
-                last, since_s = problem, time.monotonic()
+                last = problem
+                since_s = time.monotonic()
             limit = row["spec"]["update"]["start_within"]
             is_unready = not update["behind"] and any(copy.get("unready") for copy in row["copies"])
             if is_unready and time.monotonic() - since_s > duration_ms(limit, "start_within") / 1_000:

@@ -19,7 +19,8 @@ from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds
 from .output import Row, fail, note, print_object, print_rows
 from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
 
-MAX_ENDED, MAX_ATTEMPTS = 20, 3
+MAX_ENDED = 20
+MAX_ATTEMPTS = 3
 """`jobs` lists so many jobs that have ended, and `why` so many attempts of an instance."""
 AGENT_STATES = ("active", "disconnected", "recovering", "unreachable", "gone")
 FRAMEWORK_STATES = ("active", "disconnected", "removed")

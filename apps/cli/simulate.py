@@ -61,7 +61,8 @@ def sim(
 
     def told(seen: Seen) -> None:
         nonlocal last_s
-        shown.text, shown.fraction = f"{seen.runs} of {runs} runs", seen.runs / runs
+        shown.text = f"{seen.runs} of {runs} runs"
+        shown.fraction = seen.runs / runs
         if time.perf_counter() - last_s > TOLD_EVERY_S:
             last_s = time.perf_counter()
             note(f"{seen.runs} of {runs} runs, {fuzzer.rate(seen, began_s)}")

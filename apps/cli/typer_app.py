@@ -173,7 +173,8 @@ def _add(
     if callable(command.alone):
         group.callback(invoke_without_command=True)(_for_typer(command.alone))
     else:
-        group.info.help, group.info.no_args_is_help = command.alone, True
+        group.info.help = command.alone
+        group.info.no_args_is_help = True
     for inner, function in _called(command.commands, words).items():
         _add(group, inner, function, ())
     app.add_typer(group, name=name, hidden=is_hidden)

@@ -63,10 +63,14 @@ def wait(
         return [await latest_run(client, await find_job(client, word)) for word in ids]
 
     words = {job["framework_id"]: word for job, word in zip(cluster.ask(find), ids, strict=True)}
-    waiting, failed = list(words), False
-    is_whole, fetched_s = True, dict.fromkeys(words, time.monotonic())
+    waiting = list(words)
+    failed = False
+    is_whole = True
+    fetched_s = dict.fromkeys(words, time.monotonic())
     missed: set[str] = set()
-    hold_s, told, told_s = 0.0, "", time.monotonic()
+    hold_s = 0.0
+    told = ""
+    told_s = time.monotonic()
     with activity("waiting") as shown:
         while waiting:
             for framework_id in list(waiting):
@@ -80,7 +84,8 @@ def wait(
                     shown.text = f"{job['name']}{more}: {progress or 'waiting'}"
                     shown.text += f", about {left} left" if (left := ends_in(job)) else ""
                     if left and progress != told and time.monotonic() - told_s > REPORT_S and not sys.stderr.isatty():
-                        told, told_s = progress, time.monotonic()
+                        told = progress
+                        told_s = time.monotonic()
                         note(f"mesos-actor: {shown.text}")
                     shown.fraction = getattr(progress, "fraction", None)
                 if OUTPUT_LABEL in job["labels"] and (

@@ -73,7 +73,10 @@ class AddressWatch:
     def __init__(
         self, transport: Callable[[], ZmqTransport], move: Callable[[str], None], hostname: str, obstacle: str
     ) -> None:
-        self._transport, self._move, self._hostname, self._obstacle = transport, move, hostname, obstacle
+        self._transport = transport
+        self._move = move
+        self._hostname = hostname
+        self._obstacle = obstacle
         self._timer: asyncio.TimerHandle | None = None
         self._lost = self._taken = ""
 
@@ -93,7 +96,8 @@ class AddressWatch:
 
     def _check(self) -> None:
         self._timer = asyncio.get_running_loop().call_later(CHECK_S, self._check)
-        host, was_lost = split(self._outlet.node)[0], self._lost
+        host = split(self._outlet.node)[0]
+        was_lost = self._lost
         self._lost = self._follow(host) if self._follows and not is_own(host) else ""
         if not self._taken and self._transport().claimed_s > CLAIMED_S:
             self._taken = self._give_way(host)

@@ -208,7 +208,8 @@ class AgentAssembly:
         """Build the default containerizer together with any others that are configured. Raises ConfigError."""
         from ...isolation.cgroups.cgroup import CgroupError
 
-        settings, hidden = self.config.agent_settings(), self._hidden(resources)
+        settings = self.config.agent_settings()
+        hidden = self._hidden(resources)
         config = ContainerizerConfig(
             work_dir=work_dir,
             executor_environment=self._executor_environment,

@@ -70,7 +70,8 @@ class AgentHttp:
             self._server = AgentServer(LOOPBACK, port, others, queue=FairQueue())
         else:
             host = split(listen)[0].strip("[]")
-            holders, tls = SocketHolders(self._executors, partial(routed_address, work_dir)), None
+            holders = SocketHolders(self._executors, partial(routed_address, work_dir))
+            tls = None
             if config.http_tls != "off" and keys.directory is not None:
 
                 def report(error: ConfigError) -> None:

@@ -29,7 +29,8 @@ class KeysPort:
         if not (may_send(ACCEPTS, principal, message) and isinstance(message, UpdateKeys)):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
             return
-        keys, authenticator = self._transport().keys, self._transport().authenticator
+        keys = self._transport().keys
+        authenticator = self._transport().authenticator
         assert keys is not None and authenticator is not None
         authenticator.use_registered({public.encode(): name for public, name in message.clients})
         if keys.directory is not None and has_joined(keys.directory):

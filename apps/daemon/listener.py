@@ -57,7 +57,8 @@ class Listener:
 
     def _ports(self) -> list[int]:
         """Return the ports to try, in this order; 0: any free one."""
-        config, wanted = self.config, [self._remembered_port()]
+        config = self.config
+        wanted = [self._remembered_port()]
         of_masters = {host_and_port("masters", one)[1] for one in config.masters}
         if config.port is None and self.part.role == "agent" and not config.on_loopback:
             wanted += {DEFAULT_AGENT_PORT} - of_masters  # the one that a firewall can know
@@ -89,7 +90,8 @@ class Listener:
 
             self.close_shared_port()  # left over from a start that failed on a full disk
             self.shared_port = SharedPort(listen, self.log, serves_http=self.config.http)
-            listen, behind = f"{listen.rpartition(':')[0]}:{self.shared_port.port}", self.shared_port.inner
+            listen = f"{listen.rpartition(':')[0]}:{self.shared_port.port}"
+            behind = self.shared_port.inner
         self.transport = ZmqTransport(
             security=self.keys,
             on_deliver=deliver,
@@ -128,7 +130,8 @@ class Listener:
         if self._has_joined():
             level = "warning"
         elif self.transport is not None and self.transport.keys != self.keys:
-            level, text = "warning", "the keys have changed; if this lasts, copy the same cluster.pub to both hosts"
+            level = "warning"
+            text = "the keys have changed; if this lasts, copy the same cluster.pub to both hosts"
         self.log.event(level, "not_admitted", {"master": node, "text": text}, actor="transport")
 
     def _has_joined(self) -> bool:

@@ -83,7 +83,8 @@ class SyncThread:
         return self._pool.submit(run).result
 
 
-M_TRIM_THRESHOLD, M_MMAP_THRESHOLD = -1, -3
+M_TRIM_THRESHOLD = -1
+M_MMAP_THRESHOLD = -3
 """Parameters of mallopt(3)."""
 MAPPED_FROM_BYTES = 512 << 10
 KEPT_FREE_BYTES = 4 << 20
@@ -150,7 +151,8 @@ class MasterAssembly:
         runtime.spawn("master", partial(self._master, runtime))
 
     def _master(self, runtime: Runtime) -> Master:
-        settings, keeps_history = self.config.master, self._history is not None
+        settings = self.config.master
+        keeps_history = self._history is not None
         share_permille = settings.max_outstanding_share_permille
         if self.config.http:
             measure = partial(of_leader, runtime, self._registry, self._history)
@@ -170,7 +172,8 @@ class MasterAssembly:
             self._registry.on_principals = transport.authenticator.use_registered
 
     def _key_files(self) -> KeyFiles:
-        keys, authenticator = self._transport().keys, self._transport().authenticator
+        keys = self._transport().keys
+        authenticator = self._transport().authenticator
         if keys is None or authenticator is None:
             return KeyFiles()
         published = PublishedKeys(published_text(keys).decode(), (keys.agents_secret or b"").decode())

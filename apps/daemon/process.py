@@ -188,7 +188,8 @@ class Daemon:
         runtime.add_port("disk", self.disk)
 
     def _disk_low_bytes(self) -> dict[Address, int]:
-        agent, master = self.config.agent_settings(), self.config.master
+        agent = self.config.agent_settings()
+        master = self.config.master
         marks = {"master": (local("registry"), master.disk_low_bytes), "agent": (local("agent"), agent.disk_low_bytes)}
         return dict(mark for role, mark in marks.items() if self.part.role in (role, "both"))
 
@@ -312,7 +313,8 @@ class Daemon:
         if number == signal.SIGHUP and (os.isatty(2) or not self._had_terminal):
             self.settings.reload("SIGHUP")
             return
-        self.stop_requested, self._was_interrupted = True, number == signal.SIGINT
+        self.stop_requested = True
+        self._was_interrupted = number == signal.SIGINT
         runtime.request_stop()
 
     def _announce_ready(self) -> None:
@@ -338,7 +340,8 @@ class Daemon:
         say(f"to end it{' with its tasks' * (self.agent is not None)}: {self.config.stop_command()}")
 
     def _next_command(self, where: str) -> str:
-        config, is_alone = self.config, self.part.role == "both"
+        config = self.config
+        is_alone = self.part.role == "both"
         masters = where if is_alone else ",".join(config.masters) or where
         words = ["mesos-actor", *(("masters", "add", where) if config.join else ("run" if is_alone else "status",))]
         words += ["--masters", masters] if masters != DEFAULT_MASTERS else []

@@ -61,7 +61,8 @@ class Change(msgspec.Struct, frozen=True):
 
 def changes(running: StartConfig, read: StartConfig, role: str) -> list[Change]:
     """Compare the settings that a process in `role` uses."""
-    old, new = running.values(role), read.values(role)
+    old = running.values(role)
+    new = read.values(role)
     found = [
         Change(name, shown_value(old[name]), shown_value(value), *_result(name, old[name], value))
         for name, value in new.items()
@@ -97,7 +98,9 @@ class SettingsPort:
         self, config: StartConfig, role: str, load: Callable[[], StartConfig], on_change: Callable[[StartConfig], None]
     ) -> None:
         self.config = config
-        self._role, self._load, self._on_change = role, load, on_change
+        self._role = role
+        self._load = load
+        self._on_change = on_change
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet

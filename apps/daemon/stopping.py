@@ -58,7 +58,8 @@ def end_daemon(directory: Path) -> int:
 
 
 def _has_exited(pid: int) -> bool:
-    deadline_s, first = time.monotonic() + PATIENCE_S, stat_of(pid)
+    deadline_s = time.monotonic() + PATIENCE_S
+    first = stat_of(pid)
     while first and (now := stat_of(pid)) and now.alive and now.start_ticks == first.start_ticks:
         if time.monotonic() > deadline_s:
             return False
@@ -97,7 +98,8 @@ class _Agent:
     """The mailbox that takes the agent's place for a containerizer."""
 
     def start(self, outlet: Outlet) -> None:
-        self._outlet, self._answers = outlet, asyncio.Queue[Message]()
+        self._outlet = outlet
+        self._answers = asyncio.Queue[Message]()
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         self._answers.put_nowait(message)
@@ -116,7 +118,8 @@ class _Agent:
 
 async def _end_containers(kind: str, directory: Path, known: Mapping[ContainerId, tuple[str, int]]) -> list[str]:
     """`known` has the name and the grace period in ms of each container. The containerizer kills all others itself."""
-    runtime, agent = Runtime(log=Log(level="error")), _Agent()
+    runtime = Runtime(log=Log(level="error"))
+    agent = _Agent()
     config = ContainerizerConfig(work_dir=directory, executor_environment=lambda _: {})
     runtime.add_port("containerizer", find(kind)(config))
     runtime.add_port("agent", agent)

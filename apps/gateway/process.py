@@ -33,7 +33,8 @@ from ...transport.security import load_keys
 from ..daemon.process_metrics import of_loop, of_process
 from .supervisor import ANNOUNCE_VARIABLE, GatewayConfig
 
-WARM_UP_S, WARM_UP_POLL_S = 2.0, 0.01
+WARM_UP_S = 2.0
+WARM_UP_POLL_S = 0.01
 """How long a new gateway waits for the leader's state before it takes connections, to spare early clients a 503."""
 GC_AFTER = 50_000
 """Allocations between two runs of the cycle collector, which would otherwise scan the mirror too often."""

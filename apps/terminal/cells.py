@@ -18,7 +18,8 @@ class Quantity(str):
 
     def __new__(cls, text: str, value: float, fraction: float | None = None) -> Quantity:
         self = super().__new__(cls, text)
-        self.value, self.fraction = value, fraction
+        self.value = value
+        self.fraction = fraction
         return self
 
 

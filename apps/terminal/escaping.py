@@ -31,7 +31,8 @@ class Escaper:
 
     def finish(self) -> bytes:
         """Return what was held back, and then the end of any colour, which could make later output invisible."""
-        rest, self._held = self._held + self._decoder.decode(b"", final=True), ""
+        rest = self._held + self._decoder.decode(b"", final=True)
+        self._held = ""
         return self._escaped(rest) + (RESET if self._is_styled else b"")
 
     def _escaped(self, text: str) -> bytes:

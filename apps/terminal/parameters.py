@@ -22,7 +22,8 @@ class Argument:
     """A positional parameter. `settings` are those of `typer.Argument`; a `parser` raises BadParameter."""
 
     def __init__(self, *names: str, **settings: Any) -> None:
-        self.names, self.settings = names, settings
+        self.names = names
+        self.settings = settings
 
 
 class Option(Argument):
@@ -59,7 +60,8 @@ def parameters_of(command: Callable[..., object]) -> list[Parameter]:
     code = command.__code__
     defaults = dict(zip(code.co_varnames[: code.co_argcount][::-1], (command.__defaults__ or ())[::-1], strict=False))
     defaults |= command.__kwdefaults__ or {}
-    hints, names = get_type_hints(command, include_extras=True), code.co_varnames
+    hints = get_type_hints(command, include_extras=True)
+    names = code.co_varnames
     return [
         Parameter(name, hints[name], defaults.get(name, REQUIRED))
         for name in names[: code.co_argcount + code.co_kwonlyargcount]
@@ -121,7 +123,8 @@ def _texts(parameters: Sequence[Parameter], words: list[str], options_first: boo
     for one in parameters:
         if arguments and not isinstance(one.annotation.__metadata__[-1], Option):
             count = len(arguments) if _kind(one) == list[str] else 1
-            texts[one.name], arguments = arguments[:count], arguments[count:]
+            texts[one.name] = arguments[:count]
+            arguments = arguments[count:]
     if arguments:
         raise ValueError(arguments[0])
     return texts
@@ -129,7 +132,8 @@ def _texts(parameters: Sequence[Parameter], words: list[str], options_first: boo
 
 def _value(parameter: Parameter, texts: list[str]) -> object:
     """Convert a parameter's words, or else its variable or default. Raises BadParameter, ValueError."""
-    kind, settings = _kind(parameter), parameter.annotation.__metadata__[-1].settings
+    kind = _kind(parameter)
+    settings = parameter.annotation.__metadata__[-1].settings
     if not texts and (variable := os.environ.get(settings.get("envvar", ""))):
         texts = [variable]
     if settings.keys() - _PLAIN_SETTINGS or (not texts and parameter.default is REQUIRED):

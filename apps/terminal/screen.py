@@ -18,7 +18,8 @@ from ...runtime.standard_streams import complain
 from .style import DIM, YELLOW, Style
 
 INTERVAL_S = 2.0
-ENTER, LEAVE = "\x1b[?1049h\x1b[?25l\x1b[?7l", "\x1b[?7h\x1b[?25h\x1b[?1049l"
+ENTER = "\x1b[?1049h\x1b[?25l\x1b[?7l"
+LEAVE = "\x1b[?7h\x1b[?25h\x1b[?1049l"
 """Switch to the alternate screen without cursor and line wrapping, and back."""
 
 
@@ -42,7 +43,8 @@ class _Capture(io.StringIO):
 
 def _printed_by(command: Callable[[], None], is_first: bool) -> tuple[str, str, str]:
     """Run the command. Returns its standard output, its notes, and why it failed. Only the first run raises."""
-    out, notes = _Capture(), io.StringIO()
+    out = _Capture()
+    notes = io.StringIO()
     try:
         with contextlib.redirect_stdout(out), contextlib.redirect_stderr(notes):
             command()
@@ -69,7 +71,8 @@ def watch_command(command: Callable[[], None], interval_s: float = INTERVAL_S) -
                 return
             *printed, failure = _printed_by(command, False)
             if not failure:
-                (out, notes), taken = printed, time.strftime("%H:%M:%S")
+                (out, notes) = printed
+                taken = time.strftime("%H:%M:%S")
 
 
 def _print_changes(command: Callable[[], None], now: tuple[str, str, str], interval_s: float) -> None:
@@ -86,11 +89,13 @@ def _print_changes(command: Callable[[], None], now: tuple[str, str, str], inter
 
 def draw(text: str, footer: str, failure: str = "") -> None:
     """Replace the screen's content by as much of `text` as fits above `footer`. `failure` says why it is outdated."""
-    style, height = Style.of(sys.stdout), os.get_terminal_size(sys.stdout.fileno()).lines or 24
+    style = Style.of(sys.stdout)
+    height = os.get_terminal_size(sys.stdout.fileno()).lines or 24
     lines = [style.paint(line, YELLOW) for line in style.wrap(f"outdated: {failure}")] if failure else []
     lines += text.splitlines()
     if (hidden := len(lines) - (height - 1)) > 0:
-        lines, footer = lines[: height - 1], f"{hidden} more lines; {footer}"
+        lines = lines[: height - 1]
+        footer = f"{hidden} more lines; {footer}"
     # Erase before writing: without wrapping, erasing afterwards would remove the last character of a full line.
     body = "".join(f"\x1b[K{line}\n" for line in lines)
     print(f"\x1b[H{body}\x1b[J\x1b[{height};1H{style.paint(footer, DIM)}", end="", flush=True)

@@ -6,7 +6,11 @@ import os
 import sys
 from typing import IO, NamedTuple
 
-BOLD, DIM, RED, GREEN, YELLOW = "1", "2", "31", "32", "33"
+BOLD = "1"
+DIM = "2"
+RED = "31"
+GREEN = "32"
+YELLOW = "33"
 _WORDS = {
     RED: "failed error lost dropped unreachable unhealthy down stopped refused denied silent critical",
     YELLOW: "disconnected recovering staging starting killing pending waiting cordoned draining drained scheduled "
@@ -29,7 +33,8 @@ class Style(NamedTuple):
     @classmethod
     def of(cls, stream: IO[str]) -> Style:
         """Return the style of a stream. `COLUMNS` sets the width, also of a pipe. `NO_COLOR` turns colours off."""
-        is_terminal, columns = stream.isatty(), os.environ.get("COLUMNS", "")
+        is_terminal = stream.isatty()
+        columns = os.environ.get("COLUMNS", "")
         width = int(columns) if columns.isdecimal() else 0
         if is_terminal and not width:
             width = os.get_terminal_size(stream.fileno()).columns or 80

@@ -56,7 +56,8 @@ class Column(NamedTuple):
 
 def sort_keys(columns: Sequence[Column], sort: str) -> list[tuple[Column, bool]]:
     """Parse `host,-cpus` into (column, descending) pairs. Raises InvalidInput for an unknown column."""
-    by_name, keys = {column.name: column for column in columns}, []
+    by_name = {column.name: column for column in columns}
+    keys = []
     for word in filter(None, sort.lower().replace(" ", "").split(",")):
         if (column := by_name.get(word.removeprefix("-"))) is None:
             raise InvalidInput(
@@ -106,7 +107,9 @@ class _Cells:
         return text.rjust(self.width) if self.column.right and not self.has_bar else text.ljust(self.width)
 
     def cell(self, at: int, style: Style) -> str:
-        text, fraction, bar = self.texts[at], self.fractions[at], ""
+        text = self.texts[at]
+        fraction = self.fractions[at]
+        bar = ""
         padding = " " * (self.width - (BAR_LENGTH + 1) * self.has_bar - text_width(text))
         if self.has_bar:
             bar = (" " * BAR_LENGTH if fraction is None else style.bar(fraction, BAR_LENGTH)) + " "
@@ -153,21 +156,25 @@ def table_lines(
     """Yield the heading and the rows, aligned. Without a width, each row is one line with all columns. `kept` are
     optional columns that must be shown."""
     table = [_Cells(column, rows) for column in columns]
-    shown, below, prose = table, list[_Cells](), None
+    shown = table
+    below = list[_Cells]()
+    prose = None
     if style.width:
         if len(table) > 1 and table[-1].column.prose:
             prose = None if (last := table.pop()).is_empty else last
         shown, below = _choose(table, style.width, kept, GAP + min(prose.width, MIN_PROSE_WIDTH) if prose else 0)
     start = _width(shown) + GAP
     if prose and (below or style.width - start < min(prose.width, MIN_PROSE_WIDTH)):
-        below, prose = [*below, prose], None
+        below = [*below, prose]
+        prose = None
     headings = [*(cells.heading() for cells in shown), prose.column.heading if prose else ""]
     yield style.paint((" " * GAP).join(headings).rstrip(), BOLD)
     for at in range(len(rows)):
         first, *more = style.wrap(prose.texts[at], start) if prose else [""]
         moved = [prose] if prose and start + max(map(text_width, (first, *more))) > style.width else []
         if moved:  # one of its words is longer than the column
-            first, more = "", []
+            first = ""
+            more = []
         if prose and prose.column.heading in STATE_HEADINGS:
             first = style.paint(first, colour_of(first))
         yield (" " * GAP).join([*(cells.cell(at, style) for cells in shown), first]).rstrip()

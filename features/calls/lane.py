@@ -81,7 +81,9 @@ class JournalReader:
             return []
         new = piece[self.size_bytes - offset_bytes :]
         self.size_bytes += len(new)
-        data, at, entries = self._rest + new, 0, []
+        data = self._rest + new
+        at = 0
+        entries = []
         while (begin := at + _HEADER_BYTES) <= len(data):
             took_us, size = divmod(int.from_bytes(data[at + len(STARTED) : begin]), 1 << 32)
             if begin + size > len(data):
@@ -150,7 +152,8 @@ class Sender(Generic[C]):
         return self._request(max(self._received, self.finished), self.journal.size_bytes)
 
     def _request(self, first: int, poll_bytes: int | None) -> Request:
-        self._sent, self._batch_us = self.finished + len(self.window), 0
+        self._sent = self.finished + len(self.window)
+        self._batch_us = 0
         calls = tuple(payload for _, payload, _ in islice(self.window, first - self.finished, None))
         return Request(self.task_id, first, calls, poll_bytes)
 
@@ -260,7 +263,9 @@ class Receiver:
 
     def _run_queue(self) -> None:
         if self._queue and not self._running:
-            batch, self._queue, self._running = self._queue, [], True
+            batch = self._queue
+            self._queue = []
+            self._running = True
             self._runner.run(batch)
 
     def _return_calls(self, always: bool) -> None:

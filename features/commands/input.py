@@ -72,7 +72,8 @@ class Window:
         if not read.data:
             self.size_bytes = read.offset_bytes
         if self.repeatable or read.offset_bytes != self.end_bytes:
-            self.begin_bytes, self.data = read.offset_bytes, read.data
+            self.begin_bytes = read.offset_bytes
+            self.data = read.data
             return
         self.data += read.data
         if self.begin_bytes or len(self.data) > REPEATABLE_BYTES:
@@ -98,7 +99,11 @@ class Feeder:
         tell: Callable[[str], None],
         on_lost: Callable[[Attempt, str, bool], None],
     ) -> None:
-        self._framework, self._read, self._typed, self._tell, self._on_lost = framework, read, typed, tell, on_lost
+        self._framework = framework
+        self._read = read
+        self._typed = typed
+        self._tell = tell
+        self._on_lost = on_lost
         self.window = Window(repeatable)
         #: The running attempt that receives the input, and how much it has taken.
         self.attempt: Attempt | None = None
@@ -113,12 +118,15 @@ class Feeder:
 
     def start(self, attempt: Attempt) -> None:
         """Feed this attempt from the first byte."""
-        self.attempt, self.taken_bytes = attempt, 0
+        self.attempt = attempt
+        self.taken_bytes = 0
         self.send()
 
     def stop(self, again: bool = False, is_failed: bool = False) -> bool:
         """Feed no more. With `again`, returns whether another attempt can get the whole input."""
-        attempt, self.attempt, self.taken_bytes = self.attempt, None, 0  # so that a pending read is appended
+        attempt = self.attempt
+        self.attempt = None
+        self.taken_bytes = 0  # so that a pending read is appended
         self._framework.cancel_timer(FEED)
         if again and attempt is not None and not self.window.has(0):
             why = (
@@ -134,7 +142,8 @@ class Feeder:
         if self.attempt is None or self.attempt.status is None:
             return
         if (piece := self.window.piece(self.taken_bytes, self._room_bytes)) is not None:
-            self._sent, self._piece_bytes = self._sent + 1, len(piece[0])
+            self._sent = self._sent + 1
+            self._piece_bytes = len(piece[0])
             name = f"{FEED}/{self._sent}"
             self._framework.write_file(self.attempt.status, STDIN, piece[0], self.taken_bytes, piece[1], name)
             self._framework.set_timer(FEED, GIVE_UP_S)
@@ -171,7 +180,8 @@ class Feeder:
             self._framework.set_timer(FEED, WAIT_MOST_S)
         else:
             taken = min(file.size_bytes - self.taken_bytes, self._piece_bytes)
-            self.taken_bytes, self._refusals = self.taken_bytes + taken, 0
+            self.taken_bytes = self.taken_bytes + taken
+            self._refusals = 0
             if self.window.has(self.taken_bytes):
                 self._continue(taken)
             else:

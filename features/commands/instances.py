@@ -64,7 +64,9 @@ class InstanceScheduler(CommandScheduler):
     def __init__(self, spec: BatchSpec, tell: Callable[[str], None]) -> None:
         (self.spec,) = spec.task
         super().__init__(lambda why: tell(f"waiting: {why}"))
-        self.name, self.roles, self.priority = spec.name, (spec.role,), spec.priority
+        self.name = spec.name
+        self.roles = (spec.role,)
+        self.priority = spec.priority
         self.takes_revocable = bool(self.spec.revocable)
         self.labels = {"mesos-actor/kind": "batch"}
         self.tell = tell
@@ -127,7 +129,9 @@ class InstanceScheduler(CommandScheduler):
             run = JobRun(f"{self.spec.name}.{one.index}", self.group, one, streams, self.follows, index=one.index)
             run.name = f"{self.name}/{self.spec.name}{self.spec.which(one.index)}"
             run.launches, run.attempts = (one.run.launches, one.run.attempts) if one.run else (0, 0)
-            one.run, one.end, self._active[one.index] = run, None, one
+            one.run = run
+            one.end = None
+            self._active[one.index] = one
             runs.append(run)
         gang = tuple(runs) if self.spec.gang else ()
         for run in runs:
@@ -146,7 +150,8 @@ class InstanceScheduler(CommandScheduler):
     def _may_retry(self, run: JobRun, status: Status) -> bool:
         """A gang's jobs are not retried one by one: see `_end_gang`."""
         assert run.index is not None
-        one, end = self._active[run.index], end_of(status, self.spec)
+        one = self._active[run.index]
+        end = end_of(status, self.spec)
         if run.gang or run.killed or end is End.FINISHED:
             one.end = end
             return False

@@ -82,7 +82,9 @@ class Queues:
             group = self._groups[kind] = Group(
                 replace(spec, placement=run.spec.placement, exclusive=run.spec.exclusive)
             )
-            group.resources, group.constraints, group.placement = kind[0], kind[-1][0], self._placements[kind[-1]]
+            group.resources = kind[0]
+            group.constraints = kind[-1][0]
+            group.placement = self._placements[kind[-1]]
         return self._groups[kind]
 
     def _dequeue(self, run: JobRun) -> None:

@@ -16,7 +16,8 @@ from .results import JobState
 from .runs import Attempt, Chunk, JobRun
 
 CHUNK_BYTES = 256 << 10
-WAIT_LEAST_S, WAIT_MOST_S = 0.05, 1.0
+WAIT_LEAST_S = 0.05
+WAIT_MOST_S = 1.0
 """Bounds of the polling interval for a file that does not grow."""
 GIVE_UP_S = 5.0
 """An unanswered request to an agent is repeated after this time."""
@@ -124,7 +125,8 @@ class Reads:
         """The cursor's attempt has no more bytes: go on to the next attempt, wait for news of the job, or finish."""
         cursor = read.cursor
         if cursor.follow and cursor.attempt is not None and cursor.attempt.next is not None:
-            cursor.attempt, cursor.offset_bytes = cursor.attempt.next, 0
+            cursor.attempt = cursor.attempt.next
+            cursor.offset_bytes = 0
             self._queued.append(read)
         elif cursor.follow and cursor.run.result is None:
             self._parked.setdefault(cursor.run, []).append(read)
@@ -144,14 +146,16 @@ class Reads:
         self._send_queued()
 
     def _answered(self, read: _Read, file: FileData) -> None:
-        cursor, read.failing_since_s = read.cursor, None
+        cursor = read.cursor
+        read.failing_since_s = None
         if file.data:
             skipped_bytes = max(0, file.offset_bytes - cursor.offset_bytes) if cursor.offset_bytes >= 0 else 0
             cursor.offset_bytes = file.offset_bytes + len(file.data)
             cursor.waits_s.reset()
             read.reply(Chunk(file.data, skipped_bytes=skipped_bytes, was_truncated=read.was_truncated))
         elif file.offset_bytes > file.size_bytes:  # truncated, as by `> /dev/stderr`
-            cursor.offset_bytes, read.was_truncated = 0, True
+            cursor.offset_bytes = 0
+            read.was_truncated = True
             self._queued.append(read)
         elif read.is_final or not cursor.follow:
             self._at_end(read)
@@ -159,7 +163,8 @@ class Reads:
             self._pause(file.operation_id, read)
 
     def _failed(self, number: str, read: _Read, error: str) -> None:
-        cursor, now_s = read.cursor, self._framework.now_s
+        cursor = read.cursor
+        now_s = self._framework.now_s
         attempt = cursor.attempt
         assert attempt is not None
         was_absent = self._framework._is_away or now_s - read.failed_s > 2 * GIVE_UP_S  # as when this host has slept
@@ -168,7 +173,8 @@ class Reads:
         read.failed_s = now_s
         is_lost = attempt.end is not None and attempt.end.state is JobState.LOST
         if attempt.location.framework_id != self._framework.framework_id:
-            is_lost, error = True, "it ran before the contact with the cluster was lost; see: mesos-actor logs"
+            is_lost = True
+            error = "it ran before the contact with the cluster was lost; see: mesos-actor logs"
         is_missing = error.startswith(BAD_PATH) and (read.is_final or not cursor.follow)
         if is_lost or is_missing or now_s - read.failing_since_s >= PATIENCE_S:
             cursor.unreadable = attempt

@@ -40,7 +40,10 @@ OVERTAKEN_S = 10.0
 """How long to wait for an accept that the master has not seen although it has answered a later question. Links keep
 the order of messages, so this is only a margin."""
 
-_DEMAND, _CLOSE, _DETAILS, _UNKNOWN = "demand", "close", "details/", "unknown/"
+_DEMAND = "demand"
+_CLOSE = "close"
+_DETAILS = "details/"
+_UNKNOWN = "unknown/"
 
 
 class Kill(NamedTuple):
@@ -141,7 +144,8 @@ class CommandScheduler(Framework):
     def _kill(self, run: JobRun, grace_s: float | None) -> None:
         if run.result is not None:
             return
-        run.killed, run.grace_s = True, grace_s
+        run.killed = True
+        run.grace_s = grace_s
         if run in self._queues:
             self._conclude(run, JobResult(JobState.KILLED, "Killed while it waited for resources"))
             self.set_timer(_DEMAND, 0)
@@ -150,7 +154,8 @@ class CommandScheduler(Framework):
             self.kill(run.attempt.location.task_id, run.attempt.location.agent_id, grace_s)
 
     def _signal(self, run: JobRun, number: int, reply: Callable[[bool], None]) -> None:
-        attempt, operation_id = run.attempt, f"signal-{self._requests}"
+        attempt = run.attempt
+        operation_id = f"signal-{self._requests}"
         if attempt is None or attempt.status is None or not attempt.started or attempt.end is not None:
             reply(False)
             return
@@ -327,7 +332,8 @@ class CommandScheduler(Framework):
             result = JobResult(JobState.FAILED, why, reason=result.reason)
             result = JobResult(JobState.KILLED, "Killed before it started") if run.killed else result
         else:
-            run.attempts, run.drops = run.attempts + 1, 0
+            run.attempts = run.attempts + 1
+            run.drops = 0
             again = self._may_retry(run, status)
         if again:
             self._queues.requeue(run)
@@ -417,5 +423,6 @@ def _task_of(
     """The task of a job's next launch, and where it will run."""
     task_id = TaskId(f"{run.job_id}.{run.launches}" if run.launches else run.job_id)
     task = run.group.task(task_id, run.name or run.spec.name, resources, run.index, queued, run.attempts)
-    ip, ports = host_of(offer.agent_address), run.spec.held_ports(resources)
+    ip = host_of(offer.agent_address)
+    ports = run.spec.held_ports(resources)
     return task, JobLocation(offer.hostname, ip, ports, offer.agent_id, task_id, framework_id)

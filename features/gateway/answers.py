@@ -67,10 +67,12 @@ def only_reading() -> Iterator[None]:
 
 def log_defect(ctx: Context, error: Defect) -> None:
     """Log the cause of `error`, with the place where it was raised."""
-    cause, place = error.__cause__, ""
+    cause = error.__cause__
+    place = ""
     step = cause and cause.__traceback__
     while step:
-        place, step = f"{step.tb_frame.f_code.co_filename}:{step.tb_lineno}", step.tb_next
+        place = f"{step.tb_frame.f_code.co_filename}:{step.tb_lineno}"
+        step = step.tb_next
     ctx.warn("request_failed", kind=type(cause).__name__, text=str(cause)[:MAX_LOGGED_CHARS], place=place)
 
 

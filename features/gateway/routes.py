@@ -15,7 +15,9 @@ from .answers import STATUS_TEXTS, CallError, answer, only_reading, refuse
 
 Handler = Callable[[Context, HttpRequest], None]
 
-READONLY, READWRITE, SCHEDULER = "mesos-master-readonly", "mesos-master-readwrite", "mesos-master-scheduler"
+READONLY = "mesos-master-readonly"
+READWRITE = "mesos-master-readwrite"
+SCHEDULER = "mesos-master-scheduler"
 """Mesos' HTTP authentication realms."""
 
 

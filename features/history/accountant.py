@@ -36,8 +36,11 @@ from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
 from .usage import MAX_DAYS, UsageCounters, UsageKey, instance_row, task_row
 
-KEY, TASK_PREFIX, USAGE_PREFIX = "accounting", "accounting/task/", "accounting/usage/"
-REPORT_TIMER, ACCRUE_TIMER = "accounting-report", "accounting-accrue"
+KEY = "accounting"
+TASK_PREFIX = "accounting/task/"
+USAGE_PREFIX = "accounting/usage/"
+REPORT_TIMER = "accounting-report"
+ACCRUE_TIMER = "accounting-accrue"
 COLLECT_US = 100_000
 """The least time for which changes are collected before a report."""
 RETRY_US = 10 * SECOND_US
@@ -91,7 +94,8 @@ class Accountant:
         for key, record in sorted(pair for pair in records.items() if pair[0].startswith(KEY)):
             assert isinstance(record, UserRecord)
             if key.startswith(TASK_PREFIX):
-                last, rows = int(key.removeprefix(TASK_PREFIX)), msgpack.decode(record.data, type=list[TaskHistory])
+                last = int(key.removeprefix(TASK_PREFIX))
+                rows = msgpack.decode(record.data, type=list[TaskHistory])
                 self.ended.update(enumerate(rows, last + 1 - len(rows)))
                 self._stored.add(last)
             elif key.startswith(USAGE_PREFIX):
@@ -223,7 +227,8 @@ class Accountant:
                 ctx.send(self._registration.master, self._sent.message)
 
     def _next_report(self, ctx: Context) -> _Sent:
-        ended, usage = list(islice(self.ended, MAX_ROWS)), list(islice(self._unconfirmed_usage, MAX_ROWS))
+        ended = list(islice(self.ended, MAX_ROWS))
+        usage = list(islice(self._unconfirmed_usage, MAX_ROWS))
         tasks = [self.ended[number] for number in ended]
         for run in list(islice(self._unreported_runs, MAX_ROWS - len(ended))):
             del self._unreported_runs[run]

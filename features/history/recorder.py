@@ -43,7 +43,8 @@ HISTORY = local("history")
 TIMER = "recorder"
 COLLECT_US = 100_000
 RETRY_US = 10 * SECOND_US
-MIN_PAUSE_MS, PAUSE_PER_AGENT_MS = 500, 5
+MIN_PAUSE_MS = 500
+PAUSE_PER_AGENT_MS = 5
 """The pause between an agent's reports limits the leader's load to 200 reports a second."""
 MAX_WAITING = 100_000
 """Limit on frameworks that wait for the history port. The next leader writes older ones."""

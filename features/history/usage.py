@@ -33,7 +33,9 @@ def task_row(
     run: TaskRun, info: FrameworkInfo, agent: tuple[str, str], now_us: int, status: Status | TaskOutcome | None = None
 ) -> TaskHistory:
     """Return a task's row. `agent` is the agent's id and host name; `status` is the task's terminal update, if any."""
-    task, stream, origin = run.task, run.stream, run.origin or NO_ORIGIN
+    task = run.task
+    stream = run.stream
+    origin = run.origin or NO_ORIGIN
     amounts = task.resources.scalars()
     _, _, reason, message = stream.history[-1]
     statistics = None if status is None else status.statistics

@@ -31,7 +31,9 @@ MAX_ACTIVE_RUNS = 20
 POLL_INTERVAL_S = 2.0
 MAX_SLEEP_S = 3_600.0
 FAILOVER_TIMEOUT_S = 365 * 86_400.0
-_SPEC, _CURSOR, _RUN = "spec", "cursor", "run/"
+_SPEC = "spec"
+_CURSOR = "cursor"
+_RUN = "run/"
 
 
 class Cursor(msgspec.Struct):
@@ -81,7 +83,8 @@ class Cron(Framework):
         """Why the latest submission was refused."""
 
     def _use(self, spec: CronSpec) -> None:
-        self.schedule, self.spec = self._make_schedule(spec.schedule, spec.time_zone), spec
+        self.schedule = self._make_schedule(spec.schedule, spec.time_zone)
+        self.spec = spec
 
     def on_start(self) -> None:
         self.suppress()
@@ -123,7 +126,8 @@ class Cron(Framework):
 
     def _add_due_run(self) -> None:
         """Add a run for the latest scheduled time that has passed, and record the earlier times as missed."""
-        now_s, first_s = int(self.now_s), self.schedule.next_s(self.cursor.handled_s)
+        now_s = int(self.now_s)
+        first_s = self.schedule.next_s(self.cursor.handled_s)
         if self.cursor.suspended or first_s > now_s:
             return
         if any(run.framework_id and self._seen_s.get(run.number, 0) < first_s for run in self.active()):
@@ -230,7 +234,8 @@ class Cron(Framework):
         return run
 
     def _end(self, run: Run, outcome: str, ended_s: int = 0) -> None:
-        run.outcome, run.ended_s = outcome, ended_s or int(self.now_s)
+        run.outcome = outcome
+        run.ended_s = ended_s or int(self.now_s)
         self._seen_s.pop(run.number, None)
         self._unstarted_s.pop(run.number, None)
         self._store(run)
@@ -280,7 +285,8 @@ class Cron(Framework):
 
     def show(self) -> dict[str, Any]:
         """Return the settings and the runs, oldest first, with times in the job's time zone."""
-        text, suspended = self.schedule.text, self.cursor.suspended
+        text = self.schedule.text
+        suspended = self.cursor.suspended
         runs = [
             {
                 "run": run.number,

@@ -28,7 +28,8 @@ class _Field:
     """A value in the definition, which may be missing. It remembers whether it was read."""
 
     def __init__(self, value: Any, path: str) -> None:
-        self.value, self.path = value, path
+        self.value = value
+        self.path = path
         self._is_read = False
         self._parts: dict[str, _Field] = {}
         if isinstance(value, dict):
@@ -89,7 +90,8 @@ class _Service:
 
     def __init__(self, source: _Field, name: str, notes: list[str]) -> None:
         self.table: Table = {"name": name}
-        self.source, self.notes = source, notes
+        self.source = source
+        self.notes = notes
         self.place: tuple[str | int, ...] = ()
         #: Marathon's name and index of each port -> our variable for it
         self.ports: dict[str | int, str] = {}
@@ -237,7 +239,8 @@ class _Service:
     # -- apps ---------------------------------------------------------------------------------------------------------
 
     def from_app(self) -> None:
-        app, container = self.source, self.source["container"]
+        app = self.source
+        container = self.source["container"]
         docker = container["docker"]
         container["type"].accept("DOCKER", "MESOS")
         app["acceptedResourceRoles"].accept(["*"])
@@ -269,7 +272,8 @@ class _Service:
             return [(one, one["hostPort"].read(0)) for one in mappings]
         if app["portDefinitions"].value is None and app["ports"].value is None:
             return [(app["ports"], 0)]  # Marathon's default
-        found, is_fixed = [], app["requirePorts"].read(False)
+        found = []
+        is_fixed = app["requirePorts"].read(False)
         app["ports"].accept([one["port"].value for one in app["portDefinitions"]])
         for one in app["portDefinitions"] or app["ports"]:
             one["protocol"].accept("tcp", "udp", "udp,tcp", "tcp,udp")
@@ -301,11 +305,13 @@ class _Service:
     # -- pods ---------------------------------------------------------------------------------------------------------
 
     def from_pod(self) -> None:
-        pod, plan = self.source, self.source["scheduling"]
+        pod = self.source
+        plan = self.source["scheduling"]
         is_bridged = self.network(pod["networks"], pod["docker"])
         ports = [port for one in pod["containers"] for port in one["endpoints"]]
         for index, one in enumerate(pod["containers"]):
-            name, command = _name(one["name"].read("")), one["exec"]["command"]
+            name = _name(one["name"].read(""))
+            command = one["exec"]["command"]
             program = self.program(command["shell"], command["argv"], one["image"]["id"])
             if is_bridged:
                 program.setdefault("container", {})["network"] = "bridge"
@@ -356,7 +362,8 @@ class _Service:
                 name = str(mount["name"].value)
                 if name not in volumes or volumes[name]["secret"]:
                     continue
-                volume, path = volumes[mount["name"].read("")], mount["mountPath"].read("")
+                volume = volumes[mount["name"].read("")]
+                path = mount["mountPath"].read("")
                 is_read_only = mount["readOnly"].read(False)
                 if volume["host"] or volume["persistent"]:
                     self.mount(mount, volume, volume["host"].read(""), path, is_read_only)
@@ -387,7 +394,8 @@ def import_marathon(definition: Any) -> tuple[Table, list[str]]:
     was. Raises InvalidInput if there is no app or pod, or one has nothing to run."""
     if isinstance(definition, dict) and "app" in definition:  # an answer of Marathon's API
         definition = definition["app"]
-    top, notes = _Field({"apps": definition} if isinstance(definition, list) else definition, ""), list[str]()
+    top = _Field({"apps": definition} if isinstance(definition, list) else definition, "")
+    notes = list[str]()
     members = list(_members(top, "/", []))
     if not members or not all(source["id"].value for source, _, _ in members):
         raise InvalidInput("id: is missing; give the JSON of a Marathon app, pod or group with at least one app")

@@ -61,7 +61,8 @@ class Sites:
             self._prune_above = max(MIN_PRUNED, 2 * len(self._sites))
 
 
-SPREAD, PACK = "spread", "pack"
+SPREAD = "spread"
+PACK = "pack"
 EXTRA_CANDIDATES = 32
 """Agents to request beyond one for each task. The allocator knows no scores, so a choice needs spare offers."""
 
@@ -125,8 +126,10 @@ class Placement:
         return None
 
     def _violation(self, relation: Constraint, site: Site) -> str | None:
-        counts, value = self._counts[relation.name], site[relation.name]
-        here, number = counts[value], int(relation.value or 1)
+        counts = self._counts[relation.name]
+        value = site[relation.name]
+        here = counts[value]
+        number = int(relation.value or 1)
         if relation.operator is Operator.CLUSTER:
             return f"{relation}: the other tasks have {relation.name} {min(counts)}" if counts and not here else None
         if relation.operator is Operator.GROUP_BY:

@@ -86,7 +86,8 @@ def away_text(framework: Row) -> str:
     """Return advice for a job whose scheduler is disconnected, or an empty string."""
     if not away_s(framework):
         return ""
-    framework_id, job = framework["framework_id"], framework["job"]
+    framework_id = framework["framework_id"]
+    job = framework["job"]
     what = f"{job['kind']} {framework['name']} ({framework_id}): its scheduler"
     if not job["complete"]:
         fix = f"mesos-actor cancel {framework_id}"

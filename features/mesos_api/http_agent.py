@@ -28,7 +28,8 @@ from .agent.operator_api import AgentOperatorApi
 from .agent.view import AgentView
 from .master.process_endpoints import ProcessEndpoints
 
-READONLY, READWRITE = "mesos-agent-readonly", "mesos-agent-readwrite"
+READONLY = "mesos-agent-readonly"
+READWRITE = "mesos-agent-readwrite"
 
 
 class AgentApis:

@@ -120,7 +120,8 @@ def _parsed(body: bytes) -> Action:
 
 def order_of(action: Action) -> Order:
     """Return the order that the command line sends for the same purpose."""
-    agent_id, framework_id = AgentId(action.id), FrameworkId(action.id)
+    agent_id = AgentId(action.id)
+    framework_id = FrameworkId(action.id)
     match action.do:
         case "cordon":
             return CordonAgent(_UNSET, agent_id, action.reason)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from ...actors.actor import SECOND_US
 
-ROWS_PER_TILE, ROWS_PER_REQUEST = 10, 1_000
+ROWS_PER_TILE = 10
+ROWS_PER_REQUEST = 1_000
 """The cost of encoding a tile anew, and of a request, in scanned rows."""
 ROWS_PER_S = 200_000
 """Rows that all pages together may scan on average. A row takes about a microsecond."""

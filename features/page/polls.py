@@ -59,7 +59,8 @@ class Polls:
             ctx.send(leader, Query(_PROBLEMS, "problems"))
         if of_members and ctx.now_us - self._members_asked_us >= POLL_US:
             self._members_asked_us = ctx.now_us
-            known, self.member_names = list(self.member_names), {}
+            known = list(self.member_names)
+            self.member_names = {}
             self._ask_members(ctx, [node_of(leader).removeprefix("tcp://"), *known] if leader else known)
 
     def _ask_for_events(self, ctx: Context, after: str) -> None:
@@ -79,7 +80,8 @@ class Polls:
         if message.operation_id == _PROBLEMS:
             if not self.is_fresh(ctx.now_us):
                 self._wake(ctx)
-            self.problems, self.problems_us = rows, ctx.now_us
+            self.problems = rows
+            self.problems_us = ctx.now_us
         elif message.operation_id == _EVENTS:
             self._add_events(rows)
             if message.next:
@@ -89,7 +91,8 @@ class Polls:
         """Append the new events, and keep as many of each topic as the leader does."""
         last = _position(self.events[-1]) if self.events else ()
         if new := [row for row in rows if _position(row) > last]:
-            rows, gone = [*self.events, *new], set[int]()
+            rows = [*self.events, *new]
+            gone = set[int]()
             for topic in EVENT_KINDS:
                 own = [at for at, row in enumerate(rows) if TOPIC_OF.get(row["kind"], "cluster") == topic]
                 gone |= {own[at] for at in evicted([rows[at].get("owner", "") for at in own], len(own) - MAX_EVENTS)}

@@ -69,7 +69,9 @@ class Reads:
     def on_request(self, ctx: Context, request: HttpRequest) -> None:
         """Send the question. Raises CallError for an invalid request, a missing right, or too many reads."""
         check_method(request, "GET")
-        state, principal, query = self._feed.mirror.state, request.principal, routes.query_of(request)
+        state = self._feed.mirror.state
+        principal = request.principal
+        query = routes.query_of(request)
         if not (self._feed.mirror.whole and self._feed.leader):
             raise CallError(503, "No leading master answers")
         readers = (one.principal for one, _ in self._open.values())
@@ -79,13 +81,16 @@ class Reads:
         known = state.frameworks.get(FrameworkId(query.get("id", "")))
         scanned = len(known.tasks) + len(known.ended) if known and "task" in query else 0
         self._budget.spend(principal, ROWS_PER_REQUEST + scanned // 4, ctx.now_us)
-        question, name = self._question(Visibility(state, principal), query), f"{ctx.rng.getrandbits(128):032x}"
+        question = self._question(Visibility(state, principal), query)
+        name = f"{ctx.rng.getrandbits(128):032x}"
         self._open[name] = (replace(request, body=b"", headers={}), question)
         ctx.send(question.to, replace(question.message, operation_id=OperationId(name)))
         ctx.set_timer(f"page-read:{name}", TIMEOUT_US)
 
     def _question(self, visibility: Visibility, query: dict[str, str]) -> _Question:
-        state, leader, what = visibility.state, self._feed.leader, query.get("what")
+        state = visibility.state
+        leader = self._feed.leader
+        what = query.get("what")
         if what == "usage" and (agent := state.agents.get(AgentId(query.get("host", "")))):
             return _Question(agent.row.info.address, Query(_UNSET, "usage"), partial(_visible, visibility))
         job = state.frameworks.get(job_id := FrameworkId(query.get("id", "")))
@@ -140,7 +145,9 @@ class Reads:
 
 
 def _about_files(visibility: Visibility, query: dict[str, str]) -> _Question:
-    task, path, after = find_task(visibility, query), query.get("path", ""), query.get("after", "")
+    task = find_task(visibility, query)
+    path = query.get("path", "")
+    after = query.get("after", "")
     if task is None or not (task.container_id and (agent := Address(visibility.state.address_of(task)))):
         raise CallError(404, "The task has no sandbox")
     if not visibility.may_read_sandbox(task):
@@ -172,7 +179,8 @@ def _visible(visibility: Visibility, rows: list[dict[str, Any]]) -> object:
 
 def _submitted(data: bytes) -> object:
     """Only the first page of the job's log is read, which bounds the work."""
-    log, page = JobLog(), msgspec.msgpack.decode(data, type=JobPage)
+    log = JobLog()
+    page = msgspec.msgpack.decode(data, type=JobPage)
     log.replay(page.chunks)
     if SUBMISSION not in log.state:
         raise InvalidInput("It is too large for this page." if page.has_more else _NOT_KEPT)

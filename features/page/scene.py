@@ -17,7 +17,8 @@ Parts = dict[str, Any]
 """The name of a server-sent event -> its data."""
 Query = Mapping[str, str]
 
-DEFAULT_ROWS, MAX_ROWS = 200, 5_000
+DEFAULT_ROWS = 200
+MAX_ROWS = 5_000
 """Rows of a list in one view, unless the parameter `limit` asks for more; and the most that it may ask for."""
 
 

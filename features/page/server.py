@@ -41,7 +41,8 @@ from .visibility import Visibility
 
 TICK_US = 250_000
 """Interval at which changed hosts are sent."""
-MAX_STREAMS, MAX_STREAMS_PER_PRINCIPAL = 1_000, 200
+MAX_STREAMS = 1_000
+MAX_STREAMS_PER_PRINCIPAL = 200
 MAX_QUERY_CHARS = 2_000
 MAX_VIEWS_BYTES = 128 << 20
 """While all open views take more than this, a further one shows an error."""
@@ -119,9 +120,11 @@ class Page:
         self.streams: dict[int, _Stream] = {}
         self._feed = feed
         self._files = files
-        self._tiles, self._usage = Tiles(), Usage()
+        self._tiles = Tiles()
+        self._usage = Usage()
         self._built: dict[ViewKey, _Built] = {}
-        self._budget, self._ticked_us = Budget(), 0
+        self._budget = Budget()
+        self._ticked_us = 0
         self.reads = Reads(feed, self._budget, HEADERS)
         self._led_us = 0
         """When the mirror last had a leader."""
@@ -265,7 +268,9 @@ class Page:
                 continue
             kept_bytes -= built.size_bytes
             if key[1] and kept_bytes > MAX_VIEWS_BYTES:
-                built.parts, built.due_us, built.task_number = _TOO_LARGE, ctx.now_us + SECOND_US, -1
+                built.parts = _TOO_LARGE
+                built.due_us = ctx.now_us + SECOND_US
+                built.task_number = -1
             else:
                 self._rebuild(ctx, built, payer, is_view=bool(key[1]))
             kept_bytes += built.size_bytes
@@ -291,7 +296,8 @@ class Page:
 
     def _news(self, ctx: Context, exchange: int, stream: _Stream, hosts: dict[tuple[str, str], bytes]) -> list[bytes]:
         """Return the events that the stream lacks. `hosts` shares the encoded tiles among the streams of one tick."""
-        visibility, chunks = self._visibility(stream), []
+        visibility = self._visibility(stream)
+        chunks = []
         cursor = self._tiles.cursor(visibility)
         if stream.cursor != cursor:
             if (visibility.key, stream.cursor) not in hosts and self._budget.allows(stream.principal, ctx.now_us):
@@ -331,7 +337,8 @@ READ_BYTES = 64 << 10
 """The size of a read, and so of the end of each file that a page gets first."""
 MAX_LAG_BYTES = 4 * READ_BYTES
 """A reader that is further behind skips to the end."""
-READ_US, TIMEOUT_US = SECOND_US // 2, 5 * SECOND_US
+READ_US = SECOND_US // 2
+TIMEOUT_US = 5 * SECOND_US
 
 
 class _File(msgspec.Struct):
@@ -358,7 +365,8 @@ class OutputReader:
     def ask(self, ctx: Context, visibility: Visibility, task: TaskRow) -> dict[str, Any] | None:
         """Send the reads that are due. Returns a notice if there is a new one. The right is checked for each read."""
         if self._container != task.container_id:  # a framework may use a task's id again
-            self._container, self._files = task.container_id, {"stdout": _File(), "stderr": _File()}
+            self._container = task.container_id
+            self._files = {"stdout": _File(), "stderr": _File()}
         self._agent = Address(visibility.state.address_of(task))
         if not visibility.may_read_sandbox(task):
             return self._tell("Only the task's owner, its team and operators may read its output.")
@@ -369,7 +377,8 @@ class OutputReader:
             if file.is_over or ctx.now_us - file.asked_us < (TIMEOUT_US if file.asked else READ_US):
                 continue
             is_late |= bool(file.asked)
-            file.asked, file.asked_us = f"{self._name}-{path}-{ctx.now_us}", ctx.now_us
+            file.asked = f"{self._name}-{path}-{ctx.now_us}"
+            file.asked_us = ctx.now_us
             file.is_last = task.state in TERMINAL
             where = (task.container_id, task.framework_id, path, file.offset_bytes, READ_BYTES)
             ctx.send(self._agent, ReadFile(*where, OperationId(file.asked)))
@@ -396,9 +405,11 @@ class OutputReader:
             return None
         self._notice = ""
         if not is_truncated and file.offset_bytes > end_bytes:
-            skipped_bytes, data = skipped_bytes + file.offset_bytes - answer.offset_bytes, b""
+            skipped_bytes = skipped_bytes + file.offset_bytes - answer.offset_bytes
+            data = b""
         return {"file": path, "text": data.decode("latin-1"), "skipped_bytes": skipped_bytes, "end": file.is_over}
 
     def _tell(self, notice: str) -> dict[str, Any] | None:
-        is_new, self._notice = notice != self._notice, notice
+        is_new = notice != self._notice
+        self._notice = notice
         return {"notice": notice} if is_new else None

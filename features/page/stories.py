@@ -82,7 +82,8 @@ class _Teller:
         self._latest: dict[tuple[str, str], Story] = {}
 
     def add(self, event: Event) -> None:
-        kind, agent_id = event["kind"], event["agent_id"]
+        kind = event["kind"]
+        agent_id = event["agent_id"]
         story = self._story_of(event)
         if story is None:
             story = self._latest[event["framework_id"], kind] = Story()
@@ -95,7 +96,9 @@ class _Teller:
                 self._of_agent.get(agent_id, {}).pop(opened, None)
 
     def _story_of(self, event: Event) -> Story | None:
-        kind, time_us, framework_id = event["kind"], event["time_us"], event["framework_id"]
+        kind = event["kind"]
+        time_us = event["time_us"]
+        framework_id = event["framework_id"]
         affecting = self._of_agent.get(event["agent_id"], {})
         if story := next((affecting[one] for one in _FOLLOWS.get(kind, ()) if one in affecting), None):
             return story

@@ -124,7 +124,8 @@ class Tiles:
         self._epoch = self._epoch or now_us
 
     def _update(self, agent: MirroredAgent, version: int, now_us: int) -> None:
-        row, loads = agent.row, _loads(agent)
+        row = agent.row
+        loads = _loads(agent)
         before = self.tiles.get(row.agent_id)
         if before is not None:
             if before.loads == loads and before.row == row:
@@ -189,7 +190,8 @@ def _loads(agent: MirroredAgent) -> dict[tuple[str, str], Load]:
 def _encoded(tile: Tile, visibility: Visibility) -> Any:
     if visibility.key in tile.encoded:
         return tile.encoded[visibility.key]
-    info, roles = tile.row.info, by_role(((role, load) for (_, role), load in tile.loads.items()), visibility)
+    info = tile.row.info
+    roles = by_role(((role, load) for (_, role), load in tile.loads.items()), visibility)
     row = (
         id_number(tile.row.agent_id),
         info.hostname,
@@ -206,8 +208,10 @@ def _encoded(tile: Tile, visibility: Visibility) -> Any:
 
 # -- use by role: every 10 s for an hour, and every 5 minutes for a day ------------------------------------------------
 
-SAMPLE_US, COARSE_US = 10 * SECOND_US, 300 * SECOND_US
-HOUR_SAMPLES, DAY_SAMPLES = 360, 288
+SAMPLE_US = 10 * SECOND_US
+COARSE_US = 300 * SECOND_US
+HOUR_SAMPLES = 360
+DAY_SAMPLES = 288
 MAX_ROLES = 100
 """Roles in one sample; the smaller ones are summed under OTHERS."""
 

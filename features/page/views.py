@@ -95,7 +95,8 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> Row:
     def newest(count: int, some: Iterable[TaskRow]) -> list[TaskRow]:
         return nlargest(count, some, key=lambda task: task.history[-1][0])
 
-    live, ended = [one for one in tasks if not one.place], [one for one in tasks if one.place]
+    live = [one for one in tasks if not one.place]
+    ended = [one for one in tasks if one.place]
     wrong = [one for one in live if one.healthy is False] + [one for one in ended if one.place == "unreachable"]
     failed = newest(MAX_FAILED_FIRST, (one for one in ended if _WORDS[one.state] == "failed"))
     rest = newest(limit, ended) if len(live) < limit else ()
@@ -175,7 +176,8 @@ def _blame(visibility: Visibility, framework: MirroredFramework, failed: TaskRow
         state = state_of(one)
         if state in ("failed", "running", "finished"):
             counts[one.agent_id == failed.agent_id, "failed" if state == "failed" else "worked"] += 1
-    here, host = counts[True, "failed"], visibility.host_of(failed.agent_id)
+    here = counts[True, "failed"]
+    host = visibility.host_of(failed.agent_id)
     text = (
         f"Of this job's known tasks, {here:,} failed and {counts[True, 'worked']:,} worked on {host}; "
         f"{counts[False, 'failed']:,} failed and {counts[False, 'worked']:,} worked on other hosts."
@@ -227,12 +229,14 @@ def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pendi
         largest = max((_capacity(agent, role).get(name, 0) for agent in hosts), default=0)
         if narrow(f"have {_words(name, amount)}", partial(_has, _capacity, role, name, amount), always=False):
             answer = f"No such host has {_words(name, amount)}, even when empty. The most is {_words(name, largest)}."
-    among, scarce = [id_number(agent.row.agent_id) for agent in hosts], ""
+    among = [id_number(agent.row.agent_id) for agent in hosts]
+    scarce = ""
     # GPUs and custom resources come first: a host that lacks them often lacks CPUs too, but more CPUs would not help.
     for name, amount in sorted(wanted.items(), key=lambda item: item[0] in COMMON):
         closest = max(hosts, key=lambda agent: _free(agent, role).get(name, 0), default=None)
         if narrow(f"have {_words(name, amount)} free", partial(_has, _free, role, name, amount)) and closest:
-            answer, scarce = _closest(scene, closest, name, amount, _free(closest, role).get(name, 0)), name
+            answer = _closest(scene, closest, name, amount, _free(closest, role).get(name, 0))
+            scarce = name
     if hosts and (limit := _exceeded_limit(scene, role, wanted)):
         steps.append(("are within the quota", 0))
         answer = limit
@@ -250,7 +254,8 @@ def _words(name: str, milli: int) -> str:
 
 def _offer(agent: MirroredAgent) -> Offer:
     """An empty offer of the agent, which is what constraints are tested against."""
-    row, info = agent.row, agent.row.info
+    row = agent.row
+    info = agent.row.info
     return Offer(
         OfferId(""), row.agent_id, info.hostname, Role("*"), Resources(), info.attributes, isolation=info.isolation
     )
@@ -299,7 +304,8 @@ def _free(agent: MirroredAgent, role: str) -> dict[str, int]:
 
 
 def _closest(scene: Scene, agent: MirroredAgent, name: str, wanted: int, free: int) -> str:
-    visibility, held = scene.visibility, dict[str, int]()
+    visibility = scene.visibility
+    held = dict[str, int]()
     for task in agent.tasks.values():
         holder = visibility.name_of(task.framework_id) if visibility.sees(task.framework_id) else OTHER_TEAMS
         held[holder] = held.get(holder, 0) + task.resources.scalar(name)
@@ -328,7 +334,8 @@ MAX_PROBLEMS = 100
 MAX_ROLES = 500
 MAX_STORIES = 12
 """Stories in a view that is not about events."""
-FEW_HOSTS, MAX_JOBS = 4, 50
+FEW_HOSTS = 4
+MAX_JOBS = 50
 """The overview of a cluster with at most so many hosts shows jobs, the active ones first, in place of the map."""
 MAX_FOUND = 5
 """Results of each kind in the search."""
@@ -342,7 +349,8 @@ _NOTHING: Load = [0, 0, 0, 0]
 
 def summary(scene: Scene) -> Parts:
     """What every page shows: the problems, the leader, and the use by role."""
-    master, polls = scene.visibility.state.master, scene.polls
+    master = scene.visibility.state.master
+    polls = scene.polls
     problems = list(scene.visible(polls.problems))
     roles = sorted(by_role(scene.tiles.roles.items(), scene.visibility).items(), key=lambda pair: pair[1], reverse=True)
     row = {
@@ -428,7 +436,8 @@ def _about(scene: Scene, field: str, value: str) -> list[list[Row]]:
 
 def events(scene: Scene, query: Query) -> Parts:
     """The stories with an event that has all words of `q` and is near the time `at_s`. `all` adds the routine."""
-    words, at_us = query.get("q", "").lower().split(), number(query, "at_s", 0, 1 << 40) * SECOND_US
+    words = query.get("q", "").lower().split()
+    at_us = number(query, "at_s", 0, 1 << 40) * SECOND_US
 
     def matches(event: Event) -> bool:
         if at_us and abs(event["time_us"] - at_us) > AROUND_US:
@@ -448,7 +457,8 @@ def events(scene: Scene, query: Query) -> Parts:
 
 
 def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
-    row, load = framework.row, scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
+    row = framework.row
+    load = scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
     progress = asdict(row.progress) if row.progress else {}
     job = {"labels": row.info.labels, "outcome": row.outcome, "tasks": load[3], "progress": progress}
     return {
@@ -510,7 +520,8 @@ def framework(scene: Scene, query: Query) -> Parts:
     found = _find_framework(scene, query.get("id", ""))
     if found is None:
         return {"view": {"framework": None}}
-    framework_id, where = found.row.framework_id, []
+    framework_id = found.row.framework_id
+    where = []
     for agent_id in dict.fromkeys(
         [*(one.agent_id for one in found.tasks.values()), *(key[0] for key in found.executors)]
     ):
@@ -546,7 +557,8 @@ def host(scene: Scene, query: Query) -> Parts:
     found = _find_agent(scene, query.get("id", ""))
     if found is None:
         return {"view": {"host": None}}
-    row, info = found.row, found.row.info
+    row = found.row
+    info = found.row.info
     ended = [
         one for known in scene.visibility.frameworks() for one in (*known.ended.values(), *known.unreachable.values())
     ]
@@ -573,7 +585,8 @@ def host(scene: Scene, query: Query) -> Parts:
 
 def roles(scene: Scene, query: Query) -> Parts:
     """The roles as a tree, each with the use of all roles below it, its weight, its quota and its largest holders."""
-    visibility, state = scene.visibility, scene.visibility.state
+    visibility = scene.visibility
+    state = scene.visibility.state
     used: dict[str, Load] = {}
     for role, load in scene.tiles.roles.items():
         for name in {visibility.role(one) for one in lineage(role)} - {OTHERS} or {OTHERS}:
@@ -584,7 +597,8 @@ def roles(scene: Scene, query: Query) -> Parts:
     named = {name for role in (*state.weights, *state.quotas) for name in lineage(role) if visibility.role(name)}
     rows = []
     for name in sorted({*used, *named}, key=lambda name: (name == OTHERS, name.split("/")))[:MAX_ROLES]:
-        quota, load = state.quotas.get(Role(name)), used.get(name, _NOTHING)
+        quota = state.quotas.get(Role(name))
+        load = used.get(name, _NOTHING)
         limits, guarantees = ({}, {}) if quota is None else (quota.limits, quota.guarantees)
         rows.append(
             {
@@ -603,7 +617,9 @@ def roles(scene: Scene, query: Query) -> Parts:
 
 def _custom(scene: Scene) -> list[Row]:
     """The custom scalar resources of the active hosts, each with its largest holders among the visible frameworks."""
-    visibility, capacity, held = scene.visibility, Counter[str](), defaultdict[str, Counter[FrameworkId]](Counter)
+    visibility = scene.visibility
+    capacity = Counter[str]()
+    held = defaultdict[str, Counter[FrameworkId]](Counter)
     scene.scanned += len(visibility.state.agents)
     for agent in visibility.state.agents.values():
         found = [one for one in agent.row.total.entries if one.scalar and one.name not in _STANDARD]
@@ -638,7 +654,8 @@ def masters(scene: Scene, _query: Query) -> Parts:
     peers = {peer.name: peer for peer in leader.peers} if leader else {}
     rows = []
     for name in sorted(polls.member_names):
-        one, peer = fresh.get(name), peers.get(name)
+        one = fresh.get(name)
+        peer = peers.get(name)
         index = one.last_index if one else peer.match_index if peer else None
         row: Row = {"name": name, "state": "no answer", "silent_ms": peer and peer.silent_ms}
         row["lag"] = None if leader is None or index is None else max(0, leader.last_index - index)

@@ -59,7 +59,9 @@ class Allocation(NamedTuple):
 
     def variables(self) -> dict[str, str]:
         """Return Slurm's variables for the script. Old and new names are both set, because MPI libraries need both."""
-        request, own, names = self.request, self.nodes[self.node], hostlist.compress(one.name for one in self.nodes)
+        request = self.request
+        own = self.nodes[self.node]
+        names = hostlist.compress(one.name for one in self.nodes)
         found: dict[str, object] = {"JOB_ID": self.job_id, "JOBID": self.job_id, "JOB_NAME": request.name}
         found |= {"JOB_NODELIST": names, "NODELIST": names, "JOB_NUM_NODES": len(self.nodes), "NNODES": len(self.nodes)}
         found |= {"JOB_CPUS_PER_NODE": counts_text(one.cpus for one in self.nodes), "CPUS_ON_NODE": own.cpus}

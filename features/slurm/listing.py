@@ -25,7 +25,11 @@ from ..jobs.summary import instance_of
 from .request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
 
 QUERY = "slurm/jobs"
-PENDING, RUNNING, COMPLETING, COMPLETED, CANCELLED = "PENDING", "RUNNING", "COMPLETING", "COMPLETED", "CANCELLED"
+PENDING = "PENDING"
+RUNNING = "RUNNING"
+COMPLETING = "COMPLETING"
+COMPLETED = "COMPLETED"
+CANCELLED = "CANCELLED"
 LIVE = (PENDING, RUNNING, COMPLETING)
 STATES = {PENDING: "PD", RUNNING: "R", COMPLETING: "CG", COMPLETED: "CD", CANCELLED: "CA", "FAILED": "F"}
 STATES |= {"TIMEOUT": "TO", "OUT_OF_MEMORY": "OOM", "NODE_FAIL": "NF", "PREEMPTED": "PR", "SUSPENDED": "S"}
@@ -116,8 +120,11 @@ class Job:
         self._row = row = msgspec.convert(data, _Row)
         if (request := checked_request(row.request)) is None:
             raise ValueError("its label is no request")
-        self.request, self.framework_id, self.number = request, row.framework_id, id_number(row.framework_id)
-        self.now_s, self.ended_s = row.now_us // 1_000_000, row.ended_us // 1_000_000
+        self.request = request
+        self.framework_id = row.framework_id
+        self.number = id_number(row.framework_id)
+        self.now_s = row.now_us // 1_000_000
+        self.ended_s = row.ended_us // 1_000_000
         #: Whether the log was too long to be sent. Then all tasks seem not to have started.
         self.lacks_log = row.lacks_log
         self.runs: dict[str, Run] = {}
@@ -126,7 +133,8 @@ class Job:
         log.replay([*chunks_of({}), *row.log])  # in place of the submission
         self._kept = {key.partition("/")[2]: value for key, value in log.state.items()}
         changes = json.loads(self._kept.get(CHANGES, b"{}"))
-        self.is_held, self.begin_s = changes.get("hold", request.is_held), changes.get("start_at", request.begin_s)
+        self.is_held = changes.get("hold", request.is_held)
+        self.begin_s = changes.get("start_at", request.begin_s)
         self.max_running = changes.get("max_running", request.max_running)
         self.limit_s = duration_ms(changes.get("time_limit", request.limit_s), "time_limit") // 1_000
         self._records = Records(request.row(), self._kept)
@@ -146,7 +154,8 @@ class Job:
     @cached_property
     def entries(self) -> list[Entry]:
         """The started and the ended ones by index, and then the waiting ones. Ended ones may have several indexes."""
-        found, waiting = list[Entry](), list[int]()
+        found = list[Entry]()
+        waiting = list[int]()
         for indexes, record in self._ranges():
             entry = self._entry(indexes, record)
             for one in entry.one_by_one() if entry.state == RUNNING else (entry,):
@@ -166,7 +175,8 @@ class Job:
         entry = Entry(self, indexes, RUNNING, restarts=record.restarts, attempt=record.attempt, has_started=True)
         if record.state == "failed":
             state, _, code = (record.why or "FAILED 1:0").partition(" ")
-            reason, restarts = _REASONS.get(state, "None"), max(0, record.restarts - 1)
+            reason = _REASONS.get(state, "None")
+            restarts = max(0, record.restarts - 1)
             return entry._replace(state=state, reason=reason, exit_code=code, restarts=restarts)
         if record.state in ("done", "cancelled", "skipped"):
             return entry._replace(state=COMPLETED if record.state == "done" else CANCELLED)
@@ -222,7 +232,8 @@ class JobId(NamedTuple):
         if self.indexes is None and self.number == job.number:
             return job.entries
         if self.indexes is None:
-            every, at = job.request.indexes(), self.number - job.number - 1
+            every = job.request.indexes()
+            at = self.number - job.number - 1
             wanted = frozenset(every[at : at + 1] if 0 <= at < len(every) - 1 else ())
         else:
             wanted = self.indexes - {NO_INDEX} if self.number == job.number else frozenset()

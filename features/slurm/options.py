@@ -64,11 +64,14 @@ class BadOption(InvalidInput):
 
 def parse(table: str, words: Sequence[str], is_for_job: bool = False) -> tuple[Options, list[str]]:
     """Return the options and the other words. For a job, options end at the first other word. Raises BadOption."""
-    longs, shorts = dict[str, str](), dict[str, str]()
+    longs = dict[str, str]()
+    shorts = dict[str, str]()
     for word in (*(INSTEAD if is_for_job else ()), "help", "usage", "version|V", *table.split()):
         name, _, letter = word.rstrip("=?").partition("|")
         longs[name] = shorts[letter] = word
-    options, others, rest = Options(), list[str](), iter(words)
+    options = Options()
+    others = list[str]()
+    rest = iter(words)
     for word in rest:
         if word == "--" or word == "-" or not word.startswith("-"):
             others += [word] * (word != "--") + (list(rest) if is_for_job or word == "--" else [])
@@ -110,7 +113,9 @@ def _short(word: str, entries: Mapping[str, str]) -> Iterator[tuple[str, str | N
 def directives(script: str, reads_foreign: bool) -> Options:
     """Return the options in a script's `#SBATCH` lines before its first command, and in `#PBS` and `#BSUB` lines.
     Raises BadOption."""
-    own, foreign, has_begun = Options(), Options(), False
+    own = Options()
+    foreign = Options()
+    has_begun = False
     for number, line in enumerate(script.split("\n"), 1):
         has_begun |= bool(line.strip()) and not line.lstrip().startswith("#")
         found = re.match(r"(#SBATCH|#PBS|#BSUB)\s(.*)", line)
@@ -131,7 +136,8 @@ def directives(script: str, reads_foreign: bool) -> Options:
 
 
 def _translated(system: str, words: list[str]) -> Iterator[tuple[str, str]]:
-    meanings, rest = dict(pair.split(":") for pair in _FOREIGN[system].split()), iter(words)
+    meanings = dict(pair.split(":") for pair in _FOREIGN[system].split())
+    rest = iter(words)
     for word in rest:
         value = "" if word == "-V" else next(rest, "")
         pairs = re.findall(r"(\w+)=([\d:]+(?![^,:])|[^,:]*)", value) if word == "-l" else [(word[1:], value)]
@@ -145,7 +151,8 @@ def from_variables(env: Mapping[str, str]) -> Options:
     """Return the options that `SBATCH_*` variables give. Raises BadOption."""
     words = []
     for variable, _, name in (word.partition(":") for word in _VARIABLES.split()):
-        name, value = name or variable.lower().replace("_", "-"), env.get(f"SBATCH_{variable}")
+        name = name or variable.lower().replace("_", "-")
+        value = env.get(f"SBATCH_{variable}")
         if value is not None and name in ("exclusive", "ignore-pbs", "no-requeue", "requeue", "wait"):
             words += [f"--{name}"] * (value.lower() not in ("0", "no"))
         elif value is not None:

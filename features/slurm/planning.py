@@ -27,7 +27,8 @@ EARLIEST_WARNING_S = 30
 MEM_PER_CPU_MIB = 1_024
 """The default in a cluster without hosts."""
 MAX_GANG_ARRAY = 1_000
-NODE_MODULE, MIN_FORKED = "mesos_actor.slurm_node", 20
+NODE_MODULE = "mesos_actor.slurm_node"
+MIN_FORKED = 20
 """The tasks of an array of this size are forked from a zygote, whose start costs as much as about ten of theirs."""
 _ASKED = {"cpus-per-task": "CPUS_PER_TASK", "ntasks-per-node": "NTASKS_PER_NODE", "open-mode": "OPEN_MODE"}
 _ASKED |= {name: name.upper().replace("-", "_") for name in ("gpus", "gpus-per-node", "gpus-per-task", "cpus-per-gpu")}
@@ -77,7 +78,8 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
     suited = [one for one in hosts if _meets(one, constraints)]
     if hosts and not suited:
         raise InvalidInput("Requested node configuration is not available; compare with: sinfo -N -o '%N %P %f %G'")
-    shape, seconds = _choose_shape(options, suited), limit_s(options.get("time", "0"))
+    shape = _choose_shape(options, suited)
+    seconds = limit_s(options.get("time", "0"))
     array, max_running = _array(options.get("array"), len(shape.layout))
     output = options.get("output") or ("slurm-%A_%a.out" if array else "slurm-%j.out")
     before_s = signal and seconds and _warning_s(options["signal"], seconds)
@@ -115,7 +117,8 @@ def _has(attribute: str, words: Sequence[str]) -> str:
 
 
 def _constraints(options: Options, partition: str, hosts: Sequence[Host]) -> list[str]:
-    known, wanted = partitions_of(hosts), partition.split(",")
+    known = partitions_of(hosts)
+    wanted = partition.split(",")
     if unknown := [name for name in wanted if name not in known]:
         raise InvalidInput(f"invalid partition specified: {unknown[0]}; the partitions are {', '.join(known)}")
     named = {one.attributes.get("partition"): one.partitions for one in hosts}
@@ -141,7 +144,8 @@ def _constraints(options: Options, partition: str, hosts: Sequence[Host]) -> lis
 
 def _choose_shape(options: Options, hosts: Sequence[Host]) -> Shape:
     """Return the shape with the fewest nodes that the hosts can hold or, if there is none, with the fewest of all."""
-    tasks, per_node = count(options, "ntasks"), count(options, "ntasks-per-node")
+    tasks = count(options, "ntasks")
+    per_node = count(options, "ntasks-per-node")
     least, most = node_counts(options)
     if not least and "nodelist" in options:
         least = most = len(set(hostlist.expand(options["nodelist"])))
@@ -209,7 +213,8 @@ def parse_dependencies(text: str) -> list[tuple[str, str]]:
     found = []
     for kind, *ids in (item.split(":") for item in re.split("[,?]", text) if item):
         if kind.isdigit():
-            kind, ids = "afterany", [kind, *ids]
+            ids = [kind, *ids]
+            kind = "afterany"
         is_known = kind in ("afterok", "afternotok", "afterany") and ids and all(map(str.isdecimal, ids))
         if not is_known and (kind, ids) != ("singleton", []):
             item = ":".join((kind, *ids))
@@ -222,7 +227,8 @@ def parse_dependencies(text: str) -> list[tuple[str, str]]:
 
 def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequence[str]) -> dict[str, Any]:
     """Return the spec of the batch. Its groups have the keys `shared`, and `after` has ids of frameworks."""
-    line, nodes = f'exec "${PYTHON}" -E -P -m {NODE_MODULE}', len(request.layout)
+    line = f'exec "${PYTHON}" -E -P -m {NODE_MODULE}'
+    nodes = len(request.layout)
     name = FORKABLE + NODE_MODULE if nodes == 1 and len(request.indexes()) >= MIN_FORKED else "sh"
     env = shared.get("env", {}) | {REQUEST: request.encode()}
     shared = shared | {"command": ["/bin/sh", "-c", line, name], "env": env}
@@ -231,7 +237,8 @@ def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequenc
         groups = [shared | many | {"name": group} for group in request.row()]
     else:
         shared |= {"gang": True, "instances": nodes, "constraints": [*shared["constraints"], "agent:UNIQUE"]}
-        names, limit = list(request.row()), request.max_running
+        names = list(request.row())
+        limit = request.max_running
         groups = [
             shared
             | {"name": names[at], "env": env | {ARRAY_INDEX: str(index)}}

@@ -27,7 +27,8 @@ from ...protocol.messages.registry import FrameworkRecord
 from .listing import QUERY
 from .request import LABEL
 
-MAX_TASKS, MAX_LOG_BYTES = 10_000, 8 << 20
+MAX_TASKS = 10_000
+MAX_LOG_BYTES = 8 << 20
 """Of one job, so that its row fits in a message. The log of the largest array that `sbatch` takes is shorter."""
 
 
@@ -75,6 +76,7 @@ def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntr
 def _task(view: View, task: TaskEntry) -> tuple[object, ...]:
     """The fields of `listing.Run`."""
     agent = view.cluster.agents.get(task.agent_id) or view.cluster.inactive_agents.get(task.agent_id)
-    host, ended_us = agent.info.hostname if agent else "", 0 if task.is_live else task.history[-1][0]
+    host = agent.info.hostname if agent else ""
+    ended_us = 0 if task.is_live else task.history[-1][0]
     started_us = next((change[0] for change in task.history if change[1] == "RUNNING"), task.history[0][0])
     return task.task_id, host, task.resources.scalar("cpus"), started_us, ended_us

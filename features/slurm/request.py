@@ -14,7 +14,8 @@ LABEL = "slurm/request"
 MAX_ARRAY_TASKS = 100_000
 NO_INDEX = 4_294_967_294
 """The index of a job that is no array: Slurm's NO_VAL."""
-WAITS, NEVER = "Dependency", "DependencyNeverSatisfied"
+WAITS = "Dependency"
+NEVER = "DependencyNeverSatisfied"
 
 
 class Request(NamedTuple):

@@ -96,7 +96,8 @@ class JobState(BatchState):
             for instance in sorted(instances):
                 self.cancel(instance)
             return
-        rest, group.ready = [one for one in group.ready if ("array", one) not in instances], deque()
+        rest = [one for one in group.ready if ("array", one) not in instances]
+        group.ready = deque()
         for instance in sorted(instances):  # each would search `ready`
             self.cancel(instance)
         group.ready = deque(rest)

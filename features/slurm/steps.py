@@ -37,19 +37,23 @@ def spread(tasks: int, room: Sequence[int]) -> list[int]:
 
 def step_shape(job: Allocation, options: Options, env: Mapping[str, str]) -> StepShape:
     """Return the shape of a step with these options. Raises InvalidInput if the job is too small for it."""
-    refusal, names = f"Unable to create step for job {job.job_id}", [one.name for one in job.nodes]
+    refusal = f"Unable to create step for job {job.job_id}"
+    names = [one.name for one in job.nodes]
     chosen, excluded = (set(hostlist.expand(options.get(name, ""))) for name in ("nodelist", "exclude"))
     if missing := chosen.difference(names):
         raise InvalidInput(f"{refusal}: {min(missing)} is not one of its nodes, {hostlist.compress(names)}")
     candidates = [at for at, name in enumerate(names) if name in (chosen or names) and name not in excluded]
-    (least, most), tasks, per_node = node_counts(options), count(options, "ntasks"), count(options, "ntasks-per-node")
+    (least, most) = node_counts(options)
+    tasks = count(options, "ntasks")
+    per_node = count(options, "ntasks-per-node")
     if max(least, 1) > len(candidates):
         raise InvalidInput(f"Only allocated {len(candidates)} nodes asked for {least or 1}")
     nodes = min(most or len(candidates), len(candidates), -(-tasks // (1 if least else per_node or 1)) or len(names))
     if not (tasks := tasks or nodes * per_node):
         asked = count({"ntasks": env["SLURM_NTASKS"]}, "ntasks") if "SLURM_NTASKS" in env else len(names)
         tasks = -(-asked * nodes // len(names))
-    nodes, per_task = min(nodes, tasks), count(options, "cpus-per-task") or int(env.get("SRUN_CPUS_PER_TASK") or 0)
+    nodes = min(nodes, tasks)
+    per_task = count(options, "cpus-per-task") or int(env.get("SRUN_CPUS_PER_TASK") or 0)
     room = [job.nodes[at].cpus // (per_task or 1) for at in candidates]
     room = room if nodes == len(candidates) else sorted(room, reverse=True)[:nodes]
     per_task_gpus = gpus(options, "gpus-per-task")[1] or gpus({"gpus": env.get("SLURM_GPUS_PER_TASK", "0")}, "gpus")[1]

@@ -35,9 +35,12 @@ TICK_S = 0.05
 """The interval of `on_tick` while the caller is busy."""
 FRESH_S = 0.5
 """After a longer silence, calls wait for a sign of life. A call sent to a dead incarnation would end as unknown."""
-FIRST_POLL_S, MAX_POLL_S = 0.2, 1.6
-FIRST_LOOKUP_S, MAX_LOOKUP_S = 0.05, 1.0
-REDIAL_S, MAX_REDIAL_S = 10.0, 80.0
+FIRST_POLL_S = 0.2
+MAX_POLL_S = 1.6
+FIRST_LOOKUP_S = 0.05
+MAX_LOOKUP_S = 1.0
+REDIAL_S = 10.0
+MAX_REDIAL_S = 80.0
 """A silent link is dialled again after this time, which doubles so that a large frame can pass a slow link."""
 REPORT_S = 10.0
 """The user is told once about calls that have waited this long for an actor's start or first reply."""
@@ -93,7 +96,8 @@ class _Channel:
         #: Answers to lookups up to this number are older than what the channel knows.
         self.lookups = lookups
         self.closed_epoch = 0
-        self.lookup_s, self.lookup_wait_s = now_s, FIRST_LOOKUP_S
+        self.lookup_s = now_s
+        self.lookup_wait_s = FIRST_LOOKUP_S
         self.reported = ""
         self.reset(now_s)
 
@@ -113,7 +117,8 @@ class _Channel:
 
     def heard(self, now_s: float) -> None:
         self.heard_s = now_s
-        self.poll_s, self.poll_wait_s = now_s + FIRST_POLL_S, FIRST_POLL_S
+        self.poll_s = now_s + FIRST_POLL_S
+        self.poll_wait_s = FIRST_POLL_S
         self.redial_s = REDIAL_S
 
     def take(self) -> Call | None:
@@ -127,7 +132,8 @@ class _Channel:
             call.tail = data
             return call
         self.waiting.appendleft(call)
-        self.split_number, self.split_bytes = call.number, begin + BATCH_BYTES
+        self.split_number = call.number
+        self.split_bytes = begin + BATCH_BYTES
         return Call(call.to, PIECE, b"", False, None, None, call.number, tail=data)
 
     @property
@@ -161,9 +167,11 @@ class Caller:
         """Queue a call, which `flush` sends."""
         channel = self._by_name.get(call.to) or self._open(call.to, now_s)
         if not channel.waiting and not channel.open:
-            channel.since_s, channel.poll_s = now_s, now_s + FIRST_POLL_S
+            channel.since_s = now_s
+            channel.poll_s = now_s + FIRST_POLL_S
         channel.numbered += 1
-        call.number, channel.used_s = channel.numbered, now_s
+        call.number = channel.numbered
+        channel.used_s = now_s
         if call.limit_s is not None:
             call.limit_s += now_s
             channel.has_deadlines = True
@@ -175,7 +183,8 @@ class Caller:
         """Send what can be sent."""
         if not self._unflushed:
             return
-        channels, self._unflushed = [one for one in self._unflushed if one.waiting], {}
+        channels = [one for one in self._unflushed if one.waiting]
+        self._unflushed = {}
         self._look_up([one for one in channels if one.address is None], now_s)
         for channel in channels:
             if channel.address is None:
@@ -198,8 +207,11 @@ class Caller:
             if channel.session:
                 self._end_session(channel, now_s, "it has closed the connection of a caller that was silent")
             return
-        channel.session, channel.is_probing, channel.reported = reply.session, False, ""
-        channel.since_s, channel.lookup_wait_s = now_s, FIRST_LOOKUP_S
+        channel.session = reply.session
+        channel.is_probing = False
+        channel.reported = ""
+        channel.since_s = now_s
+        channel.lookup_wait_s = FIRST_LOOKUP_S
         while channel.in_flight and channel.in_flight[0] <= reply.received:
             channel.in_flight.popleft()
         channel.has_gap = reply.first > channel.confirmed
@@ -209,7 +221,8 @@ class Caller:
         self._take_results(channel, reply)
         if reply.closed_at is not None:
             self._request(channel, leave=True)
-            channel.closed_epoch, channel.lookup_s = channel.location.epoch, now_s
+            channel.closed_epoch = channel.location.epoch
+            channel.lookup_s = now_s
             self._end_session(channel, now_s, f"it has ended during the call: {reply.reason}", reply.closed_at)
         elif reply.has_gap and reply.received < channel.next_position:
             self._send_again(channel, reply.received)
@@ -222,7 +235,8 @@ class Caller:
             channel = self._by_name.get(new.info.name)
             if channel is None or number <= channel.lookups:
                 continue
-            channel.lookups, old = number, channel.location
+            channel.lookups = number
+            old = channel.location
             if new.is_over:
                 self._close(channel, now_s, _why_over(new))
             elif old is not None and old.life != new.life:
@@ -233,11 +247,13 @@ class Caller:
                 self._unflushed[channel] = None
             elif new.epoch == old.epoch and old.address and new.address not in (None, old.address):
                 self._host.hang_up(old.address)  # its host has a new address; the session goes on there
-                channel.location, channel.poll_s = new, now_s
+                channel.location = new
+                channel.poll_s = now_s
 
     def on_tick(self, now_s: float) -> None:
         """Repeat what may be lost, and end the calls whose time is over."""
-        lost, self._owes_confirmation = [], False
+        lost = []
+        self._owes_confirmation = False
         for channel in list(self._by_name.values()):
             if channel.has_deadlines:
                 self._expire(channel, now_s)
@@ -292,11 +308,15 @@ class Caller:
         old.waiting = deque(call for call in old.waiting if call.first_epoch)
         self._close(old, now_s, "it was stopped, and another actor has its name")
         new = self._open(old.name, now_s)
-        new.waiting, new.numbered, new.has_deadlines, new.location = unsent, old.numbered, old.has_deadlines, location
+        new.waiting = unsent
+        new.numbered = old.numbered
+        new.has_deadlines = old.has_deadlines
+        new.location = location
         self._unflushed[new] = None
 
     def _end_session(self, channel: _Channel, now_s: float, why: str, closed_at: int | None = None) -> None:
-        calls, epoch = channel.open, channel.location.epoch if channel.location else 0
+        calls = channel.open
+        epoch = channel.location.epoch if channel.location else 0
         channel.reset(now_s)
         again = []
         for position, call in calls.items():
@@ -328,9 +348,11 @@ class Caller:
     # -- calls --------------------------------------------------------------------------------------------------------
 
     def _send_waiting(self, channel: _Channel) -> None:
-        waiting, sent = channel.waiting, channel.open
+        waiting = channel.waiting
+        sent = channel.open
         while waiting and len(channel.in_flight) < MAX_FRAMES_IN_FLIGHT:
-            first, limit_bytes = channel.next_position, min(MAX_WINDOW_BYTES, channel.open_bytes + BATCH_BYTES)
+            first = channel.next_position
+            limit_bytes = min(MAX_WINDOW_BYTES, channel.open_bytes + BATCH_BYTES)
             calls: list[Call] = []
             while waiting and len(sent) < MAX_WINDOW_CALLS and channel.open_bytes < limit_bytes:
                 if (call := channel.take()) is not None:
@@ -351,14 +373,17 @@ class Caller:
             size_bytes += len(call.tail)
             if size_bytes >= BATCH_BYTES:
                 self._request(channel, first, calls)
-                first, calls, size_bytes = first + len(calls), [], 0
+                first = first + len(calls)
+                calls = []
+                size_bytes = 0
         if calls:
             self._request(channel, first, calls)
 
     def _request(
         self, channel: _Channel, first: int = 0, calls: Iterable[Call] = (), poll: bool = False, leave: bool = False
     ) -> None:
-        location, address = channel.location, channel.address
+        location = channel.location
+        address = channel.address
         if location is None or address is None:
             return
         epoch = location.epoch

@@ -53,7 +53,9 @@ class Client:
 
     def __init__(self, identity: str, host: ClientHost, dialer: Dialer, failover_timeout_s: float = 0) -> None:
         self.caller = Caller(identity, self, math.ceil(failover_timeout_s))
-        self.send, self.hang_up, self.log = dialer.send, dialer.hang_up, dialer.log
+        self.send = dialer.send
+        self.hang_up = dialer.hang_up
+        self.log = dialer.log
         self._identity = identity
         self._host = host
         self._is_ticking = self._is_beating = self._is_away = False
@@ -164,7 +166,8 @@ class ClientActor(CallbackActor):
         self._job = FrameworkId("")
         self._pending: dict[OperationId, _Pending] = {}
         #: The id of the submission in progress, and since when the supervisor is unavailable.
-        self._submission, self._unavailable_us = OperationId(""), 0
+        self._submission = OperationId("")
+        self._unavailable_us = 0
         #: When the orders are sent again; 0: there are none.
         self._repeat_us = self._refusals = self._times_full = 0
         self._has_heard = False
@@ -203,7 +206,8 @@ class ClientActor(CallbackActor):
             self._search.advance()
         for operation_id in [key for key, one in self._pending.items() if one.deadline_us <= ctx.now_us]:
             self._end_order(ctx, operation_id, Unavailable(self._problem or "the supervisor has not answered"))
-        self._repeat_us, self._has_heard = 0, False
+        self._repeat_us = 0
+        self._has_heard = False
         if not self._pending:
             self._submission = OperationId("")
             return
@@ -226,7 +230,9 @@ class ClientActor(CallbackActor):
             return  # a master that is shutting down refuses without an id
         self._has_heard = True
         if isinstance(message, OperationResult) and message.ok:
-            self._search.current, self._unavailable_us, self._problem = sender, 0, ""
+            self._search.current = sender
+            self._unavailable_us = 0
+            self._problem = ""
             self._refusals = self._times_full = 0
             self._search.found()
             self._on_success(ctx, message)
@@ -254,7 +260,8 @@ class ClientActor(CallbackActor):
 
     def _on_success(self, ctx: Context, result: OperationResult) -> None:
         if result.operation_id == self._submission:
-            self._job, self._submission = FrameworkId(result.data.decode()), OperationId("")
+            self._job = FrameworkId(result.data.decode())
+            self._submission = OperationId("")
             for operation_id in self._pending:
                 self._send(ctx, operation_id)
             return

@@ -156,7 +156,8 @@ class BaseCluster(abc.ABC):
             if self._owns_actors:
                 order = frames.Stop(self._token(), owner=self.identity)
                 stop = partial(self._order, order, min(limit_s, self._timeout_s or limit_s))
-                remaining, self._owns_actors = stop(), False
+                remaining = stop()
+                self._owns_actors = False
                 for pause_s in LAST_OUTPUT_PAUSES_S if wait_s else ():
                     if remaining:
                         self._pause(pause_s)

@@ -17,7 +17,9 @@ from .frames import MAX_MESSAGE_BYTES, Outcome, encode
 
 MAX_CACHED = 1_024
 """Limit on each cache of signatures and decoders."""
-_REF, _GROUP, _ARRAY = 1, 2, 3
+_REF = 1
+_GROUP = 2
+_ARRAY = 3
 """The msgpack extension types."""
 _ARGUMENTS = Decoder(tuple[list[msgspec.Raw], dict[str, msgspec.Raw]])
 _ARRAYS = Decoder(tuple[str, tuple[int, ...], bytes])
@@ -125,7 +127,8 @@ class Codec:
         self.arguments(constructor_of(kind), arguments)
 
     def _new_plan(self, function: Callable[..., Any], count: int, keywords: tuple[str, ...]) -> _Plan:
-        signature, kinds = inspect.signature(function), annotations_of(function)
+        signature = inspect.signature(function)
+        kinds = annotations_of(function)
         bound = signature.bind(None, *range(count), **{key: key for key in keywords})
         decoders: dict[int | str | None, Decoder[Any]] = {}
         for name, places in bound.arguments.items():

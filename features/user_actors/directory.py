@@ -33,17 +33,23 @@ LEASE_MARGIN_S = 5.0
 """Added to a lease before its holder is replaced, for clocks that run at different rates and a deposed leader."""
 HEARTBEAT_S = 5.0
 """The interval at which a program shows that it is alive. Two are added to its failover timeout."""
-FIRST_BACKOFF_S, MAX_BACKOFF_S = 0.1, 10.0
+FIRST_BACKOFF_S = 0.1
+MAX_BACKOFF_S = 10.0
 """The delay of the second restart within the period, which doubles with each further one."""
 MAX_TOKENS = 200
 """The orders that are remembered, to ignore their repetitions."""
 MAX_REMEMBERED = 200
 """Actors that have ended and have no state are remembered up to this number, for their reasons."""
 MAX_ENV_BYTES = 32 << 10
-MAX_OUTPUT_BYTES, MAX_OUTPUTS = 1 << 20, 2_000
+MAX_OUTPUT_BYTES = 1 << 20
+MAX_OUTPUTS = 2_000
 """Limits on the output that waits for programs. The oldest is dropped."""
 MAX_REASON_CHARS = 2_000
-_ENTRY, _CODE, _STATE, _COMMIT, _TOKENS = "e/", "c/", "s/", "n/", "tokens"
+_ENTRY = "e/"
+_CODE = "c/"
+_STATE = "s/"
+_COMMIT = "n/"
+_TOKENS = "tokens"
 
 
 class Entry(msgspec.Struct, omit_defaults=True, kw_only=True):
@@ -167,7 +173,8 @@ class Directory:
                 self._stop(frames.Stop("", owner=owner), f"{why} (failover_timeout_s)")
 
     def _spawn(self, order: frames.Spawn, now_s: float) -> None:
-        spec, names = order.spec, [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
+        spec = order.spec
+        names = [name for name in dict.fromkeys(order.names) if self._is_free(name, order.spec)]
         _check_variables(spec.env)
         for text in spec.constraints:
             if parse_constraint(text).is_relation:
@@ -191,7 +198,8 @@ class Directory:
             if old is not None:
                 new.is_unconfirmed = old.is_unconfirmed
                 if old.keeps_state:  # its receipts name the epochs of this life
-                    new.life, new.epoch = old.life, old.epoch
+                    new.life = old.life
+                    new.epoch = old.epoch
             self.entries[name] = new
             self._state.setdefault(name, {})
             self._save(new)
@@ -228,7 +236,8 @@ class Directory:
         for entry in entries:
             entry.keeps_state &= order.keep_state
             if entry.is_wanted:
-                entry.fate, entry.reason = "stopped", why if order.owner else "by an order"
+                entry.fate = "stopped"
+                entry.reason = why if order.owner else "by an order"
             self._settle(entry)
         self._forget_ended()
 
@@ -252,7 +261,10 @@ class Directory:
     def launch(self, entry: Entry, agent_id: str, hostname: str, executor_id: str, resources: Resources) -> None:
         """Record where the actor's next incarnation runs. `resources` are those of the executor itself."""
         entry.executor_resources = resources
-        entry.agent_id, entry.hostname, entry.executor_id, entry.is_unconfirmed = agent_id, hostname, executor_id, False
+        entry.agent_id = agent_id
+        entry.hostname = hostname
+        entry.executor_id = executor_id
+        entry.is_unconfirmed = False
         self.launched[entry.task_id] = entry
         self.waits_for.pop(entry.name, None)
         self._save(entry)
@@ -312,7 +324,8 @@ class Directory:
 
     def _commit(self, entry: Entry, report: frames.Report) -> str:
         """Store a commit, or return why there is no room for it."""
-        sizes, prefix = self._state[entry.name], f"{_STATE}{entry.name}/"
+        sizes = self._state[entry.name]
+        prefix = f"{_STATE}{entry.name}/"
         growth_bytes = sum(record_bytes(prefix + key, new) - sizes.get(key, 0) for key, new in report.changes.items())
         if growth_bytes > 0 and (text := self._room_error(growth_bytes)):
             return text
@@ -327,7 +340,8 @@ class Directory:
     def on_ended(self, task_id: str, state: TaskState, reason: str, is_confirmed: bool, now_s: float) -> None:
         """Apply the actor's supervision to the end of its incarnation. `is_confirmed`: its agent has seen the end."""
         entry = self.launched.pop(task_id)
-        entry.epoch, entry.is_unconfirmed = entry.epoch + 1, not is_confirmed
+        entry.epoch = entry.epoch + 1
+        entry.is_unconfirmed = not is_confirmed
         entry.agent_id = entry.hostname = entry.executor_id = entry.escalation = ""
         self.waits_for.pop(entry.name, None)
         if self._addresses.pop(entry.name, None) is None and state is TaskState.FAILED:
@@ -344,7 +358,8 @@ class Directory:
         self._stop(frames.Stop("", owner=task_id), f"its parent {entry.name} has ended")
 
     def _supervise(self, entry: Entry, state: TaskState, now_s: float) -> None:
-        spec, members = entry.spec, self._members(entry.spec.group) or [entry]
+        spec = entry.spec
+        members = self._members(entry.spec.group) or [entry]
         if state is TaskState.DROPPED:
             return  # it never started
         if spec.restart == "temporary" or (spec.restart == "transient" and state is TaskState.FINISHED):
@@ -362,7 +377,8 @@ class Directory:
                     parent.escalation = f"its child {reason}"
                     self._save(parent)
                 for member in members:
-                    member.fate, member.reason = "failed", reason if member is entry else text
+                    member.fate = "failed"
+                    member.reason = reason if member is entry else text
                     self._settle(member)
                 return
             if count > 1:
@@ -412,7 +428,8 @@ class Directory:
         self._codes &= used
 
     def _location(self, entry: Entry) -> Location:
-        name, address = entry.name, self._addresses.get(entry.name)
+        name = entry.name
+        address = self._addresses.get(entry.name)
         info = ActorInfo(
             name,
             _state_of(entry, address is not None),

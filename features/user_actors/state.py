@@ -25,7 +25,9 @@ MAX_RECEIPT_BYTES = 4 << 10
 MAX_RECEIPTS_BYTES = 512 << 10
 """Limit on all receipts. Above it, those of the channel that was idle longest are dropped."""
 RECEIPT_OVERHEAD_BYTES = 24
-USER, _RECEIPTS, _DROPPED = "u", "r", "d"
+USER = "u"
+_RECEIPTS = "r"
+_DROPPED = "d"
 """Prefixes of the record keys: the user's values, the receipts of one channel, and the last epoch that dropped any."""
 
 
@@ -124,13 +126,16 @@ class DurableState:
             return False
         for key in self._changed_receipts:
             self._changes[key] = encode(self._receipts[key]) if key in self._receipts else None
-        self.in_flight, self._changes, self._changed_receipts = self._changes, {}, {}
+        self.in_flight = self._changes
+        self._changes = {}
+        self._changed_receipts = {}
         return True
 
     def on_committed(self, commit: int) -> None:
         """Release the outputs that waited for `commit`."""
         if self.in_flight and commit == self.committed + 1:
-            self.committed, self.in_flight = commit, {}
+            self.committed = commit
+            self.in_flight = {}
             while self._held and self._held[0][0] <= commit:
                 self._held.popleft()[1]()
 
@@ -149,7 +154,8 @@ class DurableState:
     def put_receipt(self, channel: str, number: int, outcome: Outcome, data: bytes) -> None:
         """Keep the result of a call, with the next commit."""
         if len(data) > MAX_RECEIPT_BYTES:
-            outcome, data = Outcome.UNKNOWN, b"the call has run, but its result was too large to keep for a retry"
+            outcome = Outcome.UNKNOWN
+            data = b"the call has run, but its result was too large to keep for a retry"
         key = _key(channel)
         receipts = self._receipts.pop(key, None)
         if receipts is None:
@@ -158,11 +164,13 @@ class DurableState:
         if (old := receipts.results.get(number)) is not None:
             self._receipts_bytes -= len(old[1]) + RECEIPT_OVERHEAD_BYTES
         receipts.results[number] = (outcome, data)
-        self._receipts[key], self._changed_receipts[key] = receipts, None
+        self._receipts[key] = receipts
+        self._changed_receipts[key] = None
         self._receipts_bytes += len(data) + RECEIPT_OVERHEAD_BYTES
         while self._receipts_bytes > MAX_RECEIPTS_BYTES:
             self._delete(next(iter(self._receipts)))
-            self._dropped_epoch, self._changes[_DROPPED] = self._epoch, b"%d" % self._epoch
+            self._dropped_epoch = self._epoch
+            self._changes[_DROPPED] = b"%d" % self._epoch
 
     def settle(self, channel: str, below: int) -> None:
         """Delete the receipts of calls that their caller will not retry."""

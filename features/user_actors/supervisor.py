@@ -36,7 +36,8 @@ SHUTDOWN_GRACE_MS = 2_000
 FAILOVER_TIMEOUT_S = 10 * 365 * 86_400.0
 """The actors' state is in the job's record, which must survive any outage."""
 CHECK_S = 5.0
-FIRST_LOOK_S, NEXT_LOOK_S = 2.0, 30.0
+FIRST_LOOK_S = 2.0
+NEXT_LOOK_S = 30.0
 """While actors wait, the sizes of the hosts are asked for after this time, and then at this interval."""
 IDLE_S = 60.0
 """The supervisor of an empty namespace ends after this time. The next program submits it again."""
@@ -81,7 +82,8 @@ class ActorSupervisor(Framework):
             self.reconcile({task_id: entry.agent_id for task_id, entry in launched.items()})
         for task_id, entry in launched.items():
             self.message(entry.agent_id, entry.executor_id, encode(frames.Remind(task_id)))
-        self._declared, self._unheard = None, dict.fromkeys(launched)
+        self._declared = None
+        self._unheard = dict.fromkeys(launched)
         self.set_timer("unheard", LEASE_S + LEASE_MARGIN_S)
         self.set_timer("act", 0)
 
@@ -178,7 +180,8 @@ class ActorSupervisor(Framework):
         names = [entry.name for entry in waiting]
         if names == self._declared:
             return
-        has_new, self._declared = not set(names) <= set(self._declared or ()), names
+        has_new = not set(names) <= set(self._declared or ())
+        self._declared = names
         self.request_demand(
             with_constraints(
                 (Demand(Role(self.roles[0]), shape, count, spread), map(parse_constraint, constraints))
@@ -231,7 +234,8 @@ class ActorSupervisor(Framework):
 
     def progress(self, now_s: float) -> Progress:
         """Return the numbers of actors, for `status` and the web page."""
-        entries, waiting = self.directory.entries.values(), self.directory.startable(now_s)
+        entries = self.directory.entries.values()
+        waiting = self.directory.startable(now_s)
         running = len(self.directory.launched)
         return Progress(
             wanted=sum(entry.is_wanted for entry in entries),
@@ -278,7 +282,8 @@ class _Site:
 
     def place(self, entry: Entry, directory: Directory) -> str:
         """Add the task of the actor's next incarnation, or return why it does not fit."""
-        spec, offer = entry.spec, self.offer
+        spec = entry.spec
+        offer = self.offer
         if unmet := first_unmet(map(parse_constraint, spec.constraints), offer):
             return unmet
         environment = directory.environment_of(entry)

@@ -120,7 +120,9 @@ class Mailbox:
                 self._reply(peer, encode(Reply(self._task_id, request.channel, request.session, forgotten=True)))
             return
         session = session or self._open(request.channel)
-        session.peer, session.heard_s, session.keep_s = peer, now_s, request.keep_s
+        session.peer = peer
+        session.heard_s = now_s
+        session.keep_s = request.keep_s
         if request.leave:
             self._forget(session)
             return
@@ -132,7 +134,8 @@ class Mailbox:
         # Repeating large results at every poll would fill a slow link with copies.
         repeats = request.poll and (request.has_gap or session.sent_bytes < BATCH_BYTES)
         if repeats or session.sent < session.confirmed:
-            session.sent, session.sent_bytes = session.confirmed, 0
+            session.sent = session.confirmed
+            session.sent_bytes = 0
         known = session.started + len(session.queue) - request.first
         session.has_gap |= request.poll and known < 0
         if request.session and known >= 0 and self._queued_bytes < MAX_QUEUED_BYTES:
@@ -185,7 +188,8 @@ class Mailbox:
                     break
                 if size_bytes >= BATCH_BYTES:
                     self._send(session, results, is_last=False)
-                    results, size_bytes = [], 0
+                    results = []
+                    size_bytes = 0
                 results.append(result)
                 size_bytes += len(result[2])
                 session.sent_bytes += len(result[2])
@@ -206,7 +210,8 @@ class Mailbox:
             self._forget(session)
 
     def _send(self, session: Session, results: list[WireResult], is_last: bool) -> None:
-        received, has_gap = session.started + len(session.queue), session.has_gap and is_last
+        received = session.started + len(session.queue)
+        has_gap = session.has_gap and is_last
         first, session.sent = session.sent, session.sent + len(results)
         closed_at = None if self._reason is None or session.has_unsent else session.started
         output = self._read_output() if session.channel.startswith(self._reader) else (b"", b"")
@@ -382,7 +387,8 @@ class Turns:
 
     def run_last(self, now_s: float) -> None:
         """Run `on_stop`, if the actor has started. No turn follows."""
-        self.now_s, self.ending = now_s, (True, "")
+        self.now_s = now_s
+        self.ending = (True, "")
         if self._starting is None:
             self._turn(_Job(), self._actor.on_stop)
         if not self.ending[0]:
@@ -437,7 +443,10 @@ class Turns:
 
     def _apply_effects(self) -> None:
         if self._at_end or self._outputs:
-            at_end, outputs, self._at_end, self._outputs = self._at_end, self._outputs, [], []
+            at_end = self._at_end
+            outputs = self._outputs
+            self._at_end = []
+            self._outputs = []
             for effect in at_end:
                 effect()
             self._unfinished += len(outputs)
@@ -445,7 +454,9 @@ class Turns:
                 self._state.after_commit(output)
 
     def _fail(self, job: _Job, error: BaseException) -> None:
-        self._in_turn, self._at_end, self._outputs = False, [], []
+        self._in_turn = False
+        self._at_end = []
+        self._outputs = []
         self._state.discard_turn()
         if isinstance(error, Rejected) and job.session is not None:
             self._answer(job, Outcome.REJECTED, _text(str(error)))
@@ -516,7 +527,8 @@ class Turns:
     ) -> Promise:
         if name is None and options.get("detached"):
             raise InvalidInput("detached: nobody else could find this actor; give it a name")
-        spec, token = checked_spec(kind, args, group, self.name, options, self._codec), self._token()
+        spec = checked_spec(kind, args, group, self.name, options, self._codec)
+        token = self._token()
         name = new_name(kind, token) if name is None else checked_name("name", name)
         return self._order(Spawn(token, (name,), spec, self._host.pack(kind)), Ref(name, self))
 

@@ -30,7 +30,8 @@ from .state import DurableState
 from .turns import Mailbox, Turns
 
 RENEW_S = LEASE_S / 5
-FIRST_REPEAT_S, MAX_REPEAT_S = 0.25, 2.0
+FIRST_REPEAT_S = 0.25
+MAX_REPEAT_S = 2.0
 """An unanswered report is repeated after this time."""
 SLICE_S = 0.002
 """After running turns this long, an incarnation sends its results and lets its process do other work."""
@@ -107,9 +108,13 @@ class Incarnation:
         self.ended: tuple[TaskState, str] | None = None
         """Set when the incarnation is over, to the last state of its task and the reason."""
         self.state = DurableState({}, assignment.epoch)
-        self.send, self.hang_up, self.log = platform.send, platform.hang_up, platform.log
-        self.describe, self.is_own_thread = platform.describe, platform.is_own_thread
-        self.make_array, self.pack = platform.make_array, platform.pack
+        self.send = platform.send
+        self.hang_up = platform.hang_up
+        self.log = platform.log
+        self.describe = platform.describe
+        self.is_own_thread = platform.is_own_thread
+        self.make_array = platform.make_array
+        self.pack = platform.pack
         self._rng = rng
         self._platform = platform
         self._to_supervisor = to_supervisor
@@ -168,7 +173,8 @@ class Incarnation:
 
     def advance(self, now_s: float, is_timer: bool) -> None:
         """Do all work that is possible now, for about SLICE_S, and set `due_s`."""
-        self._now_s, has_lease = now_s, now_s < self._lease_s
+        self._now_s = now_s
+        has_lease = now_s < self._lease_s
         # A backlog continues only by timer. A slice for each frame would keep the process from its other messages.
         has_more = self._has_backlog = (self._has_backlog and not is_timer) or self._run_turns()
         now_s = self._now_s
@@ -210,7 +216,8 @@ class Incarnation:
 
     def _run_turns(self) -> bool:
         """Run turns. Returns whether the slice ended before the work did."""
-        turns, clock_s = self._turns, self._platform.clock_s
+        turns = self._turns
+        clock_s = self._platform.clock_s
         if turns is None or turns.ending is not None or not self._may_run():
             return False
         turns.queue_due_timers(self._now_s)
@@ -265,7 +272,8 @@ class Incarnation:
 
     def _close(self, reason: str) -> None:
         if not self._is_closed:
-            self._is_closed, self._deadline_s = True, self._now_s + FAREWELL_S
+            self._is_closed = True
+            self._deadline_s = self._now_s + FAREWELL_S
             if self._turns is not None:
                 self._platform.flush_files()
                 self._turns.close()
@@ -282,7 +290,8 @@ class Incarnation:
             return
         if self._output_s == math.inf:  # threads print between turns
             self._output_s = self._now_s
-        state, address = self.state, None if self._turns is None else self._platform.address
+        state = self.state
+        address = None if self._turns is None else self._platform.address
         self._to_supervisor(
             frames.Report(self.task_id, self._now_s, address, state.committed + 1, state.in_flight, bool(self._code))
         )
@@ -297,7 +306,8 @@ class Incarnation:
         if self._observer is not None and self._turns is not None:
             self._observer.on_committed(self)
         if self._turns is not None and not self.state.in_flight:
-            self._report_s, self._repeat_s = self._lease_s - LEASE_S + RENEW_S, FIRST_REPEAT_S
+            self._report_s = self._lease_s - LEASE_S + RENEW_S
+            self._repeat_s = FIRST_REPEAT_S
             self._mailbox.forget_silent(self._now_s)
         elif self._turns is None and grant.start is not None:
             self.state = DurableState(grant.start.records, self.assignment.epoch)
@@ -401,7 +411,8 @@ class Worker:
 
     def _advance(self, incarnation: Incarnation, is_timer: bool = False) -> None:
         incarnation.advance(self._clock_s(), is_timer)
-        task_id, now_s = incarnation.task_id, self._clock_s()
+        task_id = incarnation.task_id
+        now_s = self._clock_s()
         if incarnation.ended is not None:
             del self.incarnations[task_id]
             self._host.on_ended(task_id, *incarnation.ended)

@@ -352,7 +352,8 @@ class CgroupIsolator(BaseIsolator):
 def limits_of(launch: LaunchContainer, pids_limit: int = UNLIMITED, disk: Disk | None = None) -> Limits:
     """The cgroup settings of a launch: requests from its resources, plus its limits. I/O limits apply to `disk`, if
     given. Values are validated later by `writes_of`, which raises InvalidInput."""
-    resources, asked = launch.resources, launch.limits
+    resources = launch.resources
+    asked = launch.limits
     mem_limit = asked.mem_bytes
     if mem_limit is not None and mem_limit != UNLIMITED:
         mem_limit = max(mem_limit, MEM_MIN_BYTES)

@@ -129,7 +129,9 @@ def list_of(numbers: Iterable[int]) -> str:
 
 
 def _cpu(limits: Limits) -> list[Write]:
-    request, limit, burst = limits.cpus_request_milli, limits.cpus_limit_milli, limits.cpus_burst_us
+    request = limits.cpus_request_milli
+    limit = limits.cpus_limit_milli
+    burst = limits.cpus_burst_us
     _check("cpus_request_milli", request, 0, MAX_CPUS_MILLI)
     writes = [
         Write("cpu", "cpu.weight", str(weight_of(request))),
@@ -152,7 +154,8 @@ def _cpu(limits: Limits) -> list[Write]:
 
 
 def _memory(limits: Limits) -> list[Write]:
-    request, high = limits.mem_request_bytes, limits.mem_high_bytes
+    request = limits.mem_request_bytes
+    high = limits.mem_high_bytes
     limit = limits.mem_limit_bytes
     _check("mem_request_bytes", request, 0, MAX_BYTES)
     if limit is None:

@@ -89,8 +89,10 @@ class ChecksPort:
         return self._batches[due_ms]
 
     def _run(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
-        check, container_id = order.check, order.launch.container_id
-        last_code, last_problem = None, ""
+        check = order.check
+        container_id = order.launch.container_id
+        last_code = None
+        last_problem = ""
         yield from _pause(check.delay_ms)
         with closing(self._make_prober(order)) as prober:
             while True:
@@ -103,7 +105,8 @@ class ChecksPort:
                 else:
                     if code != last_code or not check.passes(code):
                         self._outlet.send(agent, ProbeResult(container_id, order.purpose, code, text))
-                    last_code, last_problem = code, ""
+                    last_code = code
+                    last_problem = ""
                 yield from _pause(check.interval_ms)
 
     def _stop(self, container_id: ContainerId) -> None:

@@ -46,14 +46,16 @@ class CommandProber:
     """`running` has the tenant of each running command probe, and is shared by all probers of the agent."""
 
     def __init__(self, order: StartCheck, targets: Targets, running: list[str]) -> None:
-        own, check = order.launch.command, order.check
+        own = order.launch.command
+        check = order.check
         command = replace(own, argv=check.argv, shell=False, env=own.env | dict(check.env), input=False)
         self._spawn = SpawnExec(_NO_ID, "", replace(order.launch, command=command), order.pid)
         self._targets = targets
         self._running = running
 
     def probe(self) -> Probe:
-        running, tenant = self._running, self._spawn.launch.tenant
+        running = self._running
+        tenant = self._spawn.launch.tenant
         while len(running) >= MAX_COMMANDS or running.count(tenant) >= MAX_COMMANDS_PER_TENANT:
             yield False
         results: deque[ExecResult] = deque()
@@ -72,11 +74,13 @@ class CommandProber:
 
 def _follow(session: SessionProcess, results: deque[ExecResult]) -> Probe:
     result = yield from _next_result(results, counts=False)
-    output, read_bytes = b"", 0
+    output = b""
+    read_bytes = 0
     while not result.error and result.wait_status is None:
         session.on_request(ReadExec(_NO_ID, "", read_bytes))
         result = yield from _next_result(results, counts=True)
-        output, read_bytes = (output + result.data)[-MAX_OUTPUT_BYTES:], read_bytes + len(result.data)
+        output = (output + result.data)[-MAX_OUTPUT_BYTES:]
+        read_bytes = read_bytes + len(result.data)
         if result.data and read_bytes > MAX_OUTPUT_BYTES:
             yield True  # endless output must not hold the loop
     if result.wait_status is None:
@@ -175,7 +179,8 @@ _WOULD_BLOCK = (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError)
 def _tls_context() -> ssl.SSLContext:
     """A task's certificate does not name the loopback address, so it is not verified (as in Mesos and Kubernetes)."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     return context
 
 
@@ -192,7 +197,8 @@ class NetworkProber:
         self._request = f"GET {check.path} HTTP/1.1\r\n{''.join(headers.values())}\r\n".encode()
 
     def probe(self) -> Probe:
-        kind, port = self._check.kind, self._check.port
+        kind = self._check.kind
+        port = self._check.port
         connection = yield from self._sockets.take()
         try:
             if kind == HTTP:
@@ -236,7 +242,9 @@ class NetworkProber:
 
 def _read_status(connection: socket.socket, reads: int) -> Generator[bool, None, int | None]:
     """Also reads the body as far as it has arrived: unread data would reset the connection, which servers log."""
-    response, is_over, left_reads = b"", False, MAX_READS
+    response = b""
+    is_over = False
+    left_reads = MAX_READS
     while True:
         yield True
         known_bytes = len(response)

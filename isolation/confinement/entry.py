@@ -74,7 +74,8 @@ def enter(fields: dict[str, Any]) -> None:
     launcher = os.getppid()
     if fields.get("terminal"):
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)
-    kinds, has_image = fields.get("namespaces", ()), bool(fields.get("root") or fields.get("overlay"))
+    kinds = fields.get("namespaces", ())
+    has_image = bool(fields.get("root") or fields.get("overlay"))
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
     namespaces.enter(kinds, fields.get("joined", {}), maps)
     pid_namespace = namespaces.PidNamespace(fields.get("stop_signal", 0)) if "pid" in kinds else None

@@ -188,7 +188,8 @@ class RootIsolator(BaseIsolator):
             )
 
     def _with_image(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str) -> Contribution:
-        store, login = self._caches.of(launch.team_name), login_of(launch, self._auth_file)
+        store = self._caches.of(launch.team_name)
+        login = login_of(launch, self._auth_file)
         with self._registries_of(launch) as registries:
             image = provide(store, spec, registries, self._reader(launch, spec), self._roots, sandbox, login)
         self._holds[launch.container_id] = store
@@ -244,7 +245,8 @@ class RootIsolator(BaseIsolator):
         """Prepare the image as a root. Returns its directory, the overlay to mount (None for a copy) and its layers."""
         own = self._own(container_id)
         remove_all(own)  # left by an agent that died after preparing this launch
-        upper, work = own / "upper", own / "work"
+        upper = own / "upper"
+        work = own / "work"
         short = (
             max(len(":".join(layers.lower)), *(len(os.fsencode(str(path))) for path in (upper, work)))
             <= MAX_OPTION_BYTES
@@ -312,7 +314,9 @@ class RootIsolator(BaseIsolator):
         return joined
 
     def _volume(self, wanted: HostVolume) -> Volume:
-        source, target, read_only = wanted.host_path, wanted.container_path, wanted.read_only
+        source = wanted.host_path
+        target = wanted.container_path
+        read_only = wanted.read_only
         for allowed in self._volume_roots:
             inside = allowed.rstrip("/")
             if source.rstrip("/") == inside:
@@ -351,11 +355,13 @@ class RootIsolator(BaseIsolator):
 
 def _group_volumes(launch: LaunchContainer, sandbox: str) -> Iterator[Volume]:
     for volume in launch.command.group_volumes:
-        source, target = source_of(volume, launch, sandbox), str(Path(SANDBOX_INSIDE, volume.path))
+        source = source_of(volume, launch, sandbox)
+        target = str(Path(SANDBOX_INSIDE, volume.path))
         yield Volume(source=source.name, within=str(source.parent), target=target, read_only=volume.read_only)
 
 
 def _persistent_volumes(launch: LaunchContainer, sandbox: str, owner: tuple[int, int] | None) -> Iterator[Volume]:
     for volume in launch.volumes:
-        source, target = hand_over(volume, sandbox, owner), Path(SANDBOX_INSIDE, volume.path)
+        source = hand_over(volume, sandbox, owner)
+        target = Path(SANDBOX_INSIDE, volume.path)
         yield Volume(source=str(source), target=str(target), read_only=volume.read_only)

@@ -174,7 +174,8 @@ def _taken_volume(volume: dict[str, Any]) -> tuple[int, int]:
 
 def _source(volume: dict[str, Any]) -> int:
     """Open the volume's source on the host. If `within` is set, the path must stay inside that directory."""
-    path, within = volume["source"], volume.get("within", "")
+    path = volume["source"]
+    within = volume.get("within", "")
     if not within:
         with _step(f"open the volume {path!r}"):
             return os.open(path, _ANYTHING)

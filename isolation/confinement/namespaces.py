@@ -43,7 +43,9 @@ KINDS = {
     "cgroup": linux_calls.CLONE_NEWCGROUP,
 }
 _CAP_KILL = 1 << 5
-_SIOCGIFFLAGS, _SIOCSIFFLAGS, _IFF_UP = 0x8913, 0x8914, 0x1
+_SIOCGIFFLAGS = 0x8913
+_SIOCSIFFLAGS = 0x8914
+_IFF_UP = 0x1
 _MAX_DESCRIPTORS = 1 << 30
 _CREDENTIALS = struct.Struct("3i")
 _HERE = b"the command is here"

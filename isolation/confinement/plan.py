@@ -219,10 +219,8 @@ def _source(field: str, volume: Volume) -> str:
 
 
 def _privileges(plan: Confinement, machine: str) -> dict[str, Any]:
-    effective, bounding = (
-        capabilities.mask_of("effective", plan.effective),
-        capabilities.mask_of("bounding", plan.bounding),
-    )
+    effective = capabilities.mask_of("effective", plan.effective)
+    bounding = capabilities.mask_of("bounding", plan.bounding)
     held = [name for number, name in enumerate(capabilities.NAMES) if bounding >> number & 1]
     return {
         "user": None if plan.user is None else _user(plan.user),

@@ -31,8 +31,10 @@ def reduce(fields: dict[str, Any]) -> None:
         with step(f"set the resource limit {name} to {soft}:{hard}"):
             resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
     _leave_session_keyring()
-    bounding, effective = fields.get("bounding"), fields.get("effective")
-    no_new_privs, program = bool(fields.get("no_new_privs")), fields.get("seccomp") or b""
+    bounding = fields.get("bounding")
+    effective = fields.get("effective")
+    no_new_privs = bool(fields.get("no_new_privs"))
+    program = fields.get("seccomp") or b""
     if bounding is not None and bounding != effective:
         with step("make root no exception from capabilities"):
             linux_calls.prctl(linux_calls.PR_SET_SECUREBITS, linux_calls.SECBIT_NOROOT_LOCKED)

@@ -116,9 +116,15 @@ JUDGED: Final = (
 """Calls filtered by their arguments. clone3 passes them behind a pointer, so it gets ENOSYS and callers fall back to
 clone."""
 
-_LOAD, _RETURN = 0x20, 0x06
-_IF_EQUAL, _IF_GREATER, _IF_AT_LEAST, _IF_SET = 0x15, 0x25, 0x35, 0x45
-_NUMBER, _ARCH, _ARGUMENTS = 0, 4, 16
+_LOAD = 0x20
+_RETURN = 0x06
+_IF_EQUAL = 0x15
+_IF_GREATER = 0x25
+_IF_AT_LEAST = 0x35
+_IF_SET = 0x45
+_NUMBER = 0
+_ARCH = 4
+_ARGUMENTS = 16
 
 _Block = list[tuple[int, int, int, int]]
 
@@ -155,7 +161,8 @@ def _packed(program: _Block) -> bytes:
 
 def _judgement(name: str) -> _Block:
     """The instructions that filter the call `name`. The checked arguments are 32-bit little-endian."""
-    deny, allow = (_RETURN, 0, 0, EPERM), (_RETURN, 0, 0, ALLOW)
+    deny = (_RETURN, 0, 0, EPERM)
+    allow = (_RETURN, 0, 0, ALLOW)
     if name == "clone3":
         return [(_RETURN, 0, 0, ENOSYS)]
     if name == "clone":

@@ -77,7 +77,8 @@ def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:
     os.set_blocking(INPUT, False)
     _forbid_core_dump()
     signals = linux_calls.signal_descriptor(struct.pack("Q", forwards_sigterm << signal.SIGTERM - 1))
-    poll, typed = select.poll(), b""
+    poll = select.poll()
+    typed = b""
     for descriptor in (signals, pidfd_open(command)):
         poll.register(descriptor, select.POLLIN)
     while True:

@@ -154,8 +154,12 @@ def exit_program() -> bytes:
 
 # -- the kernel ------------------------------------------------------------
 
-_PROG_LOAD, _PROG_ATTACH, _PROG_GET_FD_BY_ID, _PROG_QUERY = 5, 8, 13, 16
-_ALLOW_MULTI, _REPLACE = 1 << 1, 1 << 2
+_PROG_LOAD = 5
+_PROG_ATTACH = 8
+_PROG_GET_FD_BY_ID = 13
+_PROG_QUERY = 16
+_ALLOW_MULTI = 1 << 1
+_REPLACE = 1 << 2
 _LOG_BYTES = 4_096
 _MAX_ATTACHED = 64
 """The kernel's own bound, BPF_CGROUP_MAX_PROGS."""

@@ -160,7 +160,8 @@ class GpuPool(Pool[str]):
         """
         if count < 0:
             raise InvalidInput(f"gpus: {count} is no number of GPUs: use 0 or more")
-        held, free = self.units_of(container_id), self.unassigned
+        held = self.units_of(container_id)
+        free = self.unassigned
         if count - len(held) > len(free):
             # The text names no other container, which may be another team's.
             raise NotEnoughGpus(f"{count} GPUs wanted, {len(held) + len(free)} of {len(self._gpus)} can be had")
@@ -254,7 +255,8 @@ class DevicesIsolator(BaseIsolator):
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         """Restore the assignments of existing containers, and log assigned GPUs that the host no longer has."""
-        wanted, found = set(kept), {one.container_id: one.names for one in self._records.read()}
+        wanted = set(kept)
+        found = {one.container_id: one.names for one in self._records.read()}
         with self._lock:
             lost = self._pool.recover({name: names for name, names in found.items() if name in wanted})
         for container_id, addresses in lost.items():

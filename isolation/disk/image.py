@@ -72,7 +72,8 @@ def mount_image(directory: Path, size_bytes: int) -> None:
 
 
 def _create(directory: Path, size_bytes: int) -> None:
-    unfinished, image = directory / _UNFINISHED, directory / IMAGE_FILE
+    unfinished = directory / _UNFINISHED
+    image = directory / IMAGE_FILE
     with contextlib.ExitStack() as stack:
         stack.callback(os.close, parent := os.open(directory, os.O_RDONLY | os.O_DIRECTORY))
         stack.callback(os.close, file := os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600))

@@ -303,7 +303,8 @@ class DiskIsolator(BaseIsolator):
 
     def _lower(self, kept: _Tracked, usage: DiskUsage) -> None:
         """Lower the limit to the requested value if usage now fits."""
-        wanted, limit = kept.record.wanted_bytes, kept.record.limit_bytes
+        wanted = kept.record.wanted_bytes
+        limit = kept.record.limit_bytes
         if wanted is None or wanted == limit or usage.incomplete or usage.used_bytes > wanted:
             return
         try:
@@ -344,7 +345,8 @@ class DiskIsolator(BaseIsolator):
             if kept is None:
                 return Ending()
             kept.running = False
-            limit, counted = kept.record.limit_bytes, self._counted(kept)
+            limit = kept.record.limit_bytes
+            counted = self._counted(kept)
             if not kept.record.limitation and limit is not None and counted is not None:
                 limitation = disk_limitation(limit, DiskUsage(counted, 0))
                 if limitation is not None:

@@ -10,9 +10,11 @@ from collections.abc import Iterable
 from ..pipeline.isolator import Limitation
 from .usage import DiskUsage
 
-FIRST_PROJECT, LAST_PROJECT = 5_000, 10_000
+FIRST_PROJECT = 5_000
+LAST_PROJECT = 10_000
 """Project ids that are the agent's own (Mesos: --xfs_project_range)."""
-FIRST_VOLUME_PROJECT, LAST_VOLUME_PROJECT = 1 << 30, (1 << 32) - 2
+FIRST_VOLUME_PROJECT = 1 << 30
+LAST_VOLUME_PROJECT = (1 << 32) - 2
 """A volume's project id is the first plus its directory's inode number. So it is unique on its disk, unrecorded."""
 HEADROOM_BYTES = 10 << 20
 """The gap between the limit and the hard quota. A container whose usage is in the gap is killed (as in Mesos with

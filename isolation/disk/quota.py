@@ -23,13 +23,16 @@ from ..confinement.syscalls import syscall
 
 _QUOTACTL_FD = 443
 """The system call's number, the same on every architecture."""
-_Q_GETQUOTA, _Q_SETQUOTA, _PROJECT = 0x800007, 0x800008, 2
+_Q_GETQUOTA = 0x800007
+_Q_SETQUOTA = 0x800008
+_PROJECT = 2
 _BLOCK_LIMITS = 1
 _DQBLK = struct.Struct("=8QI4x")
 """struct if_dqblk: hard and soft limit in units, bytes in use, the same for inodes, two times, valid-field flags."""
 UNIT_BYTES = 1_024
 """The unit of limits, regardless of block size. Limits are rounded up to it."""
-_GET_XATTR, _SET_XATTR = 0x801C581F, 0x401C5820
+_GET_XATTR = 0x801C581F
+_SET_XATTR = 0x401C5820
 _FSXATTR = struct.Struct("=5I8x")
 """struct fsxattr: flags, two sizes, project, one size more."""
 _INHERIT = 0x200

@@ -109,7 +109,8 @@ class DiskSpacePort:
             return
         wait_s = FULL_LOOK_S
         try:
-            now, now_s = self._space(self._work_dir), self._schedule.now_s()
+            now = self._space(self._work_dir)
+            now_s = self._schedule.now_s()
         except OSError as error:
             self._outlet.log("disk_not_looked_at", "warning", path=str(self._work_dir), error=str(error))
             wait_s = RESERVE_AGAIN_S
@@ -125,7 +126,8 @@ class DiskSpacePort:
                 # Besides our store, the launcher needs space to record task exits.
                 self._release_reserve()
                 self._reserve_s = now_s + RESERVE_AGAIN_S  # do not take the released space back immediately
-            self._last, self._last_s = now, now_s
+            self._last = now
+            self._last_s = now_s
         self._report_read_only(self._reserve.read_only)
         self._timer = self._outlet.call_later(int(wait_s * 1_000_000), self._check)
 
@@ -133,7 +135,8 @@ class DiskSpacePort:
         was = self._lacking.get(listener, "")
         what, missing = lacking(now, self.low_bytes[listener], was)
         if self._refused and not what:
-            what, missing = "space", now.free_bytes // LOW_SHARE  # the space left under a quota is not reported
+            what = "space"
+            missing = now.free_bytes // LOW_SHARE  # the space left under a quota is not reported
         self._lacking[listener] = what
         if what or was or self._asked:
             self._outlet.send(listener, _space_report(self._work_dir, now, what, missing))

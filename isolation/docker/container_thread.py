@@ -98,7 +98,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
         try:
             self._fetch(launch)
             image = self._image(launch)
-            key, pids_limit = self.options.key, self.options.pids_limit
+            key = self.options.key
+            pids_limit = self.options.pids_limit
             disk = disk_for(launch.limits, self.sandbox)
             node = None if disk is None else disk.path
             parameters = create_parameters(launch, image, self.sandbox, key, self.extra, pids_limit, node)
@@ -123,7 +124,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
 
     def _fetch(self, launch: LaunchContainer) -> None:
         if launch.command.uris:
-            rights, sources = rights_of(launch.command.user), self.options.sources.of(launch)
+            rights = rights_of(launch.command.user)
+            sources = self.options.sources.of(launch)
             disk_bytes = launch.resources.disk_bytes()
             fetch(launch.command.uris, self.sandbox, self.cancelled, rights, disk_bytes, sources, launch.principal)
 
@@ -286,7 +288,8 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
                 for piece in pieces:
                     if self.closed.is_set():
                         return  # the agent copies the rest after its restart
-                    new, skipped = piece[skipped:], max(0, skipped - len(piece))
+                    new = piece[skipped:]
+                    skipped = max(0, skipped - len(piece))
                     view = memoryview(new)
                     while view:
                         view = view[file.write(view) :]
@@ -311,7 +314,8 @@ def rights_of(user: str) -> tuple[int, int, Reader] | None:
 
 def _changeable_parent(path: Path) -> Path | None:
     """The first directory above `path` in which a user other than root and the agent's can replace a part of it."""
-    trusted, child = (0, os.geteuid()), os.lstat(path)
+    trusted = (0, os.geteuid())
+    child = os.lstat(path)
     for parent in path.parents:
         found = os.lstat(parent)
         is_protected = found.st_mode & stat.S_ISVTX and child.st_uid in trusted

@@ -241,7 +241,9 @@ class DockerContainerizer:
         self._calls.on_loop(partial(self._on_listed, found))
 
     def _on_listed(self, found: dict[ContainerId, EngineState]) -> None:
-        self._found, self._listed, self._away = found, True, ""
+        self._found = found
+        self._listed = True
+        self._away = ""
         waiting, self._waiting = self._waiting, []
         for message in waiting:
             self._take(message)
@@ -286,7 +288,8 @@ class DockerContainerizer:
         self._begin(container_id, engine_name(self._key, container_id), sandbox, message)
 
     def _begin(self, container_id: ContainerId, name: str, sandbox: str, launch: LaunchContainer | None) -> _Container:
-        container, extra = _Container(self._recoveries), {}
+        container = _Container(self._recoveries)
+        extra = {}
         if launch is not None and launch.executor and self._executor_environment is not None:
             extra = self._executor_environment(container_id)
 

@@ -160,7 +160,8 @@ class Engine:
 
     def inspect(self, engine_id: str) -> EngineState:
         found = self._call(lambda: self._api.inspect_container(engine_id))
-        state, config = found["State"], found.get("Config") or {}
+        state = found["State"]
+        config = found.get("Config") or {}
         return EngineState(
             found["Id"],
             str(state.get("Status", "")),

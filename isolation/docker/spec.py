@@ -123,7 +123,9 @@ def engine_update(resources: Resources, limits: TaskLimits, pids_limit: int = 0)
     return none | engine_limits(resources, limits, pids_limit)
 
 
-CONTAINER_LABEL, FRAMEWORK_LABEL, AGENT_LABEL = "mesos-actor.container", "mesos-actor.framework", "mesos-actor.agent"
+CONTAINER_LABEL = "mesos-actor.container"
+FRAMEWORK_LABEL = "mesos-actor.framework"
+AGENT_LABEL = "mesos-actor.agent"
 MAX_NAME = 63
 _NETWORKS = {"host": "host", "none": "none", "own": "bridge", BRIDGE: "bridge"}
 _UNSAFE = re.compile(r"[^a-zA-Z0-9_.-]").sub
@@ -211,7 +213,8 @@ def create_parameters(
 ) -> dict[str, Any]:
     """Build the ContainerCreate body. `pids_limit`: the default process limit. `disk`: the device node of the sandbox's
     disk. Raises CommandError."""
-    command, spec = launch.command, spec_of(launch.command)
+    command = launch.command
+    spec = spec_of(launch.command)
     _check_network(launch, spec)
     ours = {environment.SECRETS: SECRETS_INSIDE} if launch.secrets else {}
     if spec.ports:

@@ -41,7 +41,8 @@ from ..sandbox import ReadError, read_piece
 from .session import SessionProcess, Streams
 from .target import Targets
 
-POLL_LEAST_S, POLL_MOST_S = 0.002, 0.1
+POLL_LEAST_S = 0.002
+POLL_MOST_S = 0.1
 """The interval between looks at the files, right after input or output, and when the task is silent."""
 
 
@@ -137,7 +138,8 @@ class ExecPort:
             self._sessions[message.session].on_request(message)
 
     def _begin(self, agent: Address, request: SpawnExec | OpenAttachment | SendSignal) -> None:
-        send, targets = functools.partial(self._outlet.send, agent), Targets(self._work_dir, self._has_cgroups)
+        send = functools.partial(self._outlet.send, agent)
+        targets = Targets(self._work_dir, self._has_cgroups)
         name, action = (
             ("", "send the signal") if isinstance(request, SendSignal) else (request.session, "start the session")
         )

@@ -84,7 +84,8 @@ class Streams(ABC):
         self._name = name
         self._send = send
         self._loop = asyncio.get_running_loop()
-        self._threads, self._queue = _threads_of(self._loop), f"of {tenant}"
+        self._threads = _threads_of(self._loop)
+        self._queue = f"of {tenant}"
         if self._threads.unfinished(self._queue) >= MAX_WAITING_CALLS:
             raise CommandError("a task keeps the streams of earlier sessions locked; end it")
         self._is_closed = self._is_looking = self._is_writing = False
@@ -227,7 +228,8 @@ class Streams(ABC):
             self._on_written(b"")
 
     def _on_written(self, rest: bytes) -> None:
-        self._is_writing, self._unwritten = False, rest
+        self._is_writing = False
+        self._unwritten = rest
         if rest and not self._has_hung_up():  # a closed terminal stays full, and polls as ready
             self._loop.add_writer(self._input, self._write)
         else:

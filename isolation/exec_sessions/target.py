@@ -125,7 +125,8 @@ class Targets:
     def plan(self, spawn: SpawnExec, target: Target) -> dict[str, Any]:
         """Return the supervisor's plan. May block on the user database. Raises CommandError if the session would be
         less confined than its task, OSError if the task has ended."""
-        command, context = spawn.launch.command, target.context
+        command = spawn.launch.command
+        context = target.context
         sandbox = context.sandbox or self.sandbox(spawn.launch)
         if spawn.nested_id:
             sandbox = f"{sandbox}/containers/{directory_name('container_id', spawn.nested_id)}"

@@ -28,7 +28,9 @@ MAX_CUT_BLOCKS = 40
 2024 lack this padding, although the digest in the configuration includes it."""
 
 _CHUNK_BYTES = 1 << 16
-_GZIP, _ZSTD, _XZ = b"\x1f\x8b", b"\x28\xb5\x2f\xfd", b"\xfd7zXZ\0"
+_GZIP = b"\x1f\x8b"
+_ZSTD = b"\x28\xb5\x2f\xfd"
+_XZ = b"\xfd7zXZ\0"
 _BZIP2 = b"1AY&SY"
 """After `BZh` and a digit."""
 MAGIC_BYTES = 10
@@ -90,7 +92,8 @@ class Blob:
     def read(self, size: int = -1, /) -> bytes:
         wanted = _CHUNK_BYTES if size < 0 else size
         if self._ahead:
-            data, self._ahead = self._ahead[:wanted], self._ahead[wanted:]
+            data = self._ahead[:wanted]
+            self._ahead = self._ahead[wanted:]
             return data
         return self._read(wanted)
 

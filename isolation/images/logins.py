@@ -61,7 +61,8 @@ def parse_logins(config_json: bytes, what: str, secret: str = "") -> dict[str, L
         raise ImageError(f"{what} is not a config.json as `docker login` writes it") from None
     found = {}
     for name, entry in auths.items():
-        user, password = entry.username, entry.password
+        user = entry.username
+        password = entry.password
         if entry.auth:
             try:
                 user, _, password = base64.b64decode(entry.auth, validate=True).decode().partition(":")
@@ -85,7 +86,8 @@ def read_logins(auth_file: Path) -> dict[str, Login]:
 def login_of(launch: LaunchContainer, auth_file: Path | None) -> Login | None:
     """Return the login for the launch's image, if there is one. The file is read each time, because tokens expire and
     are renewed. Raises ImageError."""
-    reference, name = parse_image_reference(launch.command.image), launch.command.pull_secret
+    reference = parse_image_reference(launch.command.image)
+    name = launch.command.pull_secret
     place = f"{reference.registry}/{reference.repository}"
     if not name:
         return None if auth_file is None or reference.is_on_disk else _most_specific(read_logins(auth_file), place)

@@ -44,7 +44,8 @@ OCI_INDEX = "application/vnd.oci.image.index.v1+json"
 OCI_MANIFEST = "application/vnd.oci.image.manifest.v1+json"
 DOCKER_LIST = "application/vnd.docker.distribution.manifest.list.v2+json"
 DOCKER_MANIFEST = "application/vnd.docker.distribution.manifest.v2+json"
-INDEXES, MANIFESTS = (OCI_INDEX, DOCKER_LIST), (OCI_MANIFEST, DOCKER_MANIFEST)
+INDEXES = (OCI_INDEX, DOCKER_LIST)
+MANIFESTS = (OCI_MANIFEST, DOCKER_MANIFEST)
 REF_NAME = "org.opencontainers.image.ref.name"
 FULL_NAME = "io.containerd.image.name"
 """The annotation in which containerd and Docker store the full image name; `REF_NAME` then holds only the tag."""
@@ -323,9 +324,11 @@ def _absolute(path: str) -> str:
 
 def _stop_signal(text: str) -> int:
     """Parse `SIGQUIT`, `quit`, `3` or `SIGRTMIN+3`. Returns 0 for SIGTERM or an empty text. Raises CommandError."""
-    name, offset = text.upper().removeprefix("SIG") or "TERM", 0
+    name = text.upper().removeprefix("SIG") or "TERM"
+    offset = 0
     if real_time := re.fullmatch(r"(RTMIN|RTMAX)([+-][0-9]{1,2})", name):
-        name, offset = real_time[1], int(real_time[2])
+        name = real_time[1]
+        offset = int(real_time[2])
     number = _number(name) or signal.Signals.__members__.get(f"SIG{name}", 0) + offset
     if not 0 < number <= signal.SIGRTMAX:
         raise CommandError(f"image: its StopSignal {text!r:.40} is no signal; build it with a name such as SIGQUIT")

@@ -59,7 +59,8 @@ class _Head:
     """A response's file while its head is read."""
 
     def __init__(self, file: io.BufferedReader) -> None:
-        self._file, self._left_bytes = file, MAX_HEAD_BYTES
+        self._file = file
+        self._left_bytes = MAX_HEAD_BYTES
 
     def readline(self, size: int) -> bytes:
         line = self._file.readline(min(size, self._left_bytes + 1))

@@ -328,7 +328,8 @@ class _Copy:
             os.utime(name, ns=times, dir_fd=there, follow_symlinks=False)
         if found.st_nlink > 1:
             key = found.st_dev, found.st_ino
-            self._names[key], self._named[to] = to, key
+            self._names[key] = to
+            self._named[to] = key
 
     # -- hard links -------------------------------------------------------------------------------------------------
 

@@ -89,7 +89,8 @@ def to_remove(
 
 def fair_level(sizes_bytes: Iterable[int], max_bytes: int) -> int:
     """The largest size to which the larger stores must shrink so that all fit into `max_bytes` (max-min fairness)."""
-    sizes, left_bytes = sorted(sizes_bytes, reverse=True), max_bytes
+    sizes = sorted(sizes_bytes, reverse=True)
+    left_bytes = max_bytes
     while sizes and sizes[-1] * len(sizes) <= left_bytes:
         left_bytes -= sizes.pop()
     return left_bytes // len(sizes) if sizes else max_bytes
@@ -364,7 +365,8 @@ class ImageStore:
         for path in (self._root / "images").iterdir():
             image = self._read(path, StoredImage)
             if image is not None:
-                used_ns, is_held = path.stat().st_mtime_ns, all_held or image.image_id in held
+                used_ns = path.stat().st_mtime_ns
+                is_held = all_held or image.image_id in held
                 images.append(ImageFacts(image.image_id, image.layers, used_ns, is_held))
             else:
                 path.unlink()  # outdated or damaged; recreated on demand
@@ -448,7 +450,8 @@ class ImageCaches:
     def collect(self, used: ImageStore, max_bytes: int) -> list[Collected]:
         """Evict unused images until all stores together have at most `max_bytes`, from the largest stores. No store
         loses an image while it has at most an equal part. `used` is the store that may have grown."""
-        stores, results = self.all(), []
+        stores = self.all()
+        results = []
 
         def collect(store: ImageStore, most_bytes: int) -> None:
             results.append(collected := store.collect(most_bytes))

@@ -26,9 +26,19 @@ MAX_FILE_BYTES = 1 << 62
 MAX_ID = (1 << 32) - 2
 """The largest user or group id; the next means "none" to chown."""
 
-FILE, HARD_LINK, SYMLINK, CHARACTER, BLOCK, DIRECTORY, FIFO = "0", "1", "2", "3", "4", "5", "6"
+FILE = "0"
+HARD_LINK = "1"
+SYMLINK = "2"
+CHARACTER = "3"
+BLOCK = "4"
+DIRECTORY = "5"
+FIFO = "6"
 _KNOWN = {b"\0": FILE, b"7": FILE, b"S": FILE, **{kind.encode(): kind for kind in "0123456"}}
-_LONG_NAME, _LONG_LINK, _PAX, _PAX_GLOBAL, _SPARSE = b"L", b"K", b"x", b"g", b"S"
+_LONG_NAME = b"L"
+_LONG_LINK = b"K"
+_PAX = b"x"
+_PAX_GLOBAL = b"g"
+_SPARSE = b"S"
 _XATTR = "SCHILY.xattr."
 _SPARSE_KEYS = "GNU.sparse."
 _SPARSE_MAP = "GNU.sparse.map"
@@ -182,7 +192,8 @@ class TarReader:
         if is_sparse:
             size, extents = self._gnu_map(header) if kind == _SPARSE else self._pax_map(name, pax)
             self._extents = self._checked(name, size, extents)
-        self._position, self._end = 0, size
+        self._position = 0
+        self._end = size
         mtime = self._decimal(pax["mtime"], "mtime") if "mtime" in pax else self._number(header[136:148], "mtime")
         return Entry(
             name,
@@ -202,16 +213,19 @@ class TarReader:
     def _gnu_map(self, header: bytes) -> tuple[int, Extents]:
         """The size and extents of a GNU sparse file: four extents are in the header, more in the following blocks."""
         size = self._number(header[483:495], "real size")
-        fields, goes_on = header[386:482], header[482]
+        fields = header[386:482]
+        goes_on = header[482]
         found: Extents = []
         while True:
             for at in range(0, len(fields), 24):
-                offset, length = fields[at : at + 12], fields[at + 12 : at + 24]
+                offset = fields[at : at + 12]
+                length = fields[at + 12 : at + 24]
                 found.append((self._number(offset, "offset"), self._number(length, "numbytes")))
             if not goes_on or len(found) > MAX_EXTENTS:
                 return size, found
             block = self._exactly(BLOCK_BYTES, "a header")
-            fields, goes_on = block[:504], block[504]
+            fields = block[:504]
+            goes_on = block[504]
 
     def _pax_map(self, name: str, pax: Mapping[str, bytes]) -> tuple[int, Extents]:
         """The size and extents of a PAX sparse file: in PAX records or, since 1.0, at the start of the content."""
@@ -265,7 +279,8 @@ class TarReader:
             if not blank < end <= len(content) or content[end - 1 : end] != b"\n" or not equals or not key:
                 raise self._error(f"a PAX header before byte {self.offset} is damaged")
             if key in (b"GNU.sparse.offset", b"GNU.sparse.numbytes"):  # one pair per extent
-                key, value = _SPARSE_MAP.encode(), found.get(_SPARSE_MAP, b"") + value + b","
+                key = _SPARSE_MAP.encode()
+                value = found.get(_SPARSE_MAP, b"") + value + b","
             found[self._text(key)] = value
             position = end
         return found

@@ -47,7 +47,8 @@ IDLE_S = 60.0
 
 FIRST_RETRY_US = 4_000
 LONGEST_RETRY_US = 1_000_000
-START_AGAIN_US, LONGEST_START_AGAIN_US = 5_000_000, 3_600_000_000
+START_AGAIN_US = 5_000_000
+LONGEST_START_AGAIN_US = 3_600_000_000
 """Initial and maximum delay before starting another launcher if the last one does not respond. The delay doubles,
 because more launchers would only add load to a busy host."""
 
@@ -200,7 +201,8 @@ class LauncherClient:
 
     def _moved(self) -> str:
         try:
-            there, here = self._directory.stat(), os.fstat(self._descriptor)
+            there = self._directory.stat()
+            here = os.fstat(self._descriptor)
         except OSError as error:
             return f"the work directory cannot be reached: {error.strerror}: {self._directory}; bring it back"
         if (there.st_dev, there.st_ino) == (here.st_dev, here.st_ino):

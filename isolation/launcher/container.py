@@ -139,7 +139,9 @@ class InputPipe:
             self._close()
 
     def _close(self) -> None:
-        writer, self._writer, self.ended = self._writer, -1, True
+        writer = self._writer
+        self._writer = -1
+        self.ended = True
         if writer >= 0:
             os.close(writer)
 
@@ -278,7 +280,8 @@ def replay(records: Iterable[list[Any]]) -> tuple[dict[str, Container], dict[str
             boots[key] = boot
         elif key in containers or (damaged and kind in ("started", "exited")):
             if key not in containers:
-                containers[key], boots[key] = Container(key, ""), boot
+                containers[key] = Container(key, "")
+                boots[key] = boot
             _apply(containers[key], kind, rest)
     return containers, boots
 

@@ -140,7 +140,8 @@ class _Replacement:
     """The file that is about to replace a log. Raises OSError, leaving no file."""
 
     def __init__(self, directory: int, name: str, records: Iterable[list[Any]]) -> None:
-        self._directory, self.name = directory, f"{name}.new"
+        self._directory = directory
+        self.name = f"{name}.new"
         self.log = os.urandom(_ID_BYTES)
         self.descriptor = os.open(
             self.name, os.O_RDWR | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, 0o600, dir_fd=directory
@@ -317,8 +318,11 @@ class ExitLog:
             replacement.discard()
             return
         self._close_replaced()
-        self._replaced, self._is_name_synced = self._descriptor, False
-        self._descriptor, self._log, self.size_bytes = replacement.descriptor, replacement.log, replacement.size_bytes
+        self._replaced = self._descriptor
+        self._is_name_synced = False
+        self._descriptor = replacement.descriptor
+        self._log = replacement.log
+        self.size_bytes = replacement.size_bytes
         self.note_synced(replacement.first_bytes)
 
     def _close_replaced(self) -> None:

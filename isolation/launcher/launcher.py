@@ -70,7 +70,9 @@ class ReportDelay:
     ) -> tuple[list[Event], list[Event]]:
         """Return the events to report now and those that wait. Each container's events stay in order. While launches
         are `queued`, exits wait until they are as many as those: the agent can refill the queue while the rest runs."""
-        due, starts, self.until_s = [], [], None
+        due = []
+        starts = []
+        self.until_s = None
         for event in events:
             container = containers.get(event["id"])
             if container is None or container.ended or container.started_s + START_DELAY_S <= now_s:
@@ -292,7 +294,8 @@ class Launcher:
             if self._polled_cgroups.get(descriptor) is not container:  # descriptor numbers are reused
                 self._poll.register(descriptor, select.EPOLLPRI)
         self._polled_cgroups = dict(self._watcher.emptying)
-        watcher, self._delay.until_s = self._watcher, None
+        watcher = self._watcher
+        self._delay.until_s = None
         if not watcher.flush():
             return
         if self._greeted:
@@ -459,14 +462,16 @@ class Launcher:
             return
         self._stopping = False  # a new agent cancels the shutdown
         self._watcher.zygotes.clear()  # it may be of another release
-        self._greeting, self._greeted = True, False
+        self._greeting = True
+        self._greeted = False
         welcome = {"k": "welcome", "version": VERSION, "pid": os.getpid(), "damage": self._log.damage}
         self._unsent += pack(welcome)
 
     def _list(self) -> None:
         """Send the listing to a new agent, once the previous agent's queued launches have started. The agent reports an
         unlisted container as never started, and its task would then be run elsewhere."""
-        self._greeting, self._greeted = False, True
+        self._greeting = False
+        self._greeted = True
         known = list(self._watcher.containers.values())
         for start in range(0, max(1, len(known)), LISTING_CHUNK):
             chunk = known[start : start + LISTING_CHUNK]
@@ -476,7 +481,8 @@ class Launcher:
 
 def main() -> None:
     """Run as `launcher DIRECTORY IDLE_SECONDS`, with the standard streams already redirected."""
-    directory, idle_s = sys.argv[1], float(sys.argv[2])
+    directory = sys.argv[1]
+    idle_s = float(sys.argv[2])
     os.umask(UMASK)
     close_descriptors()  # those of the agent's parent would leak into tasks
     gc.freeze()

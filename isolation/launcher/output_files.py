@@ -51,7 +51,8 @@ def _create(stack: ExitStack, file: dict[str, Any]) -> int:
         with suppress(FileExistsError):
             os.mkdir(folder, dir_fd=directory)
         directory = held(os.open(folder, _DIRECTORY | os.O_NOFOLLOW, dir_fd=directory))
-    flags, series = _NEW_FILE, _part(file.get("series", ""))
+    flags = _NEW_FILE
+    series = _part(file.get("series", ""))
     is_continued = os.access(series, os.F_OK, dir_fd=marker)
     with suppress(FileNotFoundError):
         if stat.S_ISREG((earlier := os.lstat(name, dir_fd=directory)).st_mode):

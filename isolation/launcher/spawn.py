@@ -61,7 +61,8 @@ class Program:
 
     def __init__(self, fields: dict[str, Any]) -> None:
         """Raises ValueError naming the field that cannot be used."""
-        argv, env = fields.get("argv"), fields.get("env")
+        argv = fields.get("argv")
+        env = fields.get("env")
         if not isinstance(argv, list) or not argv or not all(isinstance(item, str) for item in argv):
             raise ValueError(f"argv: expected a list of at least one string, got {argv!r}")
         if not isinstance(env, dict) or not all(isinstance(n, str) and isinstance(v, str) for n, v in env.items()):
@@ -150,7 +151,8 @@ def spawn(program: Program) -> tuple[int, int]:
         return _fork(program, path)
     if not program.chdir:
         return _start(program, path)
-    program.out, program.err = f"{program.cwd}/{program.out}", f"{program.cwd}/{program.err}"
+    program.out = f"{program.cwd}/{program.out}"
+    program.err = f"{program.cwd}/{program.err}"
     _change_directory(program.chdir)
     try:
         return _start(program, path)

@@ -32,7 +32,8 @@ def receivers(pid: int, number: int) -> dict[int, tree.Stat]:
 def programs(pid: int, number: int) -> list[int]:
     """Return the processes for a signal that is not meant to end them: the command or, in place of a shell that the
     signal would kill, the programs that it runs. If some handle it, the others, such as `tee`, are spared."""
-    found, waiting = [], [pid]
+    found = []
+    waiting = [pid]
     for _ in range(MAX_RECEIVERS):
         if not waiting:
             break
@@ -50,7 +51,8 @@ def helpers_and_command(pid: int, container_id: str) -> tuple[dict[int, tree.Sta
     while len(helpers) < MAX_HELPERS and (stat := tree.stat_of(pid)) is not None and not stat.has_executed:
         if not (children := tree.children_of(pid)) or tree.marker_of(pid) == container_id:  # that is a zygote's child
             break
-        helpers[pid], pid = stat, children[0]  # the later ones are orphans that init has adopted
+        helpers[pid] = stat
+        pid = children[0]  # the later ones are orphans that init has adopted
     return helpers, pid
 
 

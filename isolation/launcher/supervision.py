@@ -146,7 +146,8 @@ class Watcher:
         self.events.append({"k": "failed", "id": container_id, "reason": "full", "text": text})
 
     def _launch_one(self, container: Container, program: Program) -> None:
-        container_id, before = container.id, tree.boot_ticks()
+        container_id = container.id
+        before = tree.boot_ticks()
         try:
             if len(self.containers) >= MAX_CONTAINERS:
                 raise SpawnError("spawn", f"the launcher holds {MAX_CONTAINERS} containers, its bound")
@@ -156,7 +157,9 @@ class Watcher:
             return
         if container.cgroup:
             self._cgroups[cgroup_members.key_of(container.cgroup)] = container
-        container.pid, container.started_s, container.input = pid, time.monotonic(), pipe
+        container.pid = pid
+        container.started_s = time.monotonic()
+        container.input = pipe
         container.times = (before, tree.boot_ticks() + 1)
         self.containers[container_id] = container
         self._mains[pid] = container

@@ -59,8 +59,14 @@ _CODE = bytes.fromhex(
 )
 """`long code(clone_args *, size_t, call calls[], long *failure)`; a call is its number and four arguments."""
 
-_CLOSE, _DUP2, _EXECVE, _SETSID = 3, 33, 59, 112
-_RT_SIGACTION, _RT_SIGPROCMASK, _OPENAT, _PRLIMIT64 = 13, 14, 257, 302
+_CLOSE = 3
+_DUP2 = 33
+_EXECVE = 59
+_SETSID = 112
+_RT_SIGACTION = 13
+_RT_SIGPROCMASK = 14
+_OPENAT = 257
+_PRLIMIT64 = 302
 _AT_FDCWD = -100
 _SIGSET_BYTES = 8
 _WORD_BYTES = 8
@@ -128,7 +134,8 @@ def start(
 
 
 def _run(entry: Entry, words: Sequence[int], cgroup: int) -> int | None:
-    table, failure = _array(words), _array((0,))
+    table = _array(words)
+    failure = _array((0,))
     arguments = _array((_FLAGS, 0, 0, 0, signal.SIGCHLD, 0, 0, 0, 0, 0, cgroup))
     pid = entry(arguments, ctypes.sizeof(arguments), table, failure)
     if pid < 0:

@@ -24,7 +24,8 @@ from .spawn import OUTPUT_FLAGS, Program, SpawnError, enter_cgroup, spawn, step
 from .wire import pack, unpacker
 
 MAX_ZYGOTES = 8
-START_LIMIT_S, LOOK_AGAIN_S = 10.0, 0.01
+START_LIMIT_S = 10.0
+LOOK_AGAIN_S = 0.01
 """How long launches wait for a zygote's imports, and how often the launcher looks meanwhile."""
 FORK_LIMIT_S = 1.0
 """How long the launcher waits for a fork, which takes milliseconds."""
@@ -123,7 +124,8 @@ class Zygotes:
             if zygote.is_starting:
                 self._look_at_start(zygote, now_s)
             elif now_s >= zygote.due_s and zygote.workers:
-                zygote.workers, zygote.due_s = {pid for pid in zygote.workers if pid in running}, now_s + IDLE_S
+                zygote.workers = {pid for pid in zygote.workers if pid in running}
+                zygote.due_s = now_s + IDLE_S
             elif now_s >= zygote.due_s:
                 self._end(self._zygotes.pop(key))
 
@@ -134,7 +136,8 @@ class Zygotes:
             if now_s < zygote.due_s:
                 return
             is_ready = False
-        zygote.is_starting, zygote.due_s = False, now_s + IDLE_S
+        zygote.is_starting = False
+        zygote.due_s = now_s + IDLE_S
         if not is_ready:
             self._say(f"zygote {zygote.pid} did not start; its workers are executed")
             self._end(zygote)
@@ -162,7 +165,8 @@ def main() -> None:
     from ...transport.codec import build_frame_decoder
 
     os.chdir("/")
-    module, installed = sys.argv[1], _installed()
+    module = sys.argv[1]
+    installed = _installed()
     runpy.run_module(module)  # not as `__main__`, so it only imports
     build_frame_decoder()
     if len(os.listdir("/proc/self/task")) > 1:  # noqa: PTH208

@@ -306,7 +306,9 @@ class NetworkIsolator(BaseIsolator):
 
     def _publish_soon(self) -> None:
         if self._wanted and not self._is_publishing:
-            wanted, self._wanted, self._is_publishing = self._wanted, {}, True
+            wanted = self._wanted
+            self._wanted = {}
+            self._is_publishing = True
             self._threads.run(lambda: self._publish(wanted), self._on_published)
 
     def _publish(self, wanted: dict[ContainerId, ranges.Ranges]) -> dict[ContainerId, str]:
@@ -445,7 +447,8 @@ class ConnectionSweeper:
 
     def sweep(self) -> Warnings:
         """Delete stale entries, if containers have changed. Blocks. Raises NetworkError."""
-        changes, started_s = self._network.changes, self._now_s()
+        changes = self._network.changes
+        started_s = self._now_s()
         if changes == self._swept_changes or started_s < self._next_s or not self._host.has_conntrack():
             return []
         census = Census(self._network.subnet, self._host.connections())
@@ -463,9 +466,11 @@ class Census:
 
     def __init__(self, subnet: str, connections: Iterable[Connection]) -> None:
         network = ipaddress.IPv4Network(subnet)
-        first, last = network[GATEWAY].packed, network.broadcast_address.packed
+        first = network[GATEWAY].packed
+        last = network.broadcast_address.packed
         self._is_container: Callable[[str], bool] = lambda address: first < socket.inet_aton(address) < last
-        self._opened, self._accepted = Counter[str](), Counter[str]()
+        self._opened = Counter[str]()
+        self._accepted = Counter[str]()
         #: (protocol, port, the address that answers, whether it was translated) of entries that may concern a port
         self._of_ports = Counter[tuple[str, int, str, bool]]()
         for one in connections:

@@ -34,7 +34,8 @@ FIRST = 2
 INSIDE = "eth0"
 BANDWIDTH = "network_bandwidth"
 """The resource, in Mbit/s, that limits a bridged container's traffic in each direction."""
-MIN_BURST_BYTES, MAX_BURST_BYTES = 16 << 10, 1 << 30
+MIN_BURST_BYTES = 16 << 10
+MAX_BURST_BYTES = 1 << 30
 EXECUTOR_PORTS = (61_000, 65_535)
 """An executor that is kept off the host's network gets one of these. They are above Linux's ephemeral range."""
 MAX_NAMESERVERS = 3
@@ -145,7 +146,9 @@ class Plan(msgspec.Struct, frozen=True):
     def routed_lines(self, number: int) -> tuple[list[str], list[str]]:
         """Commands for the host and for an existing namespace that join them without the bridge. Without ARP, a link
         sends to its own MAC address, so both ends have the same."""
-        name, gateway, address = self.link(number), self.address(GATEWAY), self.address(number)
+        name = self.link(number)
+        gateway = self.address(GATEWAY)
+        address = self.address(number)
 
         def end(link: str, own: str, peer: str) -> list[str]:
             return [*self._quiet(link), f"address add {own} peer {peer} dev {link}", f"link set dev {link} arp off up"]

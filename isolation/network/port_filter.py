@@ -18,7 +18,9 @@ from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorError
 HOOKS = (Hook("port filter", 18, 8), Hook("port filter", 18, 9))
 """For IPv4 and IPv6."""
 _USER_PORT = 24
-_FROM_BIG_ENDIAN, _SKIP_IF_LESS, _SKIP_IF_GREATER = 0xDC, 0xA5, 0x25
+_FROM_BIG_ENDIAN = 0xDC
+_SKIP_IF_LESS = 0xA5
+_SKIP_IF_GREATER = 0x25
 _MAX_PORT = 65_535
 
 

@@ -46,7 +46,8 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     Those packets of a routed container also get its segment's mark, which it cannot forge. So any host can refuse them
     for another segment, and need not know the cluster's hosts or their tasks.
     """
-    ours, bridge = f'"{plan.prefix}*"', f'"{plan.bridge}"'
+    ours = f'"{plan.prefix}*"'
+    bridge = f'"{plan.bridge}"'
     published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
     addresses = {f'"{plan.link(one.number)}"': one.address for one in endpoints if one.is_routed}
     sets, within = _team_lines(endpoints)
@@ -151,7 +152,9 @@ def _segments(endpoints: Iterable[Endpoint]) -> str:
     for one in endpoints:
         if one.is_routed and one.segment:
             segments.setdefault(one.segment, {})[one.address] = None
-    sets, marks, drops = "", f"\n    ip dscp set {MARKS[0]}", ""
+    sets = ""
+    marks = f"\n    ip dscp set {MARKS[0]}"
+    drops = ""
     for number, addresses in sorted(segments.items()):
         others = ", ".join(str(mark) for mark in MARKS if mark != MARKS[number])
         sets += _address_set(f"segment{number}", addresses)

@@ -128,7 +128,8 @@ class OutputFiles:
     def _pieces(self, layout: Layout) -> tuple[int, list[tuple[int, int, int]]]:
         """The first available offset, and the pieces as (descriptor, begin, end), newest first. The list stops at a
         missing piece, so the data has no hidden gap."""
-        begin, found = layout.front, []
+        begin = layout.front
+        found = []
         opened = self._open_pieces({piece.inode: piece for piece in layout.pieces})
         for piece in layout.pieces:
             descriptor = opened.pop(piece.inode, None)
@@ -299,7 +300,8 @@ class OutputFiles:
         for inode in layout.dropped:
             if inode in names:
                 self._remove(names.pop(inode))
-        numbered, taken = {f"{self._name}.{number}" for number in range(1, MAX_FILES + 1)}, set[str]()
+        numbered = {f"{self._name}.{number}" for number in range(1, MAX_FILES + 1)}
+        taken = set[str]()
         with os.scandir(self._sandbox) as entries:  # the task may have made millions
             for entry in entries:
                 if entry.name in numbered:
@@ -307,7 +309,8 @@ class OutputFiles:
                 elif entry.name.startswith(f".{self._name}.part") and entry.name not in names.values():
                     self._remove(entry.name)
         for number in range(len(layout.pieces), 0, -1):
-            name, wanted = names.get(layout.pieces[number - 1].inode), f"{self._name}.{number}"
+            name = names.get(layout.pieces[number - 1].inode)
+            wanted = f"{self._name}.{number}"
             if name is not None and name != wanted and wanted not in taken:  # else the task has a file of that name
                 os.rename(name, wanted, src_dir_fd=self._sandbox, dst_dir_fd=self._sandbox)
                 taken.discard(name)

@@ -35,7 +35,8 @@ from ..pipeline.paths import sandbox_of
 from .files import STREAMS, CannotCut, OutputFiles, open_sandbox
 
 FIRST_LOOK_S = 1.0
-LOOK_LEAST_S, LOOK_MOST_S = 0.1, 10.0
+LOOK_LEAST_S = 0.1
+LOOK_MOST_S = 10.0
 """Bounds of the interval between checks of a container (Kubernetes: containerLogMonitorInterval, 10 s)."""
 LAST_LOOK_S = 10.0
 """Delay between a container's exit and its final rotation, so that readers can catch up."""
@@ -95,7 +96,8 @@ class OutputWatch:
     def add(self, container: LaunchContainer | KnownSandbox, output: OutputLimit, delay_s: float) -> None:
         """Start watching the container's sandbox."""
         if not self._closed and container.container_id not in self._watched:
-            now_s, asked = self._schedule.now_s(), (container.framework_id, output, container.resources)
+            now_s = self._schedule.now_s()
+            asked = (container.framework_id, output, container.resources)
             self._watched[container.container_id] = _Watched(asked, now_s)
             self._look_at(container.container_id, now_s + delay_s)
 
@@ -144,7 +146,8 @@ class OutputWatch:
             grown = max(now - before for now, before in zip(sizes, watched.sizes, strict=True))
             # Lower the estimate gradually, because a task may resume writing after a short pause.
             watched.pace = max(grown / max(0.001, now_s - watched.looked_s), watched.pace / 2)
-            watched.sizes, watched.looked_s = sizes, now_s
+            watched.sizes = sizes
+            watched.looked_s = now_s
             full = max(sizes) > file_bytes
             if full and (watched.ended_s is None or now_s >= watched.ended_s + LAST_LOOK_S):
                 self._rotate(container_id, watched)
@@ -168,7 +171,8 @@ class OutputWatch:
                 del self._watched[container_id]
                 return
             now_s = self._schedule.now_s()
-            watched.sizes, watched.looked_s = NOTHING, now_s
+            watched.sizes = NOTHING
+            watched.looked_s = now_s
             self._look_at(container_id, now_s + (LOOK_MOST_S if problem else _pause_s(limit.file_bytes, watched.pace)))
 
         self._schedule.on_thread(lambda: _rotated(watched.sandbox, limit), then)

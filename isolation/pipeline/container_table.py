@@ -114,7 +114,9 @@ class ContainerTable:
 
     def start(self, outlet: Outlet, reporter: ExitReporter, cleaner: Cleaner) -> None:
         """Find or start the launcher. Raises OSError when its directory cannot be used."""
-        self._outlet, self._reporter, self._cleaner = outlet, reporter, cleaner
+        self._outlet = outlet
+        self._reporter = reporter
+        self._cleaner = cleaner
         self.client.start(outlet)
 
     def flush(self, at_once: bool = False) -> None:
@@ -171,7 +173,8 @@ class ContainerTable:
             elif container is not None:
                 self.fail(container_id, event["reason"], event["text"])
         elif kind == "taken":
-            size, operation = event["size"], OperationId(event["operation"])
+            size = event["size"]
+            operation = OperationId(event["operation"])
             self._reporter.send(FileData(operation, size, size, error=event["text"], closed=event["closed"]))
         elif kind == "exited":
             if container is None:

@@ -54,7 +54,8 @@ RECORD_LOST = "the launcher's record of it is damaged; whether it ran cannot be 
 
 def exit_of(event: dict[str, Any]) -> ContainerExited:
     """Convert the launcher's exit event to a message. Its `code` is a status, a negative signal number, or None."""
-    code, used = event["code"], event.get("used")
+    code = event["code"]
+    used = event.get("used")
     return ContainerExited(
         ContainerId(event["id"]),
         exit_status=code if code is not None and code >= 0 else None,

@@ -428,7 +428,8 @@ def _store(
         parts = below or relative_parts(name, "the file's name")
         mode = of_file & 0o755 | 0o644 | (0o111 if uri.executable else 0)
         target.write(parts, source, mode)
-        name, below = parts[-1], ()
+        name = parts[-1]
+        below = ()
         if not (uri.auto_extract and is_archive(name)):
             return
     order = ArchiveOrder(

@@ -103,7 +103,8 @@ class Target:
 
     def write(self, parts: Parts, source: Source, mode: int, mtime_s: int = 0) -> None:
         """Put all of `source` in a new file, replacing what a former URI left there."""
-        folder, paid_bytes = self._place(parts), self.entry_bytes
+        folder = self._place(parts)
+        paid_bytes = self.entry_bytes
         flags = os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC
         with os.fdopen(os.open(parts[-1], flags, 0o600, dir_fd=folder), "wb") as file:
             while chunk := source.read(_CHUNK_BYTES):

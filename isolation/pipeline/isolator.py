@@ -165,7 +165,8 @@ class BaseIsolator:
 
 def context_of(added: Contribution) -> ExecContext:
     """The parts of a contribution that exec sessions need."""
-    confine, limits = added.fields.get("confine", {}), added.fields.get("limits", {})
+    confine = added.fields.get("confine", {})
+    limits = added.fields.get("limits", {})
     return ExecContext(added.defaults, added.env, added.sandbox, confine, limits)
 
 

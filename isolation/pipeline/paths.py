@@ -14,7 +14,9 @@ from ...protocol.ids import ContainerId, FrameworkId
 
 _NAME_MAX_BYTES = 255
 _DIGEST_CHARACTERS = 16
-_GET_FLAGS, _SET_FLAGS, _TOP_DIRECTORY = 0x80086601, 0x40086602, 0x20000
+_GET_FLAGS = 0x80086601
+_SET_FLAGS = 0x40086602
+_TOP_DIRECTORY = 0x20000
 """FS_IOC_GETFLAGS, FS_IOC_SETFLAGS and FS_TOPDIR_FL of ioctl_iflags(2)."""
 _FLAGS = struct.Struct("I")
 SANDBOX_INSIDE = "/mnt/mesos/sandbox"

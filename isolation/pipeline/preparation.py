@@ -126,7 +126,8 @@ class Preparation:
             raise IsolatorError("fetch", f"internal error while preparing the launch: {error!r}") from None
 
     def _fetch(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> None:
-        owner, uris = sandbox.owner, launch.command.uris
+        owner = sandbox.owner
+        uris = launch.command.uris
         rights = (owner.user_id, owner.group_id, owner.reader()) if owner else None
         if (reader := host_identity(launch)) is not None:
             rights = (reader.user_id, min(reader.groups), reader)

@@ -26,7 +26,9 @@ class Measurements:
         send: Callable[[ContainerUsage], None],
         refine: Callable[[Usage], Usage] = lambda one: one,
     ) -> None:
-        self._threads, self._send, self._refine = threads, send, refine
+        self._threads = threads
+        self._send = send
+        self._refine = refine
         self._waiting = 0
 
     def answer(self, request: MeasureContainers, pid_of: Callable[[ContainerId], int], now_us: int) -> None:
@@ -77,7 +79,8 @@ def measure(pids: Mapping[ContainerId, int], now_us: int) -> tuple[Usage, ...]:
             break
         try:
             with process.oneshot():
-                times, rss = process.cpu_times(), process.memory_info().rss
+                times = process.cpu_times()
+                rss = process.memory_info().rss
                 ended = process.status() == psutil.STATUS_ZOMBIE
         except psutil.Error:
             continue  # the process exited, or access was denied

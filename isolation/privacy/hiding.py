@@ -19,10 +19,14 @@ from ..inside import make_inside, open_inside
 from ..launcher.spawn import SpawnError, step
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
-_CREATE_RULESET, _ADD_RULE, _RESTRICT_SELF = 444, 445, 446
+_CREATE_RULESET = 444
+_ADD_RULE = 445
+_RESTRICT_SELF = 446
 _ASK_VERSION = _RULE_PATH_BENEATH = 1
-_ACCESS_REFER, _SCOPE_SIGNAL = 1 << 13, 1 << 1
-_ABI_REFER, _ABI_SCOPES = 2, 6
+_ACCESS_REFER = 1 << 13
+_SCOPE_SIGNAL = 1 << 1
+_ABI_REFER = 2
+_ABI_SCOPES = 6
 
 
 def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str = "") -> None:
@@ -53,7 +57,8 @@ def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str =
 def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str]) -> None:
     """Replace each directory in `names` with the sandbox's subdirectory of that name, in which the paths `kept` remain.
     Call it after `hide`, so that what is hidden within a kept path stays hidden. Closes directories as it does."""
-    path, mask = sandbox, os.umask(0)
+    path = sandbox
+    mask = os.umask(0)
     try:
         top = os.open(sandbox, _DIRECTORY)
         clones = {one: linux_calls.clone_mount(os.open(path := one, os.O_PATH | os.O_CLOEXEC)) for one in kept}

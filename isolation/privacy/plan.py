@@ -92,9 +92,12 @@ def with_privacy(
 ) -> Contribution:
     """Write the launch's secrets, and return the isolators' contribution with what they and `launch.private` need.
     Raises OSError, InvalidInput."""
-    files, user_id = SecretFiles(work_dir), Path(sandbox).stat().st_uid
+    files = SecretFiles(work_dir)
+    user_id = Path(sandbox).stat().st_uid
     confine: dict[str, Any] = dict(added.fields.get("confine", {}))
-    env, kept, own = dict(added.env), [sandbox], ""
+    env = dict(added.env)
+    kept = [sandbox]
+    own = ""
     if launch.secrets:
         own = str(files.write(launch.container_id, launch.secrets, user_id))
         kept.append(own)
@@ -165,7 +168,8 @@ def _link_secrets(launch: LaunchContainer, directory: str, sandbox: str) -> None
 
 def _namespace(confine: dict[str, Any]) -> dict[str, Any]:
     """Return `confine` with a mount namespace that the command cannot change or leave."""
-    user_id, group_id = os.geteuid(), os.getegid()
+    user_id = os.geteuid()
+    group_id = os.getegid()
     is_plain = "namespaces" not in confine
     if is_plain and user_id:
         maps = {"uid_map": [[user_id, user_id, 1]], "gid_map": [[group_id, group_id, 1]]}

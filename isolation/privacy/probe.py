@@ -30,7 +30,9 @@ def main() -> None:
     from ..confinement import entry
     from ..launcher.spawn import SpawnError
 
-    found, user_id, group_id = Path(sys.argv[1]).stat(), os.geteuid(), os.getegid()
+    found = Path(sys.argv[1]).stat()
+    user_id = os.geteuid()
+    group_id = os.getegid()
     fields: dict[str, Any] = {"hidden": [[sys.argv[1], found.st_dev, found.st_ino]], "kept": [], "no_new_privs": True}
     if user_id:
         maps = {"uid_map": [[user_id, user_id, 1]], "gid_map": [[group_id, group_id, 1]]}

@@ -19,7 +19,9 @@ DISK_CONDITION = "disk"
 """A leading replica reports a master's full or read-only disk as the condition `disk of HOST:PORT`."""
 SILENT_CONDITION = "silence"
 """A leading replica reports a follower that does not answer as the condition `silence of HOST:PORT`."""
-WAITING, CHANGING, UNCHANGED = "waiting", "changing", "unchanged"
+WAITING = "waiting"
+CHANGING = "changing"
+UNCHANGED = "unchanged"
 """Reasons in the answer to ChangeMasters: the leader cannot judge the request yet; the change is in progress; the
 committed list is as the request wants it."""
 MAX_REPLICAS = 7

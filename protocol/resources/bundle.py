@@ -195,7 +195,8 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     def __add__(self, other: Resources) -> Resources:
         """The sum. Ranges and sets form a union, so adding existing items changes nothing, as in Mesos."""
-        left, right = self.entries, other.entries
+        left = self.entries
+        right = other.entries
         if not right:
             return self
         if not left:
@@ -203,7 +204,10 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         if len(left) == len(right):
             added = []
             for x, y in zip(left, right, strict=True):
-                name, role, amount, more = x.name, x.role, x.scalar, y.scalar
+                name = x.name
+                role = x.role
+                amount = x.scalar
+                more = y.scalar
                 if name != y.name or role != y.role or x.details != y.details:
                     break
                 if amount and more:
@@ -223,7 +227,9 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         rest: list[Resource] = []
         remaining = iter(self.entries)
         for taken in other.entries:
-            name, role, amount = taken.name, taken.role, taken.scalar
+            name = taken.name
+            role = taken.role
+            amount = taken.scalar
             for entry in remaining:
                 if entry.name == name and entry.role == role and entry.details == taken.details:
                     if amount:
@@ -251,7 +257,9 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         """Whether `other` can be taken away: each entry is covered by one of the same name, role and details."""
         remaining = iter(self.entries)
         for wanted in other.entries:
-            name, role, amount = wanted.name, wanted.role, wanted.scalar
+            name = wanted.name
+            role = wanted.role
+            amount = wanted.scalar
             for entry in remaining:
                 if entry.name == name and entry.role == role and entry.details == wanted.details:
                     if amount:
@@ -438,7 +446,8 @@ def _not_contained(left: Resources, right: Resources) -> LocalError:
 
 
 def _entry(parsed: Parsed, default_role: str, details: Details | None = None) -> Resource:
-    role, scalar = default_role if parsed.role is None else parsed.role, parsed.scalar or 0
+    role = default_role if parsed.role is None else parsed.role
+    scalar = parsed.scalar or 0
     if role != REVOCABLE and (problem := role_error(role)):
         raise resource_text.invalid(f"resources: {parsed.name}", role, "is not a role", problem)
     if parsed.disk is not None:

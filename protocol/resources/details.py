@@ -17,7 +17,8 @@ from .text import role_text_error, shown
 
 MAX_RESERVATIONS = 16
 """Dynamic reservations stacked on one entry."""
-MAX_LABELS, MAX_LABELS_CHARS = 32, 1_000
+MAX_LABELS = 32
+MAX_LABELS_CHARS = 1_000
 """Labels of one reservation, and their keys and values together with its principal."""
 
 MAX_WORD_CHARS = 1_000

@@ -100,7 +100,9 @@ def read_details(value: Mapping[str, object], scalar: int) -> tuple[str | None, 
         if role not in (None, "*"):
             raise InvalidInput(f"{field}: revocable resources cannot be reserved; leave out the role {role!r}")
         role = REVOCABLE
-    disk, volume, root = read.disk or _Disk(), NO_VOLUME, ""
+    disk = read.disk or _Disk()
+    volume = NO_VOLUME
+    root = ""
     if disk.persistence is not None and disk.volume is not None:
         shared = read.shared is not None
         volume = PersistentVolume(disk.persistence.id, disk.volume.container_path, disk.persistence.principal, shared)
@@ -138,7 +140,8 @@ def write_details(role: str, details: Details | None, form: Format) -> Json:
     if role == REVOCABLE:
         return write_details("*", None, form) | {"revocable": {}}
     found: Json = {}
-    refined, details = is_refined(details), details or NO_DETAILS
+    refined = is_refined(details)
+    details = details or NO_DETAILS
     if form != "new" and not refined:
         found["role"] = role
         if details.reservations:

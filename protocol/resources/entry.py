@@ -73,7 +73,8 @@ class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     def error(self) -> str | None:
         """Validate an untrusted entry. Returns the error, or None."""
-        name, role = self.name, self.role
+        name = self.name
+        role = self.role
         if name not in _USUAL and (problem := resource_text.name_error(name)):
             return f"Resource name {resource_text.shown(name)} {problem}"
         if role == REVOCABLE:
@@ -102,7 +103,8 @@ class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return None
 
     def _scalar_error(self) -> str | None:
-        name, milli = self.name, self.scalar
+        name = self.name
+        milli = self.scalar
         if milli < 0:
             return f"Resource '{name}' is negative: {resource_text.scalar_text(milli)}"
         if milli > MAX_SCALAR_MILLI:
@@ -114,7 +116,8 @@ class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return None
 
     def _items_error(self) -> str | None:
-        name, items = self.name, self.items
+        name = self.name
+        items = self.items
         if name == "ports":
             return "Resource 'ports' must be ranges"
         if len(items) > MAX_ITEMS:
@@ -163,7 +166,8 @@ def reduced(entry: Resource, taken: Resource) -> Resource:
 
 def common(entry: Resource, other: Resource) -> Resource:
     """The part of `entry` that `other` also has, regardless of roles; it may be empty."""
-    ranges, items = resource_ranges.intersect(other.ranges, entry.ranges), frozenset(other.items)
+    ranges = resource_ranges.intersect(other.ranges, entry.ranges)
+    items = frozenset(other.items)
     both = tuple(item for item in entry.items if item in items)
     return Resource(entry.name, min(entry.scalar, other.scalar), ranges, both, entry.role, entry.details)
 
@@ -183,7 +187,8 @@ def joined(x: Resource, y: Resource) -> Resource:
 def merged(left: tuple[Resource, ...], right: tuple[Resource, ...]) -> tuple[Resource, ...]:
     """The sum of two sorted sequences of entries."""
     both: list[Resource] = []
-    position, count = 0, len(left)
+    position = 0
+    count = len(left)
     for y in right:
         name = y.name
         while position < count:

@@ -24,7 +24,8 @@ Kind = Literal["RESERVE", "UNRESERVE", "CREATE", "DESTROY", "GROW_VOLUME", "SHRI
 
 MAX_OPERATION_ENTRIES = 64
 """Entries in the resources of one operation."""
-MAX_ROLE_ENTRIES, MAX_ROLE_BYTES = 200, 64 << 10
+MAX_ROLE_ENTRIES = 200
+MAX_ROLE_BYTES = 64 << 10
 """Different reservations and volumes of one top-level role on one agent, and their encoded size. So a role leaves room
 for the others, and its offers stay small."""
 MAX_TOTAL_BYTES = 1 << 20

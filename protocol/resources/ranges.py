@@ -49,7 +49,8 @@ def contains(outer: Ranges, inner: Ranges) -> bool:
     if outer == inner:
         return True
     candidates = iter(outer)
-    outer_begin, outer_end = 0, -1
+    outer_begin = 0
+    outer_end = -1
     for begin, end in inner:
         while outer_end < end:
             following = next(candidates, None)
@@ -66,7 +67,8 @@ def subtract(left: Ranges, right: Ranges) -> Ranges:
     if left == right:
         return ()
     rest: list[Range] = []
-    position, count = 0, len(right)
+    position = 0
+    count = len(right)
     for begin, end in left:
         while position < count and right[position][1] < begin:
             position += 1

@@ -12,7 +12,8 @@ from .image_reference import DOCKER_ARCHIVE, parse_image_reference
 from .network import NETWORKS, ports_error
 from .secrets import secrets_error
 
-DOCKER, LINUX = "docker", "linux"
+DOCKER = "docker"
+LINUX = "linux"
 TYPES = ("", DOCKER, LINUX)
 PULLS = ("missing", "always", "never")
 MAX_VOLUMES = 1_000

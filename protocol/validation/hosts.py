@@ -37,7 +37,8 @@ def canonical(machine: MachineId) -> MachineId:
 
 def machine_ids(info: AgentInfo) -> tuple[MachineId, ...]:
     """Return the canonical ids that select this agent, the most specific first."""
-    name, ip = info.hostname.lower(), info.address.removeprefix("tcp://").rpartition(":")[0].strip("[]")
+    name = info.hostname.lower()
+    ip = info.address.removeprefix("tcp://").rpartition(":")[0].strip("[]")
     return MachineId(name, ip), MachineId(name), MachineId(ip=ip)
 
 
@@ -60,7 +61,9 @@ def changed_maintenance(
 def _with_machines(before: Maintenance, action: str, machines: Sequence[MachineId]) -> Maintenance:
     if not machines:
         raise InvalidInput("List of machines is empty")
-    named, scheduled, down = _distinct(machines), _scheduled(before), _distinct(before.down)
+    named = _distinct(machines)
+    scheduled = _scheduled(before)
+    down = _distinct(before.down)
     for machine in machines:
         if canonical(machine) not in scheduled:
             raise _error(machine, "is not part of a maintenance schedule")

@@ -28,7 +28,10 @@ MAX_REFERENCE_LENGTH = 4_096
 MAX_REPOSITORY_LENGTH = 255
 """Host and repository together (distribution: NameTotalLengthMax)."""
 
-LAYOUT, LAYOUT_ARCHIVE, DOCKER_ARCHIVE, REGISTRY = "oci", "oci-archive", "docker-archive", "docker"
+LAYOUT = "oci"
+LAYOUT_ARCHIVE = "oci-archive"
+DOCKER_ARCHIVE = "docker-archive"
+REGISTRY = "docker"
 _ON_DISK = (LAYOUT, LAYOUT_ARCHIVE, DOCKER_ARCHIVE)
 
 _LABEL = r"[A-Za-z0-9](?:[A-Za-z0-9-]*[A-Za-z0-9])?"
@@ -120,11 +123,14 @@ def _in_registry(text: str, rest: str) -> ImageReference:
     path = head + slash + last
     first, slash, below = path.partition("/")
     if slash and ("." in first or ":" in first or first == "localhost" or first != first.lower()):
-        registry, repository = first, below
+        registry = first
+        repository = below
     else:
-        registry, repository = DEFAULT_REGISTRY, path
+        registry = DEFAULT_REGISTRY
+        repository = path
     if registry in (DEFAULT_REGISTRY, _FORMER_DEFAULT):
-        registry, repository = DEFAULT_REGISTRY, repository if "/" in repository else f"library/{repository}"
+        registry = DEFAULT_REGISTRY
+        repository = repository if "/" in repository else f"library/{repository}"
     if not _HOST(registry):
         raise InvalidInput(f"image: {text!r}: {registry!r} is not a registry's HOST or HOST:PORT")
     for component in repository.split("/"):

@@ -101,7 +101,8 @@ def _is_none(value: Amount) -> bool:
 
 def _number(name: str, value: Amount, field: str) -> int:
     """The value of the limit `name`, in the unit of its field."""
-    limit, where = LIMITS[name], f"{field}: {name}"
+    limit = LIMITS[name]
+    where = f"{field}: {name}"
     if limit.may_be_unlimited and _is_none(value):
         return UNLIMITED
     if limit.field.endswith("_bytes"):

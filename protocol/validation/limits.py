@@ -29,7 +29,8 @@ MAX_IOPS = 1 << 31
 PERIOD_US = 100_000
 """The period of cpu.max, the kernel's own default and Mesos' CPU_CFS_PERIOD."""
 MAX_PAGE_SIZES = 8
-MIN_PAGE_BYTES, MAX_PAGE_BYTES = 1 << 14, 1 << 40
+MIN_PAGE_BYTES = 1 << 14
+MAX_PAGE_BYTES = 1 << 40
 
 
 class Limit(NamedTuple):
@@ -160,7 +161,8 @@ def _huge_pages_error(sizes: Sequence[HugePages]) -> str | None:
         return f"'hugetlb' names {len(sizes)} sizes of pages; name at most {MAX_PAGE_SIZES}"
     seen: set[int] = set()
     for pages in sizes:
-        size, limit = pages.page_bytes, pages.limit_bytes
+        size = pages.page_bytes
+        limit = pages.limit_bytes
         if not MIN_PAGE_BYTES <= size <= MAX_PAGE_BYTES or size & (size - 1):
             return f"'hugetlb' pages of {size} bytes cannot be; give a power of two, as in /sys/kernel/mm/hugepages"
         if size in seen:

@@ -33,7 +33,8 @@ _PRIVATE = tuple(map(ipaddress.IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192
 """(RFC 1918)"""
 DEFAULT_SUBNET = "172.30.0.0/16"
 """Private (RFC 1918). Avoids Docker Engine's first choices (172.17 to 172.20) and common home and cloud subnets."""
-WIDEST, NARROWEST = 16, 29
+WIDEST = 16
+NARROWEST = 29
 """Subnet prefix lengths, for 65,533 and 5 containers."""
 
 

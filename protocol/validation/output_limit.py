@@ -18,7 +18,8 @@ MAX_FILE_BYTES = 1 << 50
 
 SHARE_OF_DISK = 200
 """The default file size is 1/200 of the file system, so the 5 files of a stream take 1/40."""
-DEFAULT_LEAST_BYTES, DEFAULT_MOST_BYTES = 1 << 20, 256 << 20
+DEFAULT_LEAST_BYTES = 1 << 20
+DEFAULT_MOST_BYTES = 256 << 20
 """Bounds of the default file size: 512 MiB is too large for an editor, and a file is copied in one step."""
 SHARE_OF_REQUEST = 4
 """Each stream takes at most a quarter of the disk space that its task requested."""

@@ -27,7 +27,9 @@ def rlimits_error(rlimits: Sequence[RLimit]) -> str | None:
     """Validate `rlimits`. Returns an error naming the kind, the value and the fix, or None."""
     seen: set[str] = set()
     for limit in rlimits:
-        kind, soft, hard = limit.kind, limit.soft, limit.hard
+        kind = limit.kind
+        soft = limit.soft
+        hard = limit.hard
         if kind not in KINDS:
             return f"there is no resource limit {kind!r:.80}; name one of {', '.join(sorted(KINDS))}"
         if kind in seen:

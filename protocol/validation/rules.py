@@ -466,7 +466,8 @@ def reports_error(tasks: Sequence[TaskReport], known: dict[FrameworkId, set[Task
         named.add(task.task_id)
         problem = id_error(task.task_id)
         if not problem and (task.role, task.resources) != valid:
-            problem, valid = role_error(task.role) or task.resources.error(), (task.role, task.resources)
+            problem = role_error(task.role) or task.resources.error()
+            valid = (task.role, task.resources)
         if problem:
             return f"Task '{task.task_id}' of framework {task.framework_id}: {problem}"
         if task.state not in REPORTED_STATES:

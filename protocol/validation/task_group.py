@@ -52,7 +52,8 @@ def sharing_error(commands: Sequence[Command]) -> str | None:
         return "The tasks of a group cannot share the network 'own'; use 'bridge' or 'host'"
     first = commands[0]
     for command in commands:
-        volumes, container = command.group_volumes, command.container
+        volumes = command.group_volumes
+        container = command.container
         if container is not None and container.type == DOCKER and (volumes or container.network == "bridge"):
             return "A container of type 'docker' shares no network or volume with its group; use the type 'linux'"
         if len(volumes) > MAX_GROUP_VOLUMES or len({volume.path for volume in volumes}) < len(volumes):

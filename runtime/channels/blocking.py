@@ -72,13 +72,15 @@ class BlockingChannel:
     """A `Channel` whose coroutines never suspend; run them with `complete`."""
 
     def __init__(self, masters: KnownMasters, keys: Keys | None, report: Report) -> None:
-        self._masters, self._report = masters, report
+        self._masters = masters
+        self._report = report
         self._ring: KeyRing | None = None
         if keys is not None:
             self._ring = KeyRing(keys, lambda error: report("keys_unusable", {"error": str(error)}))
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._links: dict[Node, _Link] = {}
-        self._list_changes, self._keys_due_s = 0, time.monotonic() + FRESH_KEYS_S
+        self._list_changes = 0
+        self._keys_due_s = time.monotonic() + FRESH_KEYS_S
         self._full: tuple[asyncio.Runner, Channel] | None = None
 
     @property
@@ -122,12 +124,14 @@ class BlockingChannel:
         if len(_troubled) < MAX_ADDRESSES:
             _troubled.add(node)
         self._context.destroy(linger=0)
-        runner, channel = asyncio.Runner(), LoopedChannel(self._masters, self.keys, self._report)
+        runner = asyncio.Runner()
+        channel = LoopedChannel(self._masters, self.keys, self._report)
         runner.run(channel.open())
         return runner, channel
 
     def _ask_directly(self, to: Address, message: Message, asked: OperationId, deadline_s: float) -> Message | None:
-        node, batch = node_of(to), Batch()
+        node = node_of(to)
+        batch = Batch()
         is_rekeyed = self._ring and time.monotonic() > self._keys_due_s and self._ring.refresh()
         if node in _troubled or actor_of(to) != "master" or is_rekeyed:
             raise _Trouble
@@ -158,15 +162,20 @@ class _Link:
         host = _numeric(host)
         self.is_up = False
         """Whether the handshake has succeeded, so that a request may have arrived."""
-        self._name, self._epoch, self._sequence = Node(f"peer:{os.urandom(8).hex()}"), time.time_ns() // 1_000, 0
-        self._is_connected, self._silent_s = False, 0.0
+        self._name = Node(f"peer:{os.urandom(8).hex()}")
+        self._epoch = time.time_ns() // 1_000
+        self._sequence = 0
+        self._is_connected = False
+        self._silent_s = 0.0
         self._socket = context.socket(zmq.DEALER)
-        self._socket.maxmsgsize, self._socket.ipv6 = MAX_FRAME_BYTES, host.startswith("[")
+        self._socket.maxmsgsize = MAX_FRAME_BYTES
+        self._socket.ipv6 = host.startswith("[")
         self._socket.reconnect_ivl = 60_000  # it is closed before: a second connection would not begin with frame 1
         if ring is not None:
             way = ring.handshakes(node, may_be_agent=False)[0]
             self._socket.curve_serverkey = way.server_public
-            self._socket.curve_publickey, self._socket.curve_secretkey = way.public, way.secret
+            self._socket.curve_publickey = way.public
+            self._socket.curve_secretkey = way.secret
         self._events = self._socket.get_monitor_socket(zmq.EVENT_ALL & ~zmq.EVENT_CONNECT_DELAYED)
         self._socket.connect(f"tcp://{host}:{port}")
 
@@ -181,7 +190,9 @@ class _Link:
             wait_s = left_s if self._is_connected else min(left_s, CONNECT_S)
             ready = zmq.select([self._socket, self._events], [], [], max(wait_s, 0.001))[0]
             if self._socket in ready:
-                self.is_up, self._is_connected, self._silent_s = True, True, 0.0
+                self.is_up = True
+                self._is_connected = True
+                self._silent_s = 0.0
                 frame, _unknown_to_us = read_frame(self._socket.recv())
                 if frame.notice:
                     raise _Trouble
@@ -191,7 +202,8 @@ class _Link:
                 event = int.from_bytes(self._events.recv_multipart()[0][:2], sys.byteorder)
                 if event not in (zmq.EVENT_CONNECTED, zmq.EVENT_HANDSHAKE_SUCCEEDED):
                     raise _Trouble
-                self._is_connected, self.is_up = True, self.is_up or event == zmq.EVENT_HANDSHAKE_SUCCEEDED
+                self._is_connected = True
+                self.is_up = self.is_up or event == zmq.EVENT_HANDSHAKE_SUCCEEDED
             elif not self._is_connected:
                 raise _Trouble
         self._silent_s += time.monotonic() - began_s

@@ -42,7 +42,8 @@ class LoopedChannel:
             )
             return self._transport
 
-        self._answers, self._list = _Answers(), master_list.ListFollower(masters)
+        self._answers = _Answers()
+        self._list = master_list.ListFollower(masters)
         self._runtime = Runtime(transport=transport, log=Log(level="error"))
         self._runtime.add_port("client", self._answers)
         self._runtime.add_port(master_list.MAILBOX, self._list)

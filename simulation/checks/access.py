@@ -108,11 +108,13 @@ class TasksRunAsGranted(KnowsTheRules):
 
     def look(self, event: Event) -> None:
         super().look(event)
-        launch, agent = event.message, self.agent_on(event.host) if len(self.tables) > 1 else None
+        launch = event.message
+        agent = self.agent_on(event.host) if len(self.tables) > 1 else None
         if not isinstance(launch, LaunchContainer) or event.sender != AGENT or agent is None or not agent.up:
             return
         since, info = self.frameworks.get(launch.framework_id, (0, FrameworkInfo("")))
-        entry, owner = agent.actor.workload.containers.get(launch.container_id), info.principal
+        entry = agent.actor.workload.containers.get(launch.container_id)
+        owner = info.principal
         if entry is None or not self.is_restricted(owner, since):
             return
         user = launch.command.user or ":agent"
@@ -200,7 +202,8 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
         super().look(event)
 
     def _judge(self, proposal: Propose, master: SimMaster, is_auditable: bool) -> None:
-        who, kind = proposal.principal, type(proposal.command).__name__
+        who = proposal.principal
+        kind = type(proposal.command).__name__
         if who not in TRUSTED and isinstance(proposal.command, SetAccess) and not self.has(who, "all"):
             self.fail(f"{who!r} has changed the access table")
         if is_auditable and master.up:
@@ -284,7 +287,8 @@ class NobodyActsForAnother(ClusterInvariant):
     def _judge_record(self, record: object) -> None:
         match record:
             case FrameworkRecord():
-                name, principal = record.framework_id, record.info.principal
+                name = record.framework_id
+                principal = record.info.principal
                 owner = self._owners.setdefault(name, principal)
                 if principal != owner:
                     self.fail(f"framework {name} was {owner}'s and is {principal}'s now")
@@ -331,7 +335,8 @@ class SandboxesArePrivate(KnowsTheRules):
 
     def look(self, event: Event) -> None:
         super().look(event)
-        message, source = event.message, self.sim.world.nodes.get(event.sender.rpartition("/")[0], "")
+        message = event.message
+        source = self.sim.world.nodes.get(event.sender.rpartition("/")[0], "")
         if isinstance(message, RunTasks) and self.sim.is_master(source):
             self._infos[message.framework_id] = message.framework
             roles = set(message.framework.roles) - {Role("*")}
@@ -352,7 +357,9 @@ class SandboxesArePrivate(KnowsTheRules):
             self.fail(f"{event.host} got {type(message).__name__} of another principal's or role's sandbox")
 
     def _has_lost_role(self, owner: str, framework_id: FrameworkId, host: str) -> bool:
-        latest, roles, agent = len(self.tables) - 1, sorted(self._roles.get(framework_id, ())), self.agent_on(host)
+        latest = len(self.tables) - 1
+        roles = sorted(self._roles.get(framework_id, ()))
+        agent = self.agent_on(host)
         if not (roles and agent and agent.up and agent.actor.workload.access.table == self.tables[latest]):
             return False
         is_granted = self.has_roles(owner, roles, latest) or self.has(owner, "exec", latest)

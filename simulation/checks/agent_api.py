@@ -25,7 +25,8 @@ class ExecutorsSpeakForThemselves(ClusterInvariant):
         self._requests: dict[tuple[str, int], HttpRequest] = {}
 
     def look(self, event: Event) -> None:
-        message, agent = event.message, self.agent_on(event.host)
+        message = event.message
+        agent = self.agent_on(event.host)
         if agent is None or node_of(Address(event.sender)):
             return
         if isinstance(message, HttpRequest):
@@ -48,7 +49,8 @@ class ExecStaysWithinTask(KnowsTheRules):
 
     def look(self, event: Event) -> None:
         super().look(event)
-        spawn, agent = event.message, self.agent_on(event.host)
+        spawn = event.message
+        agent = self.agent_on(event.host)
         if not isinstance(spawn, SpawnExec | OpenAttachment | SendSignal):
             return
         if agent is None or event.sender != "/agent" or not agent.up:
@@ -64,7 +66,8 @@ class ExecStaysWithinTask(KnowsTheRules):
         allowed = {*TRUSTED, framework.info.principal, f"executor:{spawn.launch.container_id}"}
         if principal not in allowed and not self.has(principal, "exec"):
             self.fail(f"{principal!r} acts in a task of {framework.info.principal!r}")
-        task, session = container.launch.command, spawn.launch.command
+        task = container.launch.command
+        session = spawn.launch.command
         if (session.user, session.rlimits, session.container) != (task.user, task.rlimits, task.container):
             self.fail(f"a session runs as {session}, and its task as {task}")
 

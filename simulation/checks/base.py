@@ -154,7 +154,8 @@ class NothingPromisedTwice(ClusterInvariant):
         """The agents whose accounts this event may have changed."""
         cluster = master.cluster
         if master is not self._master:
-            self._master, self._offers_seen = master, -1
+            self._master = master
+            self._offers_seen = -1
         for outstanding in master.offers.after(self._offers_seen, MANY):
             self._offers_seen = int(outstanding.offer.offer_id.rpartition("-O")[2])
             yield cluster.agents[outstanding.offer.agent_id]
@@ -175,7 +176,8 @@ class NothingPromisedTwice(ClusterInvariant):
         used = master.cluster.in_use(agent)
         if agent.ledger is not None and agent.ledger.reset_at:
             used = used.without(self._doomed(master, agent, agent.ledger.reset_at))
-        used, promised = used - used.revocable(), promised - promised.revocable()  # see checks/sharing.py
+        used = used - used.revocable()
+        promised = promised - promised.revocable()  # see checks/sharing.py
         if not agent.total.contains(used + promised):
             self.fail(f"agent {agent.agent_id} has {agent.total}; used are {used}, and offered {promised}")
 

@@ -159,7 +159,8 @@ class SignalledAfterTheDelay(ClusterInvariant):
                 self._not_before_us.setdefault((run.framework_id, message.task_id), self.sim.world.now_us + delay_us)
 
     def look(self, event: Event) -> None:
-        message, agent = event.message, self.agent_on(event.host) if self._not_before_us else None
+        message = event.message
+        agent = self.agent_on(event.host) if self._not_before_us else None
         if not isinstance(message, KillContainer) or event.sender != AGENT or agent is None or not agent.up:
             return
         workload = agent.actor.workload
@@ -178,7 +179,8 @@ class InitStepsComeFirst(ClusterInvariant):
     looks_at = (LaunchContainer,)
 
     def look(self, event: Event) -> None:
-        message, agent = event.message, self.agent_on(event.host)
+        message = event.message
+        agent = self.agent_on(event.host)
         if not isinstance(message, LaunchContainer) or not message.group_container or agent is None or not agent.up:
             return
         run = agent.actor.workload.containers.get(message.container_id)
@@ -264,7 +266,8 @@ class NoCopyEndedTooSoon(ClusterInvariant):
         message = event.message
         if not isinstance(message, Update) or self.sim.is_master(event.host):
             return
-        task_id, state = message.status.task_id, message.status.state
+        task_id = message.status.task_id
+        state = message.status.state
         copy, _, generation = task_id.rpartition(".")
         is_early = message.status.after_update_id not in self._accepted
         if not is_early:
@@ -314,7 +317,8 @@ class NoCopyEndedTooSoon(ClusterInvariant):
             return  # a successor that never became a copy: its update has failed
         if message.agent_id in state.draining and state.running >= state.spec.minimum:
             return  # a drain may stop copies above the minimum
-        ran, this = self._ran.get((message.framework_id, copy), {}), int(generation)
+        ran = self._ran.get((message.framework_id, copy), {})
+        this = int(generation)
         if ran.get(this) and not any(other > this or runs for other, runs in ran.items() if other != this):
             self.fail_later(f"{host} ends {message.task_id}, and no other task of copy {index} has run")
 
@@ -388,7 +392,8 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
         assert task.command is not None
         key = (mine.framework_id, task.task_id)
         name = task.name.partition("/")[2].partition(" ")[0]  # its item may follow
-        group, index = (mine.framework_id, name), int(task.command.env[INDEX])
+        group = (mine.framework_id, name)
+        index = int(task.command.env[INDEX])
         self._instance_of[key] = (group, index)
         self._finished.setdefault(group, set())
         live = self._live.setdefault(group, set())

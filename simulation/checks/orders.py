@@ -48,7 +48,8 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
         self._stale: dict[str, dict[TaskKey, int]] = {}
 
     def look(self, event: Event) -> None:
-        message, host = event.message, event.host
+        message = event.message
+        host = event.host
         if isinstance(message, LaunchContainer):
             if event.sender == AGENT and not message.executor:
                 self._judge(host, (message.framework_id, TaskId(message.env["MESOS_TASK_ID"])))
@@ -67,7 +68,8 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
                 self._terms[host] = max(self._terms.get(host, 0), message.term)
 
     def _ordered(self, host: str, message: RunTasks) -> None:
-        newest, stale = self._terms.get(host, 0), self._stale.setdefault(host, {})
+        newest = self._terms.get(host, 0)
+        stale = self._stale.setdefault(host, {})
         for task in tasks_in(message):
             key = (message.framework_id, task.task_id)
             if message.term < newest:
@@ -94,7 +96,8 @@ class NothingOutlivesItsContainer(ClusterInvariant):
     looks_at = (ContainerExited,)
 
     def look(self, event: Event) -> None:
-        message, agent = event.message, self.agent_on(event.host)
+        message = event.message
+        agent = self.agent_on(event.host)
         if agent is None or not isinstance(message, ContainerExited) or event.sender != "/containerizer":
             return
         host = self.sim.executor_hosts.get(message.container_id)
@@ -170,7 +173,8 @@ class SilenceStarvesNobody(ClusterInvariant):
             return  # on others' timers, a leader that stands still would be judged
         now_us = event.time_us
         if now_us > self._next_us + STOOD_STILL_US:
-            self._offered_us, self._without_us = {}, {}  # there was no leader to rescind offers
+            self._offered_us = {}
+            self._without_us = {}  # there was no leader to rescind offers
         self._next_us = now_us + SECOND_US
         offers = [outstanding.offer.offer_id for outstanding in master.offers.all()]
         self._offered_us = {offer_id: self._offered_us.get(offer_id, now_us) for offer_id in offers}
@@ -226,7 +230,8 @@ class NobodyWaitsInVain(ClusterInvariant):
             if known is None or not known.connected:
                 continue
             for task_id, task in mine.driver.known.tasks.items():
-                key, agent = (known.framework_id, task_id), master.cluster.agents.get(task.agent_id)
+                key = (known.framework_id, task_id)
+                agent = master.cluster.agents.get(task.agent_id)
                 is_back = task.state is TaskState.UNREACHABLE and agent is not None and agent.connected
                 if is_back and task_id not in known.tasks and key not in streams.get(task.agent_id, {}):
                     yield key

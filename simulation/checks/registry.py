@@ -199,7 +199,8 @@ class MastersChangeInSteps(ClusterInvariant):
             if sum(b"Member" in data and disks_named_in(data) is not None for data, _, _ in unsure) > 1:
                 self.fail(f"{master.name} has proposed a change of the masters before the previous one is committed")
             return
-        index, found = replica.engine.applied_index, sorted(replica.machine.state.members)
+        index = replica.engine.applied_index
+        found = sorted(replica.machine.state.members)
         entries = {at: data for one in self.sim.masters for at, _, data in one.applied if at <= index}
         named = (disks_named_in(entries[at]) for at in sorted(entries, reverse=True) if _LISTS.search(entries[at]))
         committed = next((sorted(one.disks) for one in named if one is not None), found)

@@ -73,7 +73,8 @@ class QuotasHold(OffersInvariant):
         quotas = {str(role): quota for role, quota in master.cluster.quotas.items()}
         if not quotas:
             return
-        consumed, free = role_consumption(master), self._free(master)
+        consumed = role_consumption(master)
+        free = self._free(master)
         for offer in (one.offer for one in new):
             own = [quotas[role] for role in lineage(offer.role) if role in quotas]
             is_guaranteed = any(
@@ -212,8 +213,10 @@ class GangsKnowTheirPeers(ClusterInvariant):
             size = len({task.group or task.task_id for task in tasks})
             self._sizes |= {(message.framework_id, task.task_id): size for task in tasks}
         elif isinstance(message, LaunchContainer) and self._sizes and event.sender == AGENT:
-            size, env = self._sizes.get((message.framework_id, message.env.get(TASK_ID, "")), 0), message.command.env
-            hosts, rank = env.get(GANG_HOSTS, "").split(","), int(env.get(GANG_RANK, size))
+            size = self._sizes.get((message.framework_id, message.env.get(TASK_ID, "")), 0)
+            env = message.command.env
+            hosts = env.get(GANG_HOSTS, "").split(",")
+            rank = int(env.get(GANG_RANK, size))
             here = host_of(address(self.sim.world.hosts[event.host].node, "agent"))
             if size and not (rank < size == len(hosts) and hosts[rank] == here):
                 self.fail(f"{message.container_id} on {here} is told that it is rank {rank} of {hosts}")
@@ -235,7 +238,9 @@ class DemandIsServed(OffersInvariant):
         if (state := state_of(master.allocator)) is None:
             return
         served = {(one.framework_id, one.offer.role) for one in new}
-        known, self._passed, ranges = self._passed, {}, state.priority_ranges()
+        known = self._passed
+        self._passed = {}
+        ranges = state.priority_ranges()
         for client in state.waiting:
             if (client.framework_id, client.role) not in served:
                 runs, crowd = known.get(client, (0, 0))
@@ -248,7 +253,8 @@ class DemandIsServed(OffersInvariant):
                     self.fail(f"{client.framework_id} was passed over {runs} times, with {crowd} frameworks waiting")
 
     def _could_use(self, state: AllocatorState, client: RoleMember, offer: Offer) -> bool:
-        vector, wanted = state.kinds.vector(offer.resources.for_role(client.role)), client.wanted
+        vector = state.kinds.vector(offer.resources.for_role(client.role))
+        wanted = client.wanted
         vector = tuple(map(min, vector, state.room(client)))
         is_open = offer.agent_id not in client.filters and state.agents[offer.agent_id] not in state.claims
         if wanted is None or wanted.is_gang or state.offer_limit.is_set:
@@ -264,7 +270,8 @@ class OnlySpareResourcesAreLent(OffersInvariant):
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
         for one in (one for one in new if one.offer.resources.revocable()):
-            info, agent = master.cluster.frameworks[one.framework_id].info, master.cluster.agents[one.offer.agent_id]
+            info = master.cluster.frameworks[one.framework_id].info
+            agent = master.cluster.agents[one.offer.agent_id]
             if REVOCABLE_LABEL not in info.labels and "REVOCABLE_RESOURCES" not in (info.capabilities or ()):
                 self.fail(f"{one.framework_id} is offered {one.offer.resources}, and takes nothing revocable")
             offered = [other.offer.resources for other in master.offers.all() if other.offer.agent_id == agent.agent_id]
@@ -288,17 +295,17 @@ class LentResourcesReturn(ClusterInvariant):
         self._above: dict[str, tuple[int, int, dict[str, Usage]]] = {}
 
     def look(self, event: Event) -> None:
-        machine, message = self.agent_on(event.host), event.message
+        machine = self.agent_on(event.host)
+        message = event.message
         if machine is None or not (machine.up and machine.settings.oversubscription_permille):
             return
         assert isinstance(message, ContainerUsage)
         process, count, before = self._above.get(machine.name, (0, 0, {}))
-        used, borrowed = Counter[str](), Counter[str]()
+        used = Counter[str]()
+        borrowed = Counter[str]()
         for usage in message.usages:
-            owner, last = (
-                machine.actor.workload.containers.get(usage.container_id),
-                before.get(usage.container_id, usage),
-            )
+            owner = machine.actor.workload.containers.get(usage.container_id)
+            last = before.get(usage.container_id, usage)
             millicpus = (usage.cpu_time_ms - last.cpu_time_ms) * 10**6 // max(1, usage.timestamp_us - last.timestamp_us)
             load = Counter(cpus=millicpus, mem=usage.rss_bytes * MILLI // MIB)
             if not (isinstance(owner, TaskRun) and owner.task.resources.revocable()):

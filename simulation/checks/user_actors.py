@@ -27,24 +27,29 @@ class ActorInvariants:
 
     def on_call(self, incarnation: Incarnation, channel: str, call: WireCall) -> None:
         handler, _, number, retry_epoch = call
-        task_id, before = incarnation.task_id, self._started.get((channel, number))
+        task_id = incarnation.task_id
+        before = self._started.get((channel, number))
         if before is not None and not retry_epoch:
             self._fail("calls-run-once", f"call {number} of {channel}, {handler}, ran in {before} and in {task_id}")
         if before is None and number < self._order.get((task_id, channel), 0):
             self._fail("calls-keep-their-order", f"call {number} of {channel}, {handler}, is late in {task_id}")
-        self._started[channel, number], self._order[task_id, channel] = task_id, number
+        self._started[channel, number] = task_id
+        self._order[task_id, channel] = number
 
     def on_loaded(self, incarnation: Incarnation) -> None:
-        life, values = _life(incarnation), incarnation.state.values
+        life = _life(incarnation)
+        values = incarnation.state.values
         self._check_children()
         latest = self._latest.get(life)
         if latest is None or latest.assignment.epoch < incarnation.assignment.epoch:
             if values not in self._candidates.get(life, [values]):
                 self._fail("actor-state-survives", f"{incarnation.task_id} starts without a write that was confirmed")
-            self._latest[life], self._candidates[life] = incarnation, [dict(values)]
+            self._latest[life] = incarnation
+            self._candidates[life] = [dict(values)]
 
     def on_turn(self, incarnation: Incarnation) -> None:
-        life, values = _life(incarnation), incarnation.state.values
+        life = _life(incarnation)
+        values = incarnation.state.values
         if (latest := self._latest[life]) is not incarnation:
             self._fail("one-incarnation-at-a-time", f"{incarnation.task_id} runs after {latest.task_id} has started")
         if values != self._candidates[life][-1]:

@@ -64,7 +64,8 @@ class NoVolumeIsLost(ClusterInvariant):
         master = self.sim.leading()
         for machine in (one for one in self.sim.agents if one.up):
             self._judge(machine)
-            resources, entry = machine.actor.resources, master and master.cluster.agents.get(machine.agent_id)
+            resources = machine.actor.resources
+            entry = master and master.cluster.agents.get(machine.agent_id)
             if left := machine.volumes.keys() - {*resources.record.directories, *resources.record.to_delete}:
                 self.fail(f"{machine.name} keeps the data of destroyed volumes: {sorted(map(str, left))}")
             is_settled = entry and entry.ledger and entry.ledger.version == resources.record.version
@@ -131,7 +132,8 @@ class OverfullVolumesGetNoWriter(ClusterInvariant):
         self._left: dict[tuple[str, VolumeDirectory], tuple[int, int]] = {}
 
     def look(self, event: Event) -> None:
-        message, now_us = event.message, self.sim.world.now_us
+        message = event.message
+        now_us = self.sim.world.now_us
         if not isinstance(message, LaunchContainer | ContainerExited):
             self._left = {key: left for key, left in self._left.items() if key[0] != event.host}
             return

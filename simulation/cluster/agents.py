@@ -51,8 +51,10 @@ class SimExecutors:
 
     def begin(self, name: str, launch: LaunchContainer, when_down: Callable[[str], None]) -> None:
         """Start an executor process on a new host called `name`. `when_down` is called with the kind of exit."""
-        env, container_id = launch.env, launch.container_id
-        framework_id, equip = FrameworkId(env[environment.FRAMEWORK_ID]), self.programs.get(launch.command.argv)
+        env = launch.env
+        container_id = launch.container_id
+        framework_id = FrameworkId(env[environment.FRAMEWORK_ID])
+        equip = self.programs.get(launch.command.argv)
         node = "" if equip is None else f"tcp://{name}:7000"
         host = self._world.add_host(name, node=node, principal=f"executor:{container_id}")
         equipped = None if equip is None else equip(host)
@@ -231,10 +233,12 @@ class SimAgent:
         self.executor_principals[f"executor:{launch.container_id}"] = (launch.framework_id, executor_id)
         if launch.command.argv in ((PROGRAM,), (NATIVE_PROGRAM,)):
             kind = HttpExecutor if launch.command.argv == (PROGRAM,) else NativeExecutor
-            schedule, launched = self.host.kernel.schedule, self._executors.launched
+            schedule = self.host.kernel.schedule
+            launched = self._executors.launched
             self.http_executors[launch.container_id] = kind(launch, schedule, self.http, launched)
         elif executor_id in self._executors.makers or launch.command.argv in self._executors.programs:
-            name, container_id = f"{self.name}-executor{self._executors_begun}", launch.container_id
+            name = f"{self.name}-executor{self._executors_begun}"
+            container_id = launch.container_id
             self._executors_begun += 1
             self._executors.begin(name, launch, lambda kind: self._executor_down(container_id, kind))
 

@@ -142,7 +142,8 @@ class RegistryUser(Actor):
 
     def _end(self, ctx: Context, outcome: str) -> None:
         assert self._asked is not None
-        self._asked.outcome, self._asked.ended_us = outcome, ctx.now_us
+        self._asked.outcome = outcome
+        self._asked.ended_us = ctx.now_us
         self._asked = None
         ctx.set_timer("next", 1 + int(self._pace_us * ctx.rng.uniform(0.2, 1.8)))
 
@@ -167,7 +168,8 @@ class Operator(Actor):
         ctx.set_timer("ask", ASK_AGAIN_US)
 
     def _ask(self, ctx: Context, operation_id: OperationId) -> None:
-        message, master = self.open[operation_id](operation_id), self._masters[self._at]
+        message = self.open[operation_id](operation_id)
+        master = self._masters[self._at]
         if message is not None:
             ctx.send(registry_of(master) if isinstance(message, TransferLeadership) else master, message)
 
@@ -216,7 +218,8 @@ class Clients:
 
     def use_registry(self, users: int, pace_us: int, patience_us: int) -> list[RegistryUser]:
         """Start `users` clients that write and read role weights (see RegistryUser)."""
-        masters, begun = tuple(master.address for master in self._masters), []
+        masters = tuple(master.address for master in self._masters)
+        begun = []
         for _ in range(users):
             user = RegistryUser(self.asked, masters, pace_us, patience_us)
             user.resting = self._world.plan.calm

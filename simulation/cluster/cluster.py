@@ -132,13 +132,15 @@ class SimCluster:
         fields: dict[str, Any] = {"attributes": Attributes.parse(_attributes(attributes)), **(settings or {})}
         masters = tuple(master.address for master in self.masters)
         own = AgentSettings(hostname=f"host{number}", masters=masters, resources=total, **fields)
-        name, node = f"agent{number}", f"tcp://10.0.1.{number}:5051"
+        name = f"agent{number}"
+        node = f"tcp://10.0.1.{number}:5051"
         return self._begin(SimAgent(self.world, name, node, own, runs or self.runs, self.executors))
 
     def add_copy(self, agent: SimAgent) -> SimAgent:
         """Add a machine with a clone of this agent's current disk."""
         number = len(self.agents)
-        name, node = f"{agent.name}-copy{number}", f"tcp://10.0.2.{number}:5051"
+        name = f"{agent.name}-copy{number}"
+        node = f"tcp://10.0.2.{number}:5051"
         copy = SimAgent(self.world, name, node, agent.settings, agent.runs, self.executors)
         copy.host.disk = Disk(dict(agent.host.disk.rows))
         return self._begin(copy)
@@ -284,12 +286,15 @@ class SimCluster:
 
     def leading_host(self) -> SimMaster | None:
         """Like `leading`, but return the SimMaster."""
-        found, found_term, newest_term = None, -1, 0
+        found = None
+        found_term = -1
+        newest_term = 0
         for master in self.masters:  # a plain loop: invariants ask this after most events
             if master.newest_term > newest_term:
                 newest_term = master.newest_term
             if (actor := master.running) is not None and actor.leading and actor.term > found_term:
-                found, found_term = master, actor.term
+                found = master
+                found_term = actor.term
         return found if found_term >= newest_term else None
 
     def live_tasks(self) -> Iterator[tuple[str, str]]:

@@ -87,7 +87,8 @@ class HttpExecutor:
         if kind == "LAUNCH":
             task_id = event["task"]["task_id"]["value"]
             self._launched.append((self._launch.framework_id, task_id))
-            self._unacknowledged_tasks[task_id], self._steps_left[task_id] = event["task"], TASK_STEPS
+            self._unacknowledged_tasks[task_id] = event["task"]
+            self._steps_left[task_id] = TASK_STEPS
             self._update(task_id, "TASK_RUNNING")
         elif kind == "KILL" and self._steps_left.pop(event["task_id"]["value"], 0):
             self._update(event["task_id"]["value"], "TASK_KILLED")
@@ -137,18 +138,22 @@ class NativeExecutor(HttpExecutor):
             message = server.to_peers[self.peer].pop(0)
             kind = message.name.removeprefix("mesos.internal.").removesuffix("Message")
             if kind == "ReconnectExecutor":
-                tasks, updates = self._unacknowledged_tasks.values(), self._unacknowledged_updates.values()
+                tasks = self._unacknowledged_tasks.values()
+                updates = self._unacknowledged_updates.values()
                 self._post("ReregisterExecutor", self._ids() | {"tasks": list(tasks), "updates": list(updates)})
             else:
                 self._on_event(EVENTS.get(kind, kind), read_protobuf(message.name, message.body))
 
     def _update(self, task_id: str, state: str) -> None:
-        name, status = next(self._numbers).to_bytes(16), {"task_id": {"value": task_id}, "state": state}
+        name = next(self._numbers).to_bytes(16)
+        status = {"task_id": {"value": task_id}, "state": state}
         update = self._unacknowledged_updates[name] = self._ids() | {"status": status, "timestamp": 0.0, "uuid": name}
         self._post("StatusUpdate", {"update": update})
 
     def _post(self, kind: str, body: Json) -> None:
         if (server := self._server()) is not None:
-            name, principal = f"mesos.internal.{kind}Message", Principal(f"executor:{self._launch.container_id}")
-            headers, data = {"libprocess-from": self.peer}, write_protobuf(name, body)
+            name = f"mesos.internal.{kind}Message"
+            principal = Principal(f"executor:{self._launch.container_id}")
+            headers = {"libprocess-from": self.peer}
+            data = write_protobuf(name, body)
             server.request(HttpRequest(0, "POST", f"/slave(1)/{name}", "", headers, data, principal=principal, peer=IP))

@@ -112,9 +112,13 @@ class SimSchedulerProcesses:
                 self._outlet.send(sender, SchedulersExited(message.token, f"ended: {kind}"))
 
         self._started += 1
-        name, master = f"schedulers{self._started}-of-{self._master.name}", address(self._outlet.node, "master")
+        name = f"schedulers{self._started}-of-{self._master.name}"
+        master = address(self._outlet.node, "master")
         host = self.running[message.token] = self._world.add_host(name, principal=message.principal)
-        host.retired, host.restartable, host.when_down, host.skew_us = True, False, exited, self._master.skew_us
+        host.retired = True
+        host.restartable = False
+        host.when_down = exited
+        host.skew_us = self._master.skew_us
         others: OtherKinds = {"actors": self._supervisor_of, "slurm": SlurmJob}
         host.spawn("runner", lambda: SchedulerRunner(master, message.token, CronSchedule, others)).start()
 

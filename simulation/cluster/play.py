@@ -179,7 +179,8 @@ class Play:
     def _fail_probes(self, step: workload.FailProbes) -> None:
         """Let the probes of one agent fail or hang for a time."""
         world = self._sim.world
-        end_us, result = world.now_us + step.lasts_us, None if step.hangs else False
+        end_us = world.now_us + step.lasts_us
+        result = None if step.hangs else False
         agent = self._sim.agents[step.agent % len(self._sim.agents)]
         agent.probes = lambda order: result if world.now_us < end_us else passes_by_default(order)
 

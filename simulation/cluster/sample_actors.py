@@ -27,13 +27,15 @@ class Ancestor(Actor):
     """Keeps a durable list of numbers, and has a line of `descendants`."""
 
     def __init__(self, descendants: int, shared: bool) -> None:
-        self._descendants, self._shared = descendants, shared
+        self._descendants = descendants
+        self._shared = shared
         self._child: Ref[Ancestor] | None = None
 
     async def on_start(self) -> None:
         if self._descendants:
             # The next incarnation must wait for a child with a fixed name to end, so both kinds are tried.
-            name, shared = self.rng.choice((None, f"descendant{self._descendants}")), self._shared
+            name = self.rng.choice((None, f"descendant{self._descendants}"))
+            shared = self._shared
             self._child = await self.spawn(
                 Ancestor, self._descendants - 1, shared, name=name, mem_mb=8, shared=shared, max_restarts=1
             )

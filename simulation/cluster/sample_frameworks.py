@@ -96,7 +96,8 @@ class CommandUser(CommandScheduler):
         return gang
 
     def _job(self, command: tuple[str, ...], streams_output: bool, fields: dict[str, Any]) -> JobRun:
-        job_id, record = f"job-{self._token}.{len(self.records)}", JobRecord()
+        job_id = f"job-{self._token}.{len(self.records)}"
+        record = JobRecord()
         spec = TaskSpec(name="job", command=command, env={JOB: job_id}, **{"mem": 32, **fields})
         run = JobRun(job_id, Group(spec), record, STREAMS if streams_output else ())
         self.records[run] = record
@@ -132,7 +133,8 @@ class Reserver(Framework):
     def on_offers(self, offers: Sequence[Offer]) -> None:
         for offer in offers:
             self.left -= 1
-            free, shared = offer.resources, offer.shared_volumes
+            free = offer.resources
+            shared = offer.shared_volumes
             steps: list[Launch | ResourceOperation] = []
             for _ in range(self.rng.randrange(1, 5)):
                 name = f"{self.rng.getrandbits(48):012x}"
@@ -252,7 +254,8 @@ class SampleFramework(Framework):
         for offer in offers:
             if self.rests and self.now_s > self.silent_until_s:
                 self.offered_after_silence = True
-            tasks, free = [], offer.resources
+            tasks = []
+            free = offer.resources
             for name, task in list(self.waiting.items()):
                 whole = task.resources + (task.executor.resources if task.executor is not None else Resources())
                 if free.contains(whole):
@@ -270,7 +273,8 @@ class SampleFramework(Framework):
         self.held = [offer for offer in self.held if offer.offer_id not in offer_ids]
 
     def on_update(self, status: Status) -> None:
-        name, state = status.task_id.partition(".")[0], status.state
+        name = status.task_id.partition(".")[0]
+        state = status.state
         if status.task_id != self.newest[name]:
             if must_be_killed(state):
                 self.kill(status.task_id, status.agent_id)

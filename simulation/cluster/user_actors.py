@@ -92,7 +92,8 @@ class _Platform(SimLane):
         super().__init__(actors, host, "executor", self._post_frame)
         self.executor = ActorExecutor(lambda _executor, _assignment: self, actors.observer)
         self.address = LaneAddress(host.node)
-        self.load, self.pack = actors.classes.load, actors.classes.code_of
+        self.load = actors.classes.load
+        self.pack = actors.classes.code_of
 
     def _post_frame(self, node: str, message: LaneFrame) -> None:
         if message.is_reply:
@@ -203,7 +204,8 @@ class SimProgram(BaseCluster):
         super().__init__(random.Random(f"{actors.world.seed}/{host.name}"), ANSWER_S, lane.log, spec.role, make_array)
         self._callbacks = callbacks = ClientCallbacks(self.identity, lane, self._failover_timeout_s)
         self._calls: deque[Call] = deque()
-        host.restartable, host.retired = False, True
+        host.restartable = False
+        host.retired = True
         host.add_port(LANE, lambda: lane).spawn("client", lambda: ClientActor(callbacks, masters, spec)).start()
         actors.add_program(self)
 

@@ -44,7 +44,8 @@ class Submit(Step, frozen=True):
 
     def spec(self, name: str) -> BatchSpec:
         """Return the batch's spec."""
-        command, cpus = ("sleep", f"{self.milliseconds / 1_000:g}"), self.cpus_milli / 1_000
+        command = ("sleep", f"{self.milliseconds / 1_000:g}")
+        cpus = self.cpus_milli / 1_000
         groups = [TaskSpec(name="a", command=command, cpus=cpus, mem=32, retries=1_000, instances=self.tasks)]
         groups = [
             msgspec.structs.replace(groups[0], max_running=self.max_running, gang=self.gang, revocable=self.revocable)
@@ -231,7 +232,8 @@ def draw(rng: random.Random, agents: int) -> tuple[AnyStep, ...]:
     for _ in range(rng.choice((0, 0, 1, 2))):
         steps.append(Transfer(rng.randrange(10 * SECOND_US)))
     if rng.random() < 0.25:
-        pace_us, patience_us = rng.choice(PACE_US), rng.choice(PATIENCE_US)
+        pace_us = rng.choice(PACE_US)
+        patience_us = rng.choice(PATIENCE_US)
         steps.append(UseRegistry(rng.randrange(2 * SECOND_US), rng.randrange(1, 4), pace_us, patience_us))
     return tuple(sorted(steps, key=lambda step: step.at_us))
 
@@ -268,8 +270,11 @@ def draw_teams(rng: random.Random, within_us: int) -> list[AnyStep]:
         if rng.random() < 0.7:
             steps.append(SetQuota(rng.randrange(within_us // 2), role, guarantee_cpus, limit_cpus))
     for _ in range(rng.randrange(2, 5)):
-        at_us, team, gang = rng.randrange(within_us), rng.choice(("eng", "eng/web", "ops")), rng.random() < 0.4
-        tasks, priority = 2 if gang else rng.randrange(1, 9), rng.randrange(-1, 3)
+        at_us = rng.randrange(within_us)
+        team = rng.choice(("eng", "eng/web", "ops"))
+        gang = rng.random() < 0.4
+        tasks = 2 if gang else rng.randrange(1, 9)
+        priority = rng.randrange(-1, 3)
         steps.append(Submit(at_us, tasks, 2_000, 500, team=team, priority=priority, gang=gang))
     return steps
 

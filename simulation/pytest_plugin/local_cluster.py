@@ -195,7 +195,8 @@ class _Thread(threading.Thread):
 
     async def _main(self) -> None:
         async with running(self._framework, self._masters, key_dir=self._key_dir) as session:
-            self._loop, self._session = asyncio.get_running_loop(), session
+            self._loop = asyncio.get_running_loop()
+            self._session = session
             await session.wait()
 
     def stop(self) -> None:

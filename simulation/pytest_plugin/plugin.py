@@ -87,7 +87,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    runs, first = metafunc.config.option.sim_runs, metafunc.config.option.sim_seed
+    runs = metafunc.config.option.sim_runs
+    first = metafunc.config.option.sim_seed
     seeds: Sequence[int] = range(first, first + runs) if runs > 1 else ()
     replay = metafunc.config.stash.get(_REPLAY, None)
     if replay is not None and f"seed{replay.seed}" in replay.test.partition("[")[2]:

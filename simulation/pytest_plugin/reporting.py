@@ -86,7 +86,9 @@ class Failure:
 
     def _shrink(self) -> None:
         """Remove faults as long as the test fails in the same way."""
-        began_s, runs, wanted = time.process_time(), 0, _broken(self._error).what
+        began_s = time.process_time()
+        runs = 0
+        wanted = _broken(self._error).what
 
         def attempt(faults: Sequence[AnyFault]) -> bool:
             nonlocal runs
@@ -102,7 +104,8 @@ class Failure:
             except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 judged by what it says
                 found = _of_simulation(error)
                 if _broken(found).what == wanted:
-                    self._sim, self._error = sim, found
+                    self._sim = sim
+                    self._error = found
                     return True
             return False
 

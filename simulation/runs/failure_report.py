@@ -20,7 +20,10 @@ from ..world.schedule import START_US
 from ..world.trace import HUMBLE, OFTEN, Event
 from ..world.world import World
 
-MAX_LINES, MAX_FAULTS, MAX_TASKS, MAX_COLUMNS = 8, 3, 4, 120
+MAX_LINES = 8
+MAX_FAULTS = 3
+MAX_TASKS = 4
+MAX_COLUMNS = 120
 """What a report shows of the events, of the faults, of the tasks in a sentence, and of a line: one screen in all."""
 _WORD = re.compile(r"[\w.:\-]+")
 _WELL = (TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING, TaskState.FINISHED)
@@ -28,7 +31,10 @@ _UNTOLD = ("operation_id", "filters", "origin", "timestamp_us", "incarnation")
 _LONGEST = 48
 MAX_ARROWS = 150
 """Only this many of the latest arrows are drawn, to keep the diagram readable."""
-_LANE, _ROW, _TOP, _LEFT = 210, 26, 60, 110
+_LANE = 210
+_ROW = 26
+_TOP = 60
+_LEFT = 110
 
 
 class Told(msgspec.Struct, frozen=True):
@@ -172,7 +178,8 @@ def tell(
     """Return a report that begins with the answer and fits one screen, and write it without omissions to `file`.
     `drawn` is the number of faults before shrinking; `again` holds the replay commands."""
     first = text.partition("\n")[0].removesuffix("; the last events:")
-    about, told = subjects(world, first), concerning(world, text)
+    about = subjects(world, first)
+    told = concerning(world, text)
     news = [] if about else last_bad_news(world)
     head = [first, *news[:MAX_FAULTS], "", "No fault was needed."]
     if faults:
@@ -249,7 +256,8 @@ def svg(told: Sequence[Told]) -> str:
     """Return an SVG with one lane per host, time downwards, faults in red."""
     told = told[-MAX_ARROWS:]
     lanes = {lane: _LEFT + _LANE // 2 + _LANE * place for place, lane in enumerate(_lanes(told))}
-    width, height = _LEFT + _LANE * max(1, len(lanes)) + 20, _TOP + _ROW * (len(told) + 1)
+    width = _LEFT + _LANE * max(1, len(lanes)) + 20
+    height = _TOP + _ROW * (len(told) + 1)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" font-family="monospace" '
         'font-size="11">',
@@ -269,7 +277,8 @@ def _row(one: Told, lanes: dict[str, int], y: int) -> list[str]:
     time = f'<text x="4" y="{y}" fill="#666">{(one.time_us - START_US) / 1e6:.6f}</text>'
     colour = "#b00" if one.fault else "#225"
     text = escape(one.text if len(one.text) <= 60 else f"{one.text[:59]}…")
-    begin, end = lanes[one.source], lanes[one.target]
+    begin = lanes[one.source]
+    end = lanes[one.target]
     if begin == end:
         dot = f'<circle cx="{begin}" cy="{y - 4}" r="4" fill="{colour}"/>'
         return [time, dot, f'<text x="{begin + 8}" y="{y}" fill="{colour}">{text}</text>']

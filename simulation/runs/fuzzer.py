@@ -162,7 +162,8 @@ def write_down(found: Found, directory: Path = Path(DIRECTORY)) -> Found:
     found.file = str(replay.write(directory))
     if run.sim is not None:
         again = [f"mesos-actor replay {found.file}"]
-        world, file = run.sim.world, Path(found.file).with_suffix(".txt")
+        world = run.sim.world
+        file = Path(found.file).with_suffix(".txt")
         found.story = tell(world, found.broken.text, found.trial.faults, drawn=found.drawn, again=again, file=file)
     return found
 

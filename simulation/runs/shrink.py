@@ -120,7 +120,8 @@ class Shrinker:
         broken = run.broken
         if broken is None or broken.what != self.broken.what:
             return False
-        self.best, self.broken = trial, broken
+        self.best = trial
+        self.broken = broken
         self._end_us = run.sim.world.elapsed_us if run.sim is not None else trial.bad_us
         self._told(self.runs, trial)
         return True
@@ -164,11 +165,13 @@ class Shrinker:
 
     def _draw(self, draws: int) -> None:
         """Try random runs with fewer faults, derived from the remaining ones, until one fails in the same way."""
-        left, rng = self.best.faults, random.Random(f"shrink {self.best.seed} {draws}")
+        left = self.best.faults
+        rng = random.Random(f"shrink {self.best.seed} {draws}")
         where: dict[tuple[str, ...], list[AnyFault]] = {}
         for fault in left:  # most are between masters, which send the most messages
             where.setdefault(hosts_of(fault), []).append(fault)
-        places, bad_us = list(where.values()), max(1, min(self.best.bad_us, self._end_us))
+        places = list(where.values())
+        bad_us = max(1, min(self.best.bad_us, self._end_us))
         for size in range(1, min(FEW, len(left) - 1) + 1):
             for _ in range(draws):
                 alike = [rng.choice(rng.choice(places)) for _ in range(size)]
@@ -238,7 +241,8 @@ def likened(rng: random.Random, fault: AnyFault, bad_us: int) -> AnyFault:
         return moved(rng, fault, bad_us)
     at_us = rng.randrange(bad_us)
     if isinstance(fault, LinkFault):
-        one, other = fault.source, fault.destination
+        one = fault.source
+        other = fault.destination
         lasts_us = round(rng.choice(LASTING_S) * 1_000_000)
         cut = Cut(one, other, at_us, lasts_us, one_way=rng.random() < 0.5)
         return rng.choice((Break(one, other, at_us), Stall(one, other, at_us, lasts_us), cut))
@@ -268,7 +272,8 @@ def minimize(items: Sequence[T], attempt: Callable[[Sequence[T]], bool]) -> list
         return []
     size = -(-len(kept) // 2)
     while len(kept) > 1:
-        begin, before = 0, len(kept)
+        begin = 0
+        before = len(kept)
         while begin < len(kept) and len(kept) > 1:
             rest = kept[:begin] + kept[begin + size :]
             if rest and attempt(rest):

@@ -39,7 +39,8 @@ KINDS = (
 
 def _fault(hosts: Sequence[str], kinds: Sequence[str], within_s: float) -> st.SearchStrategy[AnyFault]:
     """Draw one fault for these hosts. Timed faults prefer small, round times."""
-    host, nth = st.sampled_from(list(hosts)), st.integers(0, MAX_NTH)
+    host = st.sampled_from(list(hosts))
+    nth = st.integers(0, MAX_NTH)
     machine = st.sampled_from([name for name in hosts if name.startswith("agent")] or list(hosts))
     late = st.sampled_from([10 * MS, 200 * MS, 2 * SECOND_US])
     at = st.integers(0, round(within_s * 10)).map(lambda tenths: tenths * 100 * MS)
@@ -130,7 +131,8 @@ class ClusterMachine(RuleBasedStateMachine):
     `run_state_machine_as_test` (see SIM_SETTINGS).
     """
 
-    MASTERS, AGENTS = 3, 3
+    MASTERS = 3
+    AGENTS = 3
 
     def make(self, plan: Plan) -> SimCluster:
         """Build the initial cluster."""

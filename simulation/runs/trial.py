@@ -80,12 +80,14 @@ def storm(rng: random.Random, scene: Scene) -> Situation:
     steps: list[AnyStep] = []
     faults: list[Timed] = []
     for _ in range(STORM):
-        at_us, master = rng.randrange(scene.bad_us), rng.choice(scene.masters)
+        at_us = rng.randrange(scene.bad_us)
+        master = rng.choice(scene.masters)
         if rng.random() < 0.5:
             steps.append(workload.Transfer(at_us))
         else:
             faults.append(Crash(master, at_us, round(rng.choice((0.3, 1.0)) * SECOND_US)))
-        at_us, lasts_us = rng.randrange(scene.bad_us), round(rng.choice((2.0, 5.0)) * SECOND_US)
+        at_us = rng.randrange(scene.bad_us)
+        lasts_us = round(rng.choice((2.0, 5.0)) * SECOND_US)
         faults.append(Stall(rng.choice(scene.agents), rng.choice(scene.masters), at_us, lasts_us))
     return steps, faults
 
@@ -219,7 +221,8 @@ class TrialRun:
         """Run until `elapsed_us` after the start."""
         if self.sim is None or self.error is not None:
             return
-        sim, bad_us = self.sim, self.trial.bad_us
+        sim = self.sim
+        bad_us = self.trial.bad_us
         try:
             sim.world.run(max(0, min(elapsed_us, bad_us) - sim.world.elapsed_us))
             if elapsed_us > bad_us:
@@ -322,7 +325,8 @@ def _with_actor_faults(rng: random.Random, trial: Trial, timed: list[Timed]) -> 
         return timed
     faults = list(timed)
     for _ in range(rng.randrange(8)):
-        at_us, lasts_us = rng.randrange(trial.bad_us), rng.choice((1, 5, 30)) * SECOND_US
+        at_us = rng.randrange(trial.bad_us)
+        lasts_us = rng.choice((1, 5, 30)) * SECOND_US
         worker = f"agent{rng.randrange(trial.shape.agents)}-executor{rng.randrange(4)}"
         cut = Cut(rng.choice(trial.shape.hosts()), "program0", at_us, lasts_us, one_way=rng.random() < 0.5)
         kinds: list[Timed] = [Crash(worker, at_us, lasts_us), Pause(worker, at_us, lasts_us), cut]
@@ -374,11 +378,13 @@ def _draw_machines(rng: random.Random, trial: Trial) -> list[Timed]:
 
 def _with_situations(rng: random.Random, trial: Trial, timed: list[Timed]) -> tuple[Trial, list[Timed]]:
     """Add the steps and faults of random scenarios, all of which involve leader changes."""
-    hosts, masters = trial.shape.hosts(), trial.shape.masters
+    hosts = trial.shape.hosts()
+    masters = trial.shape.masters
     if masters == 1:
         return trial, timed
     scene = Scene(hosts[:masters], hosts[masters:], workload.framework_begins(trial.work), trial.bad_us)
-    work, faults = list(trial.work), list(timed)
+    work = list(trial.work)
+    faults = list(timed)
     for situation, chance in SITUATIONS.items():
         if rng.random() < chance:
             steps, more = situation(rng, scene)
@@ -391,7 +397,8 @@ def _with_situations(rng: random.Random, trial: Trial, timed: list[Timed]) -> tu
 def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
     """Add further kinds of work, each to a share of the runs. Each has its own random generator, so that a new kind
     leaves the draws of the others unchanged."""
-    shape, bad_us = trial.shape, trial.bad_us
+    shape = trial.shape
+    bad_us = trial.bad_us
 
     def sometimes(name: str, chance: float) -> random.Random | None:
         rng = random.Random(f"{name} {trial.seed}")
@@ -406,9 +413,11 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
             shape = replace(shape, cpus=max(shape.cpus, 4))
         if rng.random() < 0.5:
             lent = workload.Submit(rng.randrange(bad_us), rng.randrange(1, 9), 8_000, 500, team="ops", revocable=True)
-            trial, shape = _with_steps(trial, lent), replace(shape, oversubscription_permille=900)
+            trial = _with_steps(trial, lent)
+            shape = replace(shape, oversubscription_permille=900)
     if rng := sometimes("volumes", 0.2):
-        trial, shape = _with_steps(trial, *workload.draw_volumes(rng)), replace(shape, disk_mb=1_024)
+        trial = _with_steps(trial, *workload.draw_volumes(rng))
+        shape = replace(shape, disk_mb=1_024)
     if rng := sometimes("intruder", 0.15):
         trial = _with_steps(
             trial, workload.Intrude(rng.randrange(3 * SECOND_US), rng.choice((50_000, 200_000, 400_000)))
@@ -453,7 +462,8 @@ def _timed(rng: random.Random, kind: str, hosts: list[str], trial: Trial) -> Tim
         case "isolate" | "deaf":
             return Isolate(who, at_us, lasts_us, one_way=kind == "deaf")
         case "stall":
-            master, mate = rng.choice(hosts[: trial.shape.masters]), rng.choice(hosts[trial.shape.masters :])
+            master = rng.choice(hosts[: trial.shape.masters])
+            mate = rng.choice(hosts[trial.shape.masters :])
             one_way = (master, mate) if rng.random() < 0.5 else (mate, master)
             return Stall(*one_way, at_us, lasts_us)
         case "break":

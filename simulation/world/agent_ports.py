@@ -160,7 +160,8 @@ class FakeTemplates(AnsweringPort):
         from ...isolation.pipeline.template_process import render
 
         if isinstance(message, RenderTemplates):
-            name, templates = message.launch.container_id, message.launch.command.templates
+            name = message.launch.container_id
+            templates = message.launch.command.templates
             try:
                 texts = render([(one.path, one.text) for one in templates], msgspec.json.decode(message.facts))
             except FetchError as error:
@@ -183,7 +184,8 @@ class FakeDisk:
     ) -> None:
         self._space = space
         self._listener = listener
-        self._written, self._files = written, files
+        self._written = written
+        self._files = files
         self._lacking: Lacking = ""
         self._waits = self._closed = False
 
@@ -193,7 +195,8 @@ class FakeDisk:
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if isinstance(message, MeasureSandboxes) and principal == LOCAL:
-            written, files = self._written(), self._files()
+            written = self._written()
+            files = self._files()
             sizes = (
                 SandboxSize(name, written.get(name, 0), 1 + files.get(name, 0), "all of it")
                 for _, name in message.containers

@@ -47,7 +47,9 @@ SPAWN_US = 1_000
 """From a launch to ContainerStarted, and from a signal to the end."""
 INPUT_ROOM_BYTES = 64 << 10  # maximum input that a command accepts from one WriteFile
 _FOREVER_US = 1 << 62
-_SIGKILL, _SIGSEGV, _SIGTERM = 9, 11, 15
+_SIGKILL = 9
+_SIGSEGV = 11
+_SIGTERM = 15
 LONGEST_HALF_LIFE_US = 60_000_000
 """A container that dies half-way does so within half of this time, whatever its planned duration."""
 _UNKNOWN = "the launcher that watched it died; exit status cannot be known"
@@ -368,7 +370,8 @@ class FakeContainerizer:
     def stop(self) -> None:
         """SIGSTOP."""
         if not self._stopped:
-            self._stopped, self._probes = True, 0
+            self._stopped = True
+            self._probes = 0
             self._outlet.call_later(PROBE_US, self._probe)
 
     def resume(self) -> None:
@@ -463,7 +466,8 @@ class FakeContainerizer:
 
     def _on_write(self, message: WriteFile) -> None:
         container = self._survivors.containers.get(message.container_id)
-        taken, whole = message.offset_bytes, True
+        taken = message.offset_bytes
+        whole = True
         if container is not None and not container.ended and container.run.copies_input:
             files = self._survivors.files[message.framework_id, message.container_id]
             if (begin := len(files["stdout"]) - message.offset_bytes) >= 0:

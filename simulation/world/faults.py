@@ -361,7 +361,8 @@ def entry_of(fault: Counted) -> tuple[Fate | None, str]:
 def fault_at(key: Key, fates: Mapping[Key, Fate], words: Mapping[Key, str]) -> Counted:
     """The fault that these tables hold at `key`; the inverse of `entry_of`."""
     first, second, nth = key
-    fate, word = fates.get(key), words.get(key, "")
+    fate = fates.get(key)
+    word = words.get(key, "")
     if first == SOMETIMES:
         return Sometimes(second, nth)
     if first == ISOLATION:

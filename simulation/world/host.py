@@ -90,7 +90,8 @@ class SimFiles:
     def _wait(self) -> None:
         """Simulate the duration of a sync. Raises ProcessOver if the process dies during it."""
         self._live()
-        host, kernel = self._host, self._host.kernel
+        host = self._host
+        kernel = self._host.kernel
         fate = host.next_sync()
         if fate == FAILED:
             host.begin_again_later()
@@ -205,7 +206,8 @@ class Host(Machine):
         if self.process is not None:
             return self
         self.incarnation += 1
-        self.failure, self.told_to_stop = None, False
+        self.failure = None
+        self.told_to_stop = False
         if self._next_skew_us is not None:
             self.skew_us, self._next_skew_us = self._next_skew_us, None
         process = self.process = Process(self, Supervisor(self.restart_intensity), self.node)
@@ -268,7 +270,8 @@ class Host(Machine):
         self._stand_still()
 
     def _stand_still(self) -> None:
-        life, since_us = self.process, self.kernel.schedule.now_us
+        life = self.process
+        since_us = self.kernel.schedule.now_us
         self.kernel.network.stands_still(
             self.node, lambda after_us: self.process is life and self.paused_until_us > since_us + after_us
         )
@@ -291,18 +294,23 @@ class Host(Machine):
         """Offset the clock from true time and make it gain `drift_ppm` parts per million. A backward step is deferred
         until the process restarts."""
         now_us = self.kernel.schedule.now_us
-        off_us, self.clock_was_set = self.clock_us() - now_us, True
+        off_us = self.clock_us() - now_us
+        self.clock_was_set = True
         if self.process is not None and offset_us < off_us:
-            self.skew_us, self._next_skew_us = off_us, offset_us
+            self.skew_us = off_us
+            self._next_skew_us = offset_us
         else:
-            self.skew_us, self._next_skew_us = offset_us, None
-        self.drift_ppm, self._drift_since_us = drift_ppm, now_us
+            self.skew_us = offset_us
+            self._next_skew_us = None
+        self.drift_ppm = drift_ppm
+        self._drift_since_us = now_us
 
     def recover(self) -> None:
         """Stop the clock's drift, free the disk, and restart the process unless it has ended permanently."""
         self.wake()
         if self.drift_ppm:
-            self.skew_us, self.drift_ppm = self.clock_us() - self.kernel.schedule.now_us, 0
+            self.skew_us = self.clock_us() - self.kernel.schedule.now_us
+            self.drift_ppm = 0
         if self.disk_full:
             self.fill_disk(False)
         self._begin_again()
@@ -343,7 +351,8 @@ class Host(Machine):
         if survives and name in self._survivors:
             port, outlet = self._survivors[name]
         else:
-            port, outlet = factory(), SimOutlet(self, None if survives else self.process, name)
+            port = factory()
+            outlet = SimOutlet(self, None if survives else self.process, name)
             if survives:
                 self._survivors[name] = (port, outlet)
         port.start(outlet)

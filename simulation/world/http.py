@@ -68,7 +68,9 @@ class Exchange(msgspec.Struct):
     def receive(self, message: HttpResponse | HttpChunks) -> None:
         """Take the server's response, or its next chunks."""
         if isinstance(message, HttpResponse):
-            self.status, self.headers, self.body = message.status, dict(message.headers), message.body
+            self.status = message.status
+            self.headers = dict(message.headers)
+            self.body = message.body
             self.is_open = message.more
         else:
             self.chunks += message.chunks
@@ -98,7 +100,8 @@ class FakeHttp(AnsweringPort):
 
     def post(self, path: str, call: Mapping[str, Any], principal: str) -> Exchange:
         """Send a call as JSON."""
-        headers, body = {"content-type": "application/json"}, msgspec.json.encode(call)
+        headers = {"content-type": "application/json"}
+        body = msgspec.json.encode(call)
         return self.request(HttpRequest(0, "POST", path, "", headers, body, principal=Principal(principal)))
 
     def tell(self, message: Message) -> None:
@@ -108,7 +111,8 @@ class FakeHttp(AnsweringPort):
     def disconnect(self, exchange: Exchange) -> None:
         """Break the connection. Chunks that the client has not taken are lost."""
         if self._open.pop(exchange.number, None) is not None:
-            exchange.is_open, exchange.chunks = False, []
+            exchange.is_open = False
+            exchange.chunks = []
             self.tell(HttpGone(exchange.number))
 
     def answers(self, message: Message) -> Iterator[Message]:
@@ -159,7 +163,8 @@ class FakeFiles(AnsweringPort):
             return
         files = self._survivors.files.get((message.framework_id, message.container_id), {})
         if message.path in files:
-            data, begin = files[message.path], message.offset_bytes
+            data = files[message.path]
+            begin = message.offset_bytes
             yield PathContents(message.exchange, "file", begin, len(data), data[begin : begin + message.length_bytes])
         elif files and not message.path:
             entries = (DirectoryEntry(name, 0o100644, 1, len(files[name]), 0, "root", "root") for name in sorted(files))

@@ -192,7 +192,8 @@ class Network:
         del self._ends[end.node]
         for pair, link in list(self._links.items()):
             if end.node in pair and link.open:
-                link.open, link.ending = False, True
+                link.open = False
+                link.ending = True
                 other = next((host for host in link.hosts if host != end.host), end.host)
                 stalled = self._stalls.get((end.host, other))
                 if stalled is None:
@@ -269,7 +270,8 @@ class Network:
         jitter_us: int,
         fifo: bool,
     ) -> None:
-        half, schedule = link.halves[source.node], self._schedule
+        half = link.halves[source.node]
+        schedule = self._schedule
         for copy, extra_us in enumerate(fate):
             arrival_us = schedule.now_us + self.settings.latency_us + jitter_us + extra_us
             if copy == 0:
@@ -315,7 +317,8 @@ class Network:
         one, other = ends
         if link.open or link.ending or one is None or other is None or self._is_cut(one.host, other.host):
             return
-        link.open, link.hosts = True, frozenset({one.host, other.host})
+        link.open = True
+        link.hosts = frozenset({one.host, other.host})
         waiting, link.waiting = link.waiting, []
         for source, batch in waiting:
             if not source.closed:  # what a process had queued ends with it
@@ -332,7 +335,8 @@ class Network:
         if not link.alive:
             return
         link.alive = False
-        link.open, link.ending = False, True
+        link.open = False
+        link.ending = True
         self._schedule.after(self.settings.latency_us, self._told, pair, link)
 
     def _told(self, pair: tuple[Node, Node], link: Link) -> None:
@@ -359,7 +363,8 @@ class Network:
     def stall(self, source: str, destination: str, lasts_us: int | None = None) -> None:
         """Hold messages in this direction for `lasts_us`, or until all links are healed. The link may time out
         meanwhile. An overlapping stall extends the current one."""
-        now_us, pair = self._schedule.now_us, (source, destination)
+        now_us = self._schedule.now_us
+        pair = (source, destination)
         stalled = self._stalls.setdefault(pair, Stalled(now_us, now_us))
         if stalled.begin_us == now_us:
             self._schedule.after(self.settings.silence_us, self._fall_silent_by, pair, stalled)

@@ -276,7 +276,8 @@ class SeededPlan(Plan):
 
     def _link_fate(self) -> Fate:
         chances = self.chances
-        roll, extra_us = self._rng.random(), self._rng.randrange(chances.delay_max_us + 1)
+        roll = self._rng.random()
+        extra_us = self._rng.randrange(chances.delay_max_us + 1)
         if roll < chances.drop:
             return ()
         if roll < chances.drop + chances.double:
@@ -287,7 +288,8 @@ class SeededPlan(Plan):
 
     def _disk_fate(self, key: Key) -> Fate:
         chances = self.chances
-        roll, extra_us = self._rng.random(), self._rng.randrange(chances.delay_max_us + 1)
+        roll = self._rng.random()
+        extra_us = self._rng.randrange(chances.delay_max_us + 1)
         if chances.disk_failure and self._word_rng.random() < chances.disk_failure:
             self.words[key] = FAILS
             return FAILED
@@ -304,7 +306,8 @@ class SeededPlan(Plan):
         if known:
             return known
         kind, site, _ = key
-        rng, chances = self._word_rng, self.chances
+        rng = self._word_rng
+        chances = self.chances
         word = ""
         if kind == ISOLATION and chances.launch and rng.random() < chances.launch:
             word = rng.choice(LAUNCH_FATES)

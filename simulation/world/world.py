@@ -31,7 +31,8 @@ SNAPSHOT = "snapshot-"
 MAX_STEPS_AT_ONCE = 1_000_000
 """Maximum steps without virtual time advancing. More indicates a bug in the simulated code; raise instead of
 hanging."""
-TAIL, TAIL_COLUMNS = 3, 110
+TAIL = 3
+TAIL_COLUMNS = 110
 """Number of recent informative events in the text of NotReached."""
 Invariant = Callable[["World", Event], None]
 """Raises InvariantViolation. Checks only what the event affected: a full check each time costs 7 times as much."""
@@ -141,8 +142,11 @@ class World:
 
     @guarded()
     def _run(self, end_us: int, reached: Callable[[], bool] | None) -> bool:
-        heap, trace = self.schedule.heap, self.kernel.trace
-        steps, last_us, before = 0, self.schedule.now_us, trace.events
+        heap = self.schedule.heap
+        trace = self.kernel.trace
+        steps = 0
+        last_us = self.schedule.now_us
+        before = trace.events
         while heap and heap[0][0] <= end_us:
             self.step()
             if trace.events != before:
@@ -150,7 +154,8 @@ class World:
                 if reached is not None and reached():
                     return True
             if self.schedule.now_us != last_us:
-                steps, last_us = 0, self.schedule.now_us
+                steps = 0
+                last_us = self.schedule.now_us
             else:
                 steps += 1
                 if steps > MAX_STEPS_AT_ONCE:
@@ -162,7 +167,8 @@ class World:
     def add_fault(self, fault: AnyFault) -> None:
         """Add a fault to the plan. Raises ConfigError if it is invalid or lies in the past."""
         if isinstance(fault, TIMED) and fault.at_us < self.elapsed_us:
-            at_s, now_s = fault.at_us / 1e6, self.elapsed_us / 1e6
+            at_s = fault.at_us / 1e6
+            now_s = self.elapsed_us / 1e6
             raise ConfigError(f"{fault.kind} at {at_s:g} s: it is {now_s:g} s already; choose a later time")
         if not isinstance(fault, TIMED) and (passed := self.plan.asked(fault)) > fault.nth:
             raise ConfigError(f"nth {fault.nth} of {fault.kind}: {passed} have passed already; choose a later one")

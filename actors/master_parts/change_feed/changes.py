@@ -50,7 +50,8 @@ MAX_COMMAND = 1_000
 _encode = msgspec.msgpack.Encoder().encode
 MAX_WATCHERS = 100
 """Enough for the gateway of each master, and for some watchers of operators."""
-MAX_CLIENT_WATCHERS, MAX_PER_CLIENT = 50, 4
+MAX_CLIENT_WATCHERS = 50
+MAX_PER_CLIENT = 4
 """Of those, the ones with a client's key, and with the same key. A further one replaces that key's least recent."""
 MAX_NOTES = 100_000
 """Limit on changes buffered for a watcher. A watcher that lags further starts again with a snapshot."""
@@ -60,7 +61,8 @@ NOTES_PER_MESSAGE = 4_000
 """Limit on log entries read for one message."""
 AWAY_US = 60 * SECOND_US
 """A watcher that sends no request for this long is dropped."""
-MIN_PAUSE_US, MAX_PAUSE_US = 1_000, 50_000
+MIN_PAUSE_US = 1_000
+MAX_PAUSE_US = 50_000
 PAUSE_PER_NOTE_US = 100
 """Pause between two messages, per change in the previous message."""
 
@@ -95,14 +97,16 @@ class Rows:
     def page(self, changed: Sequence[Changed]) -> tuple[dict[str, Any], int]:
         """Return the fields of a Changes message for as many of `changed` as fit, and their number."""
         found: dict[str, list[Any]] = {}
-        room, size_bytes = MAX_ROWS, 0
+        room = MAX_ROWS
+        size_bytes = 0
         for one in dict.fromkeys(changed):
             if room <= 0 or size_bytes >= MAX_PAGE_BYTES:
                 return _fields(found), changed.index(one)
             name, row = self._row(one)
             found.setdefault(name, []).append(row)
             if not isinstance(one, int):
-                room, size_bytes = room - 1, size_bytes + len(_encode(row))
+                room = room - 1
+                size_bytes = size_bytes + len(_encode(row))
         return _fields(found), len(changed)
 
     def _row(self, changed: Changed) -> tuple[str, object]:
@@ -121,7 +125,8 @@ class Rows:
             case ("executor", *rest):
                 return _row_or_key("executors", self._executor(*rest), tuple(rest))
             case ("role", role):
-                weight, quota = self.cluster.weights.get(Role(role), 0), self.cluster.quotas.get(Role(role))
+                weight = self.cluster.weights.get(Role(role), 0)
+                quota = self.cluster.quotas.get(Role(role))
                 return "roles", RoleRow(Role(role), weight, quota)
             case _:
                 return "master", self.master()
@@ -274,7 +279,8 @@ class Watchers(TermPart):
     @handles(Watch, sender=Sender.ANYBODY)
     def on_watch(self, ctx: Context, sender: Address, message: Watch) -> None:
         """Resume from the watcher's position, or start with a snapshot."""
-        client, digest = "" if ctx.principal in TRUSTED else ctx.principal, self.cluster.access.digest
+        client = "" if ctx.principal in TRUSTED else ctx.principal
+        digest = self.cluster.access.digest
         if not self._admits(ctx, sender, message, client):
             return
         watcher = self.watchers.get(sender)
@@ -292,12 +298,15 @@ class Watchers(TermPart):
             watcher = self.watchers[sender] = _Watcher(position, client, digest)
             watcher.copy = self.rows.everything() if restarted else []
         again = sender in self._waiting and watcher.asked == message.operation_id
-        watcher.asked, watcher.heard_us, watcher.principal = message.operation_id, ctx.now_us, ctx.principal
+        watcher.asked = message.operation_id
+        watcher.heard_us = ctx.now_us
+        watcher.principal = ctx.principal
         self._waiting[sender] = watcher
         if restarted or message.copied:
             self._copy(ctx, sender, watcher, message.copied if not restarted else 0)
             return
-        watcher.copy, watcher.position = [], message.position
+        watcher.copy = []
+        watcher.position = message.position
         self._drop()
         if again:
             self._answer(ctx, sender, watcher)

@@ -62,7 +62,8 @@ class EventJournal:
         agent = self._cluster.any_agent(AgentId(agent_id))
         where = ("", "") if agent is None else (agent_id, agent.info.hostname)
         self._count += 1
-        position, topic = (self._term, self._count), TOPIC_OF[kind]
+        position = (self._term, self._count)
+        topic = TOPIC_OF[kind]
         owner = self._make_room(topic, FrameworkId(framework_id)) if self._cluster.access.enforced else ""
         about = (framework_id, task_id[:MAX_CHARS], owner)
         self.topics[topic].append(ClusterEvent(position, ctx.now_us, kind, cause[:MAX_CHARS], *where, *about))

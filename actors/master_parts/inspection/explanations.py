@@ -71,7 +71,8 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
             else "it lends nothing: see oversubscription_permille"
         )
         return {"missing": {}, "holders": [], "advice": f"revocable tasks need unused resources; {lends}"}
-    capacity, held = agent.total.for_role(role).scalars(), _held(view, agent, role)
+    capacity = agent.total.for_role(role).scalars()
+    held = _held(view, agent, role)
     taken = total(held.values()).scalars()
     free = {name: amount - taken.get(name, 0) for name, amount in capacity.items()}
     shapes = [one.shape for one in framework.demands if one.role == role and one.count][:MAX_SHAPES]
@@ -157,7 +158,8 @@ def _secrets(view: View, match: Mapping[str, str], after: int) -> Iterator[Candi
 
 def _keys(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
     """The admitted keys and the open invitations. Whoever cannot invite sees only its own."""
-    principal, rows = view.viewer.principal, view.cluster.keys.rows(view.now_us)
+    principal = view.viewer.principal
+    rows = view.cluster.keys.rows(view.now_us)
     if not view.cluster.access.has(principal, "all"):
         rows = (row for row in rows if (row["kind"], row["name"]) == ("user", principal))
     places = sorted((place, row) for row in rows if (place := f"{row['key_id']} {row['source']}") > after)
@@ -179,7 +181,8 @@ def _maintenance(view: View, match: Mapping[str, str], after: int) -> Iterator[C
     for agent in view.cluster.vacating.values():
         for machine in machine_ids(agent.info):
             agents.setdefault(machine, []).append(agent)
-    down, rows = set(map(canonical, view.cluster.maintenance.down)), []
+    down = set(map(canonical, view.cluster.maintenance.down))
+    rows = []
     for window in view.cluster.maintenance.windows:
         for machine in window.machines:
             there = agents.get(canonical(machine), ())
@@ -234,7 +237,8 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
 
 
 def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
-    task_id, framework_id = match["task_id"], match.get("framework_id")
+    task_id = match["task_id"]
+    framework_id = match.get("framework_id")
     found = False
     for framework in (*view.viewer.frameworks(), *view.viewer.completed()):
         if framework_id not in (None, "", framework.framework_id):
@@ -332,7 +336,8 @@ def _obstacle(view: View, framework: FrameworkEntry, agent: AgentEntry, refusal:
     if agent.cordon is None and not agent.down:
         text = f"the host starts nothing: {obstacles(agent.all_conditions, view.now_us - agent.shift_us)}"
         return {"reason": "agent-not-ready", "text": text}
-    mode, reason = agent_mode(view.cluster, agent), agent.cordon.reason if agent.cordon else ""
+    mode = agent_mode(view.cluster, agent)
+    reason = agent.cordon.reason if agent.cordon else ""
     return {
         "reason": mode,
         "text": f"the host is {mode}" + (f": {reason}" if reason else ""),

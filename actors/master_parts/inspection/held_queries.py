@@ -108,7 +108,8 @@ class HeldQueries(TermPart):
         found = []
         for _, _, query in self._held.values():
             name = FrameworkId(query.match["framework_id"])
-            live, removed = self.cluster.frameworks.get(name), self.cluster.removed.get(name)
+            live = self.cluster.frameworks.get(name)
+            removed = self.cluster.removed.get(name)
             is_stopping = any(name in some for some in self.cluster.stopping.values())
             has_finished = removed is not None and removed.outcome == "finished" and not is_stopping
             if has_finished or (query.until == "started" and live is not None and live.connected):

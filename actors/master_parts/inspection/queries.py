@@ -98,7 +98,9 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
     limit = min(query.limit, MAX_PAGE)
     fields = {} if query.what in ("why", "endpoints", "fit") or "/" in query.what else query.match
     rows: list[str] = []
-    last, scanned, size = "", 0, 0
+    last = ""
+    scanned = 0
+    size = 0
     for place, build, work in candidates:
         if len(rows) >= limit or scanned >= MAX_SCAN or size >= MAX_PAGE_BYTES:
             return QueryResult(query.operation_id, tuple(rows), last)
@@ -282,7 +284,8 @@ def is_stopping(view: View, removed: FrameworkRecord) -> bool:
 def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
     """Estimate a running batch's remaining time from its speed since its first report to this leader, as the web page
     does. None for other frameworks, and until an instance has ended."""
-    progress, (first_us, ended_then) = framework.progress, framework.first_report
+    progress = framework.progress
+    (first_us, ended_then) = framework.first_report
     if progress is None or framework.job is None or framework.job.kind != "batch" or not framework.connected:
         return None
     ended = progress.done + progress.failed + progress.skipped
@@ -293,7 +296,8 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
 
 def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
     """Every role in use, with its weight and dominant share in millionths."""
-    found, seen = view.allocator.shares(view.viewer.top_roles), view.viewer.frameworks()
+    found = view.allocator.shares(view.viewer.top_roles)
+    seen = view.viewer.frameworks()
     shares = {role: share for role, framework, share in found if framework is None}
     members = Counter(role for framework in seen for role in framework.info.roles)
     for role in sorted({*shares, *members, *view.cluster.weights, *view.cluster.quotas}):
@@ -309,7 +313,8 @@ def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candida
 
 def _access(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:
     """The access table in one row. Without the right `all`, a principal gets only its own rules."""
-    access, name = view.cluster.access, view.viewer.principal
+    access = view.cluster.access
+    name = view.viewer.principal
     rules = [rule for rule in access.table.rules if access.has(name, "all") or name in (rule.name, *rule.members)]
     row = {"enforced": access.enforced, "rules": rules, "only_of": "" if access.has(name, "all") else name}
     row["asker"] = name

@@ -44,7 +44,8 @@ CALLS_A_TICK = 100
 """Each call may open a connection, and a handshake costs 2 ms: at most a fifth of a core."""
 CALL_ROUNDS = 3
 """After this many rounds the agents' own links have timed out, and they search for the leader themselves."""
-AGENT_RECOVERY_US, TASK_RECOVERY_US = 150, 15
+AGENT_RECOVERY_US = 150
+TASK_RECOVERY_US = 15
 """A new leader's CPU time to register an agent, and each of its tasks (benchmarks/failover.py)."""
 MIN_RECOVERY_MS = 1_000
 """A shorter recovery is not announced, because the agents' default back-off covers it."""
@@ -128,7 +129,8 @@ class AgentFailures(TermPart):
         """Ping one slice of the agents. Mark those unreachable that missed too many pings or their deadline."""
         self.timers.arm(ctx, "ping", self.settings.ping_interval_ms * 1_000 // SLICES)
         due, lost = self.liveness.tick()
-        here, away = Ping(self.term.number, True, self._recovery_ms()), Ping(self.term.number, connected=False)
+        here = Ping(self.term.number, True, self._recovery_ms())
+        away = Ping(self.term.number, connected=False)
         for agent_id in due:
             entry = self.cluster.agents[agent_id]
             if entry.address:
@@ -148,7 +150,8 @@ class AgentFailures(TermPart):
 
     def expect_agents(self, ctx: Context) -> None:
         """At the start of a term, give agents a moment to re-register before contacting them."""
-        self._calls, self._call_rounds = deque(self.cluster.not_reregistered), CALL_ROUNDS
+        self._calls = deque(self.cluster.not_reregistered)
+        self._call_rounds = CALL_ROUNDS
         self.timers.arm(ctx, "call", CALL_AFTER_US + self._recovery_ms() * 1_000)
 
     @timer("call")
@@ -161,7 +164,8 @@ class AgentFailures(TermPart):
         if self._calls:
             self.timers.arm(ctx, "call", CALL_TICK_US)
         elif self._call_rounds > 1 and self.cluster.not_reregistered:
-            self._calls, self._call_rounds = deque(self.cluster.not_reregistered), self._call_rounds - 1
+            self._calls = deque(self.cluster.not_reregistered)
+            self._call_rounds = self._call_rounds - 1
             self.timers.arm(ctx, "call", self.settings.ping_interval_ms * 1_000)
 
     def _removable(self, ctx: Context) -> list[AgentId]:
@@ -191,7 +195,8 @@ class AgentFailures(TermPart):
 
     def _repeat_unconfirmed(self, ctx: Context, entry: AgentEntry) -> None:
         """Repeat or reconcile orders that the agent should have confirmed by now: they may have been lost."""
-        tasks, executors = unconfirmed_tasks(entry, ctx.now_us), idle_executors(entry)
+        tasks = unconfirmed_tasks(entry, ctx.now_us)
+        executors = idle_executors(entry)
         if tasks or executors:
             number = self.cluster.last_number
             ctx.send(entry.address, ReconcileTasks(self.term.number, tuple(tasks), tuple(executors), number))
@@ -216,7 +221,8 @@ class AgentFailures(TermPart):
             self.cluster.stopping[entry.agent_id] = stopping.union(message.leaving)
         if entry.connected:
             self.history.check_reports(ctx, entry, message.reports)
-            entry.access_digest, entry.keys_digest = message.access_digest, message.keys_digest
+            entry.access_digest = message.access_digest
+            entry.keys_digest = message.keys_digest
             entry.send_access(ctx, self.term.number, self.cluster.access)
             entry.send_keys(ctx, self.term.number, self.cluster.keys)
         if entry.ledger is not None:
@@ -253,7 +259,8 @@ class AgentFailures(TermPart):
 
     def disconnect_agent(self, ctx: Context, entry: AgentEntry) -> None:
         """Stop offers and messages for the agent until it registers again, and start its re-registration window."""
-        entry.connected, entry.disconnected_us = False, ctx.now_us
+        entry.connected = False
+        entry.disconnected_us = ctx.now_us
         entry.challenge = None
         self.cluster.changes.note(("agent", entry.agent_id))
         self.allocator.set_agent_active(entry.agent_id, False)
@@ -309,7 +316,8 @@ class AgentFailures(TermPart):
 
     def _remove_gone(self, ctx: Context, operation: Operation, record: AgentRecord, text: str) -> Portions[None]:
         """Remove a gone agent permanently. Notify the frameworks of its tasks, and reply to the requesters."""
-        state, reason = TaskState.GONE_BY_OPERATOR, Reason.AGENT_REMOVED_BY_OPERATOR
+        state = TaskState.GONE_BY_OPERATOR
+        reason = Reason.AGENT_REMOVED_BY_OPERATOR
         ctx = yield from self._remove_agent(ctx, record.agent_id, record, state, reason, text)
         for framework_id, task_id in self.cluster.awaited.take(record.agent_id):
             framework = self.cluster.frameworks.get(framework_id)
@@ -321,7 +329,8 @@ class AgentFailures(TermPart):
 
     def _report_unreachable_gone(self, ctx: Context, agent_id: AgentId, text: str) -> None:
         """Report the agent's unreachable tasks as gone too."""
-        state, reason = TaskState.GONE_BY_OPERATOR, Reason.AGENT_REMOVED_BY_OPERATOR
+        state = TaskState.GONE_BY_OPERATOR
+        reason = Reason.AGENT_REMOVED_BY_OPERATOR
         for task in self.cluster.end_unreachable(agent_id, state, ctx.now_us, reason, text):
             self.sessions.send_status(ctx, task, status_of(task, state, reason, text, ctx.now_us))
 
@@ -362,7 +371,8 @@ class AgentFailures(TermPart):
             entry.connected = False
             self.cluster.changes.note(("agent", agent_id))
             self.allocator.set_agent_active(agent_id, False)
-        since_us, size = 0 if record is None else record.since_us, self.portions.portion_of(ctx)
+        since_us = 0 if record is None else record.since_us
+        size = self.portions.portion_of(ctx)
         while entry.tasks:
             for task in list(islice(entry.tasks, size)):
                 self._lose_task(ctx, task, state, reason, text, since_us)

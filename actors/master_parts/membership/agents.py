@@ -194,7 +194,8 @@ def _take_executor(
 ) -> None:
     known = agent.executors.get(report.framework_id, {}).get(report.executor.executor_id)
     if known is not None:
-        known.container_id, known.seen = report.container_id, True
+        known.container_id = report.container_id
+        known.seen = True
         cluster.changes.note(("executor", agent.agent_id, report.framework_id, report.executor.executor_id))
         return
     entry = ExecutorEntry(report.executor, report.role, report.container_id, held=True, seen=True)
@@ -236,7 +237,8 @@ def _find_gone(cluster: ClusterState, agent: AgentEntry, result: Rejoined, now_u
 
 def _note_link(ctx: Context, entry: AgentEntry, sender: Address, has_broken: bool, has_lost_launch: bool) -> None:
     """Keep what a registration shows about the agent's network, for problems/addresses.py."""
-    host, origin = host_of(sender), ctx.origin_of(node_of(sender))
+    host = host_of(sender)
+    origin = ctx.origin_of(node_of(sender))
     entry.origin = "" if not origin or origin == host or is_loopback(origin) else origin
     entry.is_on_loopback = is_loopback(host)
     if has_broken:
@@ -283,7 +285,9 @@ class Agents(TermPart):
 
     def _validate(self, ctx: Context, request: Request, message: RegisterAgent) -> Portions[None]:
         """Refuse a registration that is invalid or meant for another master; otherwise register the agent."""
-        sender, tasks, size = request.sender, message.tasks, self.portions.portion_of(ctx)
+        sender = request.sender
+        tasks = message.tasks
+        size = self.portions.portion_of(ctx)
         is_ours = message.cluster_id in ("", self.term.cluster_id)
         if is_ours and message.term < self.term.number and not self._is_first(message):
             # Before the costly validation: every agent begins like this after a failover.
@@ -350,7 +354,8 @@ class Agents(TermPart):
             self._shut_down_agent(ctx, request.sender, MACHINE_DOWN, end_tasks=True)
             return
         if not message.agent_id:
-            subject, pending = ("registration", message.registration), self.registry.pending
+            subject = ("registration", message.registration)
+            pending = self.registry.pending
             count = len(self.cluster.agents) + pending.count(AdmitAgent)
             if count >= self.settings.max_agents and pending.about(subject) is None:
                 text = f"This cluster has {count} agents, the most it may (max_agents)"
@@ -457,7 +462,9 @@ class Agents(TermPart):
         self.cluster.flush()
         self.history.on_registration(ctx, entry, message)
         by_us = shift_us(message.time_us, ctx.now_us)
-        joined, tasks, size = Rejoined(), message.tasks, self.portions.portion_of(ctx)
+        joined = Rejoined()
+        tasks = message.tasks
+        size = self.portions.portion_of(ctx)
         if max(len(tasks), len(entry.tasks)) > size:
             if entry.connected:
                 self.failures.disconnect_agent(ctx, entry)  # nothing is launched there between the portions
@@ -471,7 +478,8 @@ class Agents(TermPart):
             self.journal.tasks_reported(ctx, entry, joined.ended)
             joined.ended.clear()
             for task in returned if entry.returns else ():
-                text, reason = "Unreachable agent reregistered", Reason.AGENT_REREGISTERED
+                text = "Unreachable agent reregistered"
+                reason = Reason.AGENT_REREGISTERED
                 self.sessions.send_status(ctx, task, status_of(task, task.state, reason, text, ctx.now_us))
         known = list(entry.tasks)
         for at in range(0, len(known), size):
@@ -490,7 +498,8 @@ class Agents(TermPart):
         self.cluster.connect_agent(entry, sender)
         entry.reregistered_us = ctx.now_us if entry.registered_us else 0
         entry.registered_us = entry.registered_us or ctx.now_us
-        entry.shift_us, entry.returns = by_us, False
+        entry.shift_us = by_us
+        entry.returns = False
         self.failures.note_conditions(ctx, entry, message.conditions)
         entry.challenge = None
         self.liveness.watch(entry.agent_id)
@@ -533,7 +542,8 @@ class Agents(TermPart):
         )
         if len(missing) < len(joined.missing):
             ctx.send(sender, Ping(self.term.number, connected=False))
-        entry.access_digest, entry.keys_digest = self.cluster.access.digest, message.keys_digest
+        entry.access_digest = self.cluster.access.digest
+        entry.keys_digest = message.keys_digest
         entry.send_keys(ctx, self.term.number, self.cluster.keys)
 
     def _repeat_kills(self, ctx: Context, sender: Address, entry: AgentEntry) -> None:
@@ -568,7 +578,8 @@ class Agents(TermPart):
                 self.allocator.add_used(entry.agent_id, framework_id, role, resources)
 
     def _update_allocator(self, entry: AgentEntry) -> None:
-        agent_id, info = entry.agent_id, entry.info
+        agent_id = entry.agent_id
+        info = entry.info
         if not entry.registered:
             entry.registered = True
             self.cluster.not_reregistered.pop(agent_id, None)

@@ -109,7 +109,8 @@ def _enter(
         entry = TaskEntry.of(
             cluster.next_number(), framework.framework_id, agent.agent_id, report.role, report, history[0][0]
         )
-        entry.container_id, entry.history = report.container_id, history
+        entry.container_id = report.container_id
+        entry.history = history
         entries.append(entry)
     if not entries:
         return

@@ -136,7 +136,8 @@ class Drains(TermPart):
             draining = agent.drain is not None and self._handles_drains(framework_id)
             when = Unavailability(agent.deadline_us * 1_000) if draining else agent.unavailability
             if when is not None:
-                info, overdue = agent.info, draining and ctx.now_us >= agent.deadline_us
+                info = agent.info
+                overdue = draining and ctx.now_us >= agent.deadline_us
                 offer = InverseOffer(
                     agent.agent_id, info.hostname, when, draining, overdue, info.address, info.http_port
                 )
@@ -206,7 +207,8 @@ class Hosts(TermPart):
     def cordon_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         for record in committed.records:
             assert isinstance(record, AgentRecord)
-            known, cordon = self.cluster.any_agent(record.agent_id), record.cordon
+            known = self.cluster.any_agent(record.agent_id)
+            cordon = record.cordon
             if known is None or known.cordon == cordon:
                 continue
             if isinstance(known, AgentEntry):
@@ -222,7 +224,8 @@ class Hosts(TermPart):
 
     @after_commit(SetMaintenance)
     def maintenance_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        command, (record,) = operation.command, committed.records
+        command = operation.command
+        (record,) = committed.records
         assert isinstance(command, SetMaintenance) and isinstance(record, MaintenanceRecord)
         if record.maintenance != self.cluster.maintenance:
             self.use_schedule(ctx, record)

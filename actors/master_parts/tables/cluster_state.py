@@ -77,7 +77,8 @@ class UnreachableTasks:
         are ignored."""
         if id_error(task_id) is not None:
             return
-        mine, key = self._by.setdefault(principal, {}), (framework_id, task_id)
+        mine = self._by.setdefault(principal, {})
+        key = (framework_id, task_id)
         mine[agent_id, key] = None
         self._on.setdefault(agent_id, {})[key] = principal
         if len(mine) > MAX_AWAITED:
@@ -202,7 +203,8 @@ class ClusterState:
             self._unbind_agent(former)
             former.connected = False
             self.changes.note(("agent", former.agent_id))
-        entry.address, entry.connected = where, True
+        entry.address = where
+        entry.connected = True
         self.agent_at[where] = entry
         self.agents_on.setdefault(node_of(where), {})[entry] = None
         self.changes.note(("agent", entry.agent_id))
@@ -264,7 +266,9 @@ class ClusterState:
 
     def connect_framework(self, entry: FrameworkEntry, where: Address) -> None:
         self.disconnect_framework(entry)
-        entry.address, entry.connected, entry.deadline_us = where, True, 0
+        entry.address = where
+        entry.connected = True
+        entry.deadline_us = 0
         self.framework_at[where] = entry
         self.frameworks_on.setdefault(node_of(where), {})[entry] = None
         self.changes.note(("framework", entry.framework_id))
@@ -273,7 +277,8 @@ class ClusterState:
         if self.framework_at.get(entry.address) is entry:
             del self.framework_at[entry.address]
         _discard(self.frameworks_on, node_of(entry.address), entry)
-        entry.address, entry.connected = Address(""), False
+        entry.address = Address("")
+        entry.connected = False
         self.changes.note(("framework", entry.framework_id))
         self.on_framework_state(entry.framework_id)
 
@@ -299,7 +304,8 @@ class ClusterState:
         _discard(self.frameworks_of, entry.info.principal, entry)
         self.removed[entry.framework_id] = record
         self.framework_index.put(entry.framework_id, record.info)
-        entry.unregistered_us, entry.job = record.since_us, None
+        entry.unregistered_us = record.since_us
+        entry.job = None
         if len(self.completed) == self.completed.maxlen and self.completed:
             teams = (self.access.team_of(one.info.principal) for one in self.completed)
             (at,) = evicted(list(teams), 1) if self.access.enforced else (0,)
@@ -428,7 +434,8 @@ class ClusterState:
 
     def _evict_oldest(self, framework: FrameworkEntry) -> int:
         """Forget the framework's oldest ended task or refusal, and return its size in bytes."""
-        tasks, refusals = framework.completed, framework.refusals
+        tasks = framework.completed
+        refusals = framework.refusals
         if refusals and (not tasks or refusals[0][0] <= tasks[0].history[-1][0]):
             return _refusal_bytes(refusals.popleft())
         task = tasks.popleft()

@@ -172,14 +172,18 @@ class TaskEntry(msgspec.Struct, eq=False):
         while queue:
             task = queue.popleft()
             if task.is_live and agent is not None and task in agent.tasks:
-                task.resources, task.held, task.queue = self.resources, True, queue
+                task.resources = self.resources
+                task.held = True
+                task.queue = queue
                 return task
         return None
 
     def shrink(self) -> None:
         """Free what is large in a forgotten task, which a queue or the change log may still refer to."""
         if self.size_bytes > MAX_SMALL_BYTES:
-            self.summary, self.history, self.size_bytes = TaskSummary(self.summary.name), list(brief(self.history)), 0
+            self.summary = TaskSummary(self.summary.name)
+            self.history = list(brief(self.history))
+            self.size_bytes = 0
             self.resources = Resources(tuple(one for one in self.resources if one.scalar))
 
 
@@ -403,7 +407,9 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     def shrink(self) -> None:
         """Free all but the name and the owner. A host's streak of failures can outlive the leader's memory of it."""
         self.info = FrameworkInfo(self.info.name, principal=self.info.principal)
-        self.suppressed, self.demands, self.progress = (), (), None
+        self.suppressed = ()
+        self.demands = ()
+        self.progress = None
         while self.completed:
             self.completed.pop().shrink()
         self.refusals.clear()

@@ -97,7 +97,8 @@ def drain(
 
 
 def _watch(cluster: Connection, agent: Row, until_gone: bool) -> None:
-    shown, name = "", _name(agent)
+    shown = ""
+    name = _name(agent)
 
     def show(rows: Sequence[Row]) -> str | None:
         nonlocal shown

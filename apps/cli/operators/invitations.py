@@ -203,7 +203,8 @@ class _Invited(Client):
 
 def _redeem(token: Token, masters: str, directory: Path, timeout_s: float) -> None:
     """Register a key and fill `directory`. Nothing is written before the cluster has said that the token is valid."""
-    joining, addresses = Joining(token, directory), master_addresses(masters)
+    joining = Joining(token, directory)
+    addresses = master_addresses(masters)
 
     async def ask() -> bytes:
         client = _Invited(addresses, token.keys, timeout_s)

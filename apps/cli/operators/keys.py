@@ -103,14 +103,18 @@ async def _without_new_key(
     nodes: list[Node], keys: Keys, routes: Routes, timeout_s: float
 ) -> tuple[list[Node], set[Node]]:
     """The nodes that refuse the cluster's new key or listen with the previous `agents.key`, and the silent ones."""
-    usable, silent = replace(keys, previous_agents_public=None), set[Node]()
-    loop, room, ring = asyncio.get_running_loop(), asyncio.Semaphore(PROBES_AT_ONCE), KeyRing(usable, print)
+    usable = replace(keys, previous_agents_public=None)
+    silent = set[Node]()
+    loop = asyncio.get_running_loop()
+    room = asyncio.Semaphore(PROBES_AT_ONCE)
+    ring = KeyRing(usable, print)
 
     numbers = itertools.count()
 
     async def outcome(node: Node, way: Handshake) -> int | None:
         events: asyncio.Queue[int] = asyncio.Queue()
-        settings, number = TransportSettings(), next(numbers)
+        settings = TransportSettings()
+        number = next(numbers)
         if (via := await routes.find(node)) is None:
             return None
         dialled = Dialled(

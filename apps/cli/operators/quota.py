@@ -67,7 +67,8 @@ def set_quota(
     """
     if guarantee is None and limit is None:
         raise BadParameter("give --guarantee, --limit or both")
-    guarantees, limits = _parse("--guarantee", guarantee or "none"), _parse("--limit", limit or "none")
+    guarantees = _parse("--guarantee", guarantee or "none")
+    limits = _parse("--limit", limit or "none")
     if guarantee is None or limit is None:
         for row in cluster.query("quotas", {"role": role}):
             guarantees = _milli(row["guarantees"]) if guarantee is None else guarantees

@@ -195,7 +195,8 @@ def export(
         data = encode_backup(backup.records, backup.index, backup.term, backup.exported_us)
     else:
         text = _read_registry(cluster, stale)
-        data, backup = text.data, decode_backup(text.data)
+        data = text.data
+        backup = decode_backup(text.data)
         if stale:
             note(f"warning: {_freshness(text)}: this may lack what was acknowledged since")
     _write(file, data)

@@ -91,6 +91,7 @@ async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
     with activity("reloading") as shown:
         asked = [asyncio.ensure_future(one(*process)) for process in (await _processes(client, hosts)).items()]
         for done, answer in enumerate(asyncio.as_completed(asked)):
-            shown.text, shown.fraction = f"{done} of {len(asked)} processes have answered", done / len(asked)
+            shown.text = f"{done} of {len(asked)} processes have answered"
+            shown.fraction = done / len(asked)
             await answer
     return [task.result() for task in asked]

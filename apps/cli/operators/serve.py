@@ -12,7 +12,8 @@ from ....runtime.progress import activity
 from ...terminal.parameters import BadParameter, Option, Parameter, declare
 from ..output import fail
 
-SWITCH, NUMBER = "switch", "number"
+SWITCH = "switch"
+NUMBER = "number"
 START_OPTIONS = {
     "masters": ("HOST:PORT[,…]", "The cluster's masters. Without it: a cluster of this host alone."),
     "as": (
@@ -113,7 +114,8 @@ def start(**options: Any) -> None:
     from ...daemon.config import load_config
     from ...daemon.start_config import KINDS, own_hosts, own_master, role_of
 
-    check, ready_file = options.pop("check"), options.pop("ready_file")
+    check = options.pop("check")
+    ready_file = options.pop("ready_file")
     given = {name: value for name, value in options.items() if value is not None and value is not False}
     checked = load_config(dict(given))
     own = own_hosts(checked.masters)
@@ -173,7 +175,8 @@ def stop(
     settings = load_config({"work_dir": work_dir, "config": config})
     has_ended = False
     for role in ("both", "agent", "master"):
-        directory, ended = settings.directory(role), []
+        directory = settings.directory(role)
+        ended = []
         try:
             if not directory.exists():
                 continue

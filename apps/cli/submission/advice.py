@@ -95,9 +95,11 @@ def warn(cluster: Connection, name: str, role: str, shapes: Iterable[GroupShape]
 def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
     """Print each group's first commands, and whether the hosts could run it if they were idle. Returns whether they
     could run all. Raises Unavailable."""
-    fits, no_hosts = True, "" if cluster.query("agents") else "the cluster has no hosts; see: mesos-actor status"
+    fits = True
+    no_hosts = "" if cluster.query("agents") else "the cluster has no hosts; see: mesos-actor status"
     for group in (group for group in spec.task if group.chosen()):
-        text, indexes = obstacle(cluster, spec.role, [group]) or no_hosts, sorted(group.chosen())
+        text = obstacle(cluster, spec.role, [group]) or no_hosts
+        indexes = sorted(group.chosen())
         fits &= not text
         verdict = f"cannot start: {text}" if text else "the hosts can run it"
         print(printable(f"{group.name}: {len(indexes)} instance{'s' * (len(indexes) > 1)}; {verdict}"))

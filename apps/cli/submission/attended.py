@@ -120,7 +120,8 @@ class Foreground(InstanceScheduler):
             return
         if not self.refusal and reason != "unauthorized":  # that one is final
             _tell(f"{text}; trying again for up to {self.timeout_s:g} s (--timeout)")
-        self.refusal, self._activity.text = text, "waiting until the master accepts the run"
+        self.refusal = text
+        self._activity.text = "waiting until the master accepts the run"
 
     def on_timer(self, name: str) -> None:
         if name == NO_MASTER:
@@ -147,7 +148,8 @@ class Foreground(InstanceScheduler):
         task_id = attempt.location.task_id
         if state is JobState.STARTING:
             if not self._has_launched:
-                self._has_launched, self._first_launch_s = True, self.now_s
+                self._has_launched = True
+                self._first_launch_s = self.now_s
             if self.count == 1 or not self.follows:
                 self.progress_line.close()
             if self.follows:
@@ -155,7 +157,8 @@ class Foreground(InstanceScheduler):
         elif state is JobState.RUNNING:
             for name in {self._file(index, task_id, stream) for stream in STREAMS} - {"", DISCARD}:
                 if self._begun.get(name) != (failures := self._active[index].record.failures):
-                    self._begun[name], self._writers[name] = failures, {task_id}
+                    self._begun[name] = failures
+                    self._writers[name] = {task_id}
                     self._save(name, b"", "wb")
                 elif self._writers[name]:
                     self._writers[name].add(task_id)
@@ -178,7 +181,8 @@ class Foreground(InstanceScheduler):
 
     def _progress(self) -> tuple[str, float]:
         """Return the counts with the time left at the speed so far, and the fraction that is done."""
-        done, queues = self.count - len(self.unfinished) + len(self.failed), self.group.queues
+        done = self.count - len(self.unfinished) + len(self.failed)
+        queues = self.group.queues
         text = f"{done} of {self.count} done, {len(self._launched) - (len(queues.queued) if queues else 0)} running"
         if 0 < done < self.count:
             # Tasks that run are taken for half done, or the first end of a wave would predict far too much.
@@ -215,7 +219,8 @@ class Foreground(InstanceScheduler):
             with Path(name).open(mode) as file:
                 file.write(data)
         except OSError as error:
-            self._writers[name], self.output_lost = set(), True
+            self._writers[name] = set()
+            self.output_lost = True
             _tell(f"{name}: {error.strerror}; the task's output is not saved there: mesos-actor logs")
 
     def exit_status(self) -> int:
@@ -296,12 +301,14 @@ def run_attended(
     spec: BatchSpec, cluster: Connection, failover_timeout_s: float, is_typed: bool, labels: dict[str, str]
 ) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
-    batch, own_input = Interactive(spec, cluster) if is_typed else Foreground(spec, cluster.timeout_s), TaskInput()
+    batch = Interactive(spec, cluster) if is_typed else Foreground(spec, cluster.timeout_s)
+    own_input = TaskInput()
     batch.labels = {**batch.labels, **labels}
     # Warnings about links and late replies are for operators; this user gets notes instead.
     log = Log(level="error")
     watchdog = Watchdog(cluster, log)
-    batch.failover_timeout_s, batch.tell_id = failover_timeout_s, watchdog.guard_framework
+    batch.failover_timeout_s = failover_timeout_s
+    batch.tell_id = watchdog.guard_framework
     if text := advice.obstacle(
         cluster, spec.role, [replace(batch.spec, secrets=(), secret_env={})]
     ):  # a launch names a missing one

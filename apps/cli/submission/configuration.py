@@ -73,7 +73,8 @@ def _template(table: Any, where: str) -> Any:
         return table
     key = "text"
     if isinstance(path := table.get("source"), str) and key not in table:
-        key, table = "source", {**table, "source": "", "text": _read(path, f"{where}.source")}
+        key = "source"
+        table = {**table, "source": "", "text": _read(path, f"{where}.source")}
     if isinstance(text := table.get("text"), str):
         try:
             unknown = meta.find_undeclared_variables(environment().parse(text)) - set(NAMES)

@@ -45,7 +45,8 @@ class JobFile:
             return f"{self._name}:{number}: cannot be read as TOML or JSON; save it as UTF-8 text"
         place = re.search(r"line (\d+),? column", str(error))
         number = int(place[1]) if place else self._text.rstrip().count("\n") + 1
-        start, line = f"{self._name}:{number}:", lines[number - 1].strip()
+        start = f"{self._name}:{number}:"
+        line = lines[number - 1].strip()
         if self._text.startswith("#!"):
             return f"{start} this is a script, not a job file; a script is run by: mesos-actor submit -- /ITS/PATH"
         if suffix in (".yaml", ".yml") or (self._parse is tomllib.loads and re.match(r"---|[\w-]+:(\s|$)", line)):
@@ -68,7 +69,9 @@ class JobFile:
             text = re.sub(r"^(batch|service|cron)(\.|: (?!unknown key))", "", str(error))
             path = _path_in(self._written, text)
             with suppress(LookupError, TypeError):  # not in a table, or in one without a name
-                kind, number, name = path[0], path[1], self._written[path[0]][path[1]]["name"]
+                kind = path[0]
+                number = path[1]
+                name = self._written[path[0]][path[1]]["name"]
                 rest = text.removeprefix(f"{kind}[{number}]").removeprefix(f" ({name})").lstrip(".: ")
                 if kind in ("task", "service") and isinstance(name, str):
                     text = f"{kind} {shown(name)}: {rest}"

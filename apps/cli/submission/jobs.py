@@ -110,7 +110,8 @@ def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> li
 
 
 async def _describe(opened: client.Client, framework: Mapping[str, Any]) -> Row:
-    known, name = {field: framework[field] for field in ("name", "framework_id", "state")}, framework["framework_id"]
+    known = {field: framework[field] for field in ("name", "framework_id", "state")}
+    name = framework["framework_id"]
     if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):
         return known | {"away": away_text(framework)}
     try:
@@ -125,7 +126,8 @@ def read(cluster: Connection, framework_id: str) -> tuple[Submission, dict[str, 
     from ....features.jobs.hosting.submission import read_state
 
     async def replay(opened: client.Client) -> JobLog:
-        log, page = JobLog(), JobPage((), 0, has_more=True)
+        log = JobLog()
+        page = JobPage((), 0, has_more=True)
         while page.has_more:
             result = await opened.order(ReadJob(client.new_id(), FrameworkId(framework_id), page.next_index))
             page = msgspec.msgpack.decode(result.data, type=JobPage)

@@ -63,7 +63,8 @@ def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> 
     def absolute(pattern: str, key: str) -> str:
         if not pattern or pattern.startswith("/"):
             return pattern
-        directory, pattern = str(Path.cwd()), pattern.removeprefix("./")
+        directory = str(Path.cwd())
+        pattern = pattern.removeprefix("./")
         paths = [fill(pattern.partition("%")[0], values) for values in items]
         if any(path.startswith("/") for path in paths):
             if not all(path.startswith("/") for path in paths):
@@ -88,7 +89,8 @@ def _carried(uris: list[str], items: list[dict[str, str]]) -> dict[str, Any]:
     for uri in uris if items else ():
         check_supported(uri, "uris")
     varying = [uri for uri in uris if items and PLACEHOLDER.search(uri)]
-    files, size_bytes = dict[str, Any](), 0
+    files = dict[str, Any]()
+    size_bytes = 0
     for values in items if varying else ():
         for path in filter(_is_local, (fill(uri, values) for uri in varying)):
             _check_names([fill(uri, values) for uri in uris])
@@ -203,8 +205,10 @@ class _Archive(io.BytesIO):
         link would be broken on the agent."""
         import tarfile
 
-        top, link = Path(self._path).resolve(), Path(self._path, info.name)
-        folder, target = link.parent.resolve(), Path(os.path.realpath(link))  # realpath tolerates symlink loops
+        top = Path(self._path).resolve()
+        link = Path(self._path, info.name)
+        folder = link.parent.resolve()
+        target = Path(os.path.realpath(link))  # realpath tolerates symlink loops
         leaves = os.path.normpath(Path(info.name).parent / info.linkname).startswith(("/", ".."))
         if target.is_relative_to(top):
             info.linkname = os.path.relpath(target, folder) if leaves else info.linkname
@@ -215,7 +219,8 @@ class _Archive(io.BytesIO):
             kinds = {stat.S_IFDIR: tarfile.DIRTYPE, stat.S_IFREG: tarfile.REGTYPE}
             info.type = kinds.get(stat.S_IFMT(found.st_mode), tarfile.CHRTYPE)
             info.size = found.st_size if info.isreg() else 0
-            info.mode, info.linkname = stat.S_IMODE(found.st_mode), ""
+            info.mode = stat.S_IMODE(found.st_mode)
+            info.linkname = ""
         elif leaves:
             raise InvalidInput(
                 f"uris: {self._path!r}: the link {info.name!r} leads to {str(target)!r}, which is missing"

@@ -118,7 +118,8 @@ def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
         options = {parameter.name: typed.pop(parameter.name) for parameter in shared}
         command(given=partial(one_command, **options), **typed)
 
-    call.__name__, call.__doc__ = command.__name__, command.__doc__
+    call.__name__ = command.__name__
+    call.__doc__ = command.__doc__
     return declare(call, parameters)
 
 

@@ -99,7 +99,8 @@ def declared_parts(task: Row, fetched: list[tuple[str, str]], values: Mapping[st
 
 async def fetch_declared(client: Client, parts: list[Part]) -> bool:
     """Fetch the files of `run --output-file`. Returns False, after a note for each, if some are missing."""
-    is_whole, silent = True, set[str]()
+    is_whole = True
+    silent = set[str]()
     addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
     for part in parts:
         part.task["agent_address"] = addresses.get(part.task["agent_id"], "")
@@ -127,9 +128,9 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
         for one in spec.task
         if PLACEHOLDER.search(str((one.stdout, one.stderr, one.fetched_files())))
     }
-    encoded, retrying = (
-        msgspec.json.encode(items),
-        tuple(one.name for one in spec.task if one.retries and not (one.requeues or one.gang) and one.name in groups),
+    encoded = msgspec.json.encode(items)
+    retrying = tuple(
+        one.name for one in spec.task if one.retries and not (one.requeues or one.gang) and one.name in groups
     )
     plan = Plan(
         f".mesos-actor-{new_id()}", groups, fetched, retrying, items if len(encoded) <= MAX_LABEL_ITEMS_BYTES else None
@@ -173,7 +174,8 @@ async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
 
 
 async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> bool:
-    framework_id, has_ended = batch["framework_id"], is_over(batch)
+    framework_id = batch["framework_id"]
+    has_ended = is_over(batch)
     plan = _plan_of(batch)
     if (items := _items_of(plan, framework_id)) is None:
         if has_ended:
@@ -187,7 +189,8 @@ async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> b
     complete: list[Path] = []
     for directory in plan.directories():
         own = [part for part in parts if Path(part.directory) == directory]
-        marker, target = directory / plan.marker, directory
+        marker = directory / plan.marker
+        target = directory
         receipts = _receipts(marker, framework_id)
         if output_dir is not None:
             target = output_dir / directory.relative_to(os.path.commonpath(plan.directories()))
@@ -255,7 +258,8 @@ def _parts_of(plan: Plan, items: Items, batch: Row, tasks: list[Row]) -> tuple[l
         for group, *numbers in (task["task_id"].rsplit(".", count) for count in (2, 1)):  # GROUP.INDEX[.ATTEMPT]
             if group in plan.groups and numbers and all(map(str.isdecimal, numbers)):
                 seen[group].add(numbers[0])
-                index, attempt = int(numbers[0]), int([*numbers, "0"][1])
+                index = int(numbers[0])
+                attempt = int([*numbers, "0"][1])
                 item = next(iter(items.get(group, ())[index : index + 1]), None)
                 parts = _task_parts(plan, task, name_values(group, index, batch["framework_id"], task["task_id"], item))
                 found += ((attempt, part) for part in parts if part.source or not attempt or is_over(batch))
@@ -300,7 +304,8 @@ def _ended_s(task: Row) -> float:
 def _is_newer(path: Path, task: Row, marker: Path) -> bool:
     """Whether a later batch has written `path`. The marker's time guards against clocks that differ."""
     try:
-        written_s, submitted_s = path.lstat().st_mtime, (marker / BATCH_FILE).stat().st_mtime
+        written_s = path.lstat().st_mtime
+        submitted_s = (marker / BATCH_FILE).stat().st_mtime
     except OSError:
         return False
     return written_s > max(_ended_s(task) + 0.001, submitted_s)
@@ -350,7 +355,8 @@ def _make_parent(path: Path, within: Path) -> None:
 async def _fetch_file(client: Client, part: Part, path: Path, within: Path, silent: set[str]) -> None:
     """Copy a part to `path`, which must be below `within`. `silent` collects the agents that do not answer, so that
     each is waited for once. Raises MesosActorError."""
-    task, lost_bytes = part.task, 0
+    task = part.task
+    lost_bytes = 0
     if task["agent_id"] in silent:
         raise Unavailable(f"the agent on {task['hostname']} does not answer")
     _make_parent(path, within)

@@ -223,8 +223,12 @@ def submit(
     if words == [FROM_INPUT] and not by_options:
         advice.refuse_directives("standard input", raw := spec_files.read_file(Path(FROM_INPUT)))
         if not is_spec(raw):
-            words, given, by_options = [ITEMS, *command_lines(raw)], partial(given, each=True), True
-    spec, predecessor, passed = None, "", own_variables.names_given(given)
+            words = [ITEMS, *command_lines(raw)]
+            given = partial(given, each=True)
+            by_options = True
+    spec = None
+    predecessor = ""
+    passed = own_variables.names_given(given)
     if again:
         changes = with_local_files(changed_fields(line, given))
         data, predecessor = rest_of(cluster, job_id(cluster, again, exact=True), changes)

@@ -137,7 +137,8 @@ class Lines:
             rest = _state(rest) + (b"\r" if rest.endswith(b"\r") else b"")
         if len(rest) > MAX_LINE_BYTES:
             lines.append(_state(rest))
-            self._cut, rest = True, b""
+            self._cut = True
+            rest = b""
         self._rest = rest
         return lines
 

@@ -59,7 +59,8 @@ class TaskTerminal:
         told = ""
         async with cluster.client() as client:
             while True:
-                self._attached_bytes, problem = 0, "the leader does not know the task"
+                self._attached_bytes = 0
+                problem = "the leader does not know the task"
                 try:
                     if task := await read_task(client, location.task_id, location.framework_id):
                         return await type_into(client, task, self._on_attached)

@@ -21,7 +21,8 @@ from .tables import ends_in, progress_of, resource_columns, scalars
 
 MAX_IDS = 100
 """Jobs in one question to the history, which takes no more."""
-MAX_TASKS, MAX_MEASURED = 10, 1_000
+MAX_TASKS = 10
+MAX_MEASURED = 1_000
 """`show` lists so many tasks of a job, and sums the use of so many ended ones."""
 
 
@@ -39,7 +40,8 @@ def _took(job: Shown) -> str:
 
 
 def _cause(job: Shown) -> str:
-    state, outcome = state_of(job), job.get("outcome", "")
+    state = state_of(job)
+    outcome = job.get("outcome", "")
     return str(job.get("paused") or (outcome.removeprefix(f"{state}: ") if ":" in outcome or state == "failed" else ""))
 
 
@@ -135,7 +137,8 @@ def read_definition(cluster: Connection, job: Row) -> str:
 
 def print_description(found: Row, is_task: bool) -> None:
     """Print the result of `describe`, and its `definition` if it has one."""
-    job, tasks = found["job"], found["tasks"]
+    job = found["job"]
+    tasks = found["tasks"]
     commands = dict.fromkeys(task["command"] for task in reversed(tasks) if task.get("command"))
     fields = _task_fields(job, tasks[0]) if is_task else _job_fields(job)
     fields |= {"command": next(iter(commands), ""), "addresses": " ".join(found.get("addresses", ()))}

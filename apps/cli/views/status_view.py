@@ -75,7 +75,8 @@ def summary_lines(status: Row, style: Style, warnings: Sequence[str] = ()) -> It
         ("jobs", _counts({name.replace("removed", "ended"): count for name, count in status["frameworks"].items()})),
         ("tasks", _counts(status["tasks"])),
     ]
-    total, used = scalars(status["resources"]), scalars(status["used"])
+    total = scalars(status["resources"])
+    used = scalars(status["used"])
     indent = max(len(name) for name in (*total, *dict(fields))) + 2
 
     def wrapped(name: str, value: object) -> str:

@@ -57,7 +57,8 @@ def agent_state(row: Row) -> str:
 
 def progress_of(framework: Row) -> str:
     """Return how far a batch or a service is: `40/100 done`, `2/3 ready`. Empty for other frameworks."""
-    progress, kind = framework.get("progress"), framework.get("job", {}).get("kind")
+    progress = framework.get("progress")
+    kind = framework.get("job", {}).get("kind")
     if not progress or not progress["wanted"] or kind not in ("batch", "service", "actors"):
         return ""
     word = "done" if kind == "batch" else "ready"

@@ -106,7 +106,8 @@ async def take_sample(client: Client, before: Sequence[Row] = ()) -> Sample:
 
 async def show_live(client: Client, interval_s: float, view: View) -> None:
     """Redraw the screen until `q`, an interrupt or SIGTERM. Only the first sample raises Unavailable."""
-    sample, failure = await take_sample(client), ""
+    sample = await take_sample(client)
+    failure = ""
 
     def draw() -> None:
         screen.draw("\n".join(sample.lines(Style.of(sys.stdout), view)), f"every {interval_s:g} s; q quits", failure)
@@ -117,7 +118,8 @@ async def show_live(client: Client, interval_s: float, view: View) -> None:
             draw()
             await asyncio.sleep(interval_s)
             try:
-                sample, failure = await take_sample(client, sample.rows), ""
+                sample = await take_sample(client, sample.rows)
+                failure = ""
             except Unavailable as error:
                 failure = str(error)
 
@@ -127,7 +129,8 @@ async def show_live(client: Client, interval_s: float, view: View) -> None:
         else:
             refreshing.cancel()
 
-    refreshing, loop = asyncio.create_task(refresh()), asyncio.get_running_loop()
+    refreshing = asyncio.create_task(refresh())
+    loop = asyncio.get_running_loop()
     with screen.full_screen(), loop_signals((signal.SIGWINCH, signal.SIGTERM), on_signal):
         if os.isatty(0):
             loop.add_reader(0, lambda: screen.quit_pressed() and refreshing.cancel())

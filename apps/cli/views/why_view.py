@@ -12,13 +12,15 @@ from ..output import Row, age, print_rows, printable
 from .status_view import lines_of_problem
 from .tables import REFUSALS, agent_state, ends_in, progress_of
 
-MAX_LISTED, EXAMPLES = 10, 2
+MAX_LISTED = 10
+EXAMPLES = 2
 """With more refusals than the first, only so many are shown for each reason."""
 
 
 def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[str, str], in_full: bool) -> None:
     """Print the subject's problems, and then the rows of the query `why`. `names` are the frameworks' by id."""
-    style, first = Style.of(sys.stdout), rows[0]
+    style = Style.of(sys.stdout)
+    first = rows[0]
     for problem in problems:
         command = "" if problem["command"].startswith("mesos-actor why") else problem["command"]
         print(*lines_of_problem({**problem, "command": command}, style), "", sep="\n")
@@ -60,7 +62,8 @@ def _progress(framework: Row, is_content: bool) -> Iterator[str]:
     """Say how far a job is, and why a batch that asks for nothing has instances left."""
     if not (text := progress_of(framework)):
         return
-    counts, left = framework["progress"], ends_in(framework)
+    counts = framework["progress"]
+    left = ends_in(framework)
     yield f"Progress: {text}, {counts['running']} running." + (f" At this speed it ends in {left}." if left else "")
     waiting = count_waiting(counts)
     if paused := framework.get("paused"):

@@ -32,7 +32,8 @@ from .environments import describe_environment, names_file
 
 MAX_CACHED = 8
 """A user's environments on one host. Beyond this, the least recently started ones are deleted unless in use."""
-REPORT_S, POLL_S = 5.0, 0.1
+REPORT_S = 5.0
+POLL_S = 0.1
 NEEDED = {"pyzmq": "zmq", "msgspec": "msgspec", "msgpack": "msgpack", "cloudpickle": "cloudpickle", "google-re2": "re2"}
 """The packages that workers and clients import, with their modules. Others would hide gaps in the user's list."""
 UV_DEFAULTS = {"UV_CONCURRENT_DOWNLOADS": "4", "UV_CONCURRENT_INSTALLS": "2", "UV_CONCURRENT_BUILDS": "1"}
@@ -92,7 +93,8 @@ def _progress(step: str) -> str:
 def build_as_executor(directory: Path, description: str) -> None:
     """`build`, while registered with the agent. Exits if the worker is no longer wanted. Raises OSError."""
     wanted = Environment(description, requirements=Path(REQUIREMENTS_FILE).read_bytes())
-    builder, variables = Builder(lambda tell: build(directory, wanted, tell)), dict(os.environ)
+    builder = Builder(lambda tell: build(directory, wanted, tell))
+    variables = dict(os.environ)
     run_executor(builder)
     if not builder.is_wanted:
         sys.exit()
@@ -161,8 +163,10 @@ def _last_use_s(directory: Path) -> float:
 
 
 def _install(directory: Path, wanted: Environment, tell: Callable[[str], object]) -> None:
-    python, text = json.loads(wanted.description)["python"], gzip.decompress(wanted.requirements).decode()
-    scratch, ours = directory / "scratch", directory / "worker-packages"
+    python = json.loads(wanted.description)["python"]
+    text = gzip.decompress(wanted.requirements).decode()
+    scratch = directory / "scratch"
+    ours = directory / "worker-packages"
     scratch.mkdir(parents=True)
     ours.mkdir()
     # This ends uv's search for settings, which would go on to directories that anybody can write, such as /var/tmp.

@@ -33,7 +33,8 @@ class Content:
         found = []
         place = bisect_right(self._begins, begin) - 1
         while begin < min(end, self.size_bytes):
-            piece, first = self._pieces[place], self._begins[place]
+            piece = self._pieces[place]
+            first = self._begins[place]
             found.append(piece[begin - first : end - first])
             begin = first + len(piece)
             place += 1

@@ -133,7 +133,8 @@ class ClusterExecutor(Executor):
             raise InvalidInput("resources: give cpus=, mem_mb=, gpus= and role= as arguments of their own")
         if not all(isinstance(text, str) for pair in (env or {}).items() for text in pair):
             raise InvalidInput("env: names and values must be strings; convert them with str()")
-        conditions, first_call = _parsed_constraints(constraints), pickled_initializer(initializer, initargs)
+        conditions = _parsed_constraints(constraints)
+        first_call = pickled_initializer(initializer, initargs)
         if problem := secrets_error(secrets):
             raise InvalidInput(f"secrets: {problem}")
         ports = _checked_ports(lane, lane_ports)
@@ -170,9 +171,12 @@ class ClusterExecutor(Executor):
             worker, share, slots, retries, calls, self._max_workers, settings.masters, dialer, calls.channel
         )
         framework.constraints = framework.waits.constraints = conditions
-        framework.initializer, framework.waits.is_nested = first_call, environment.CONTAINER_ID in os.environ
-        framework.roles, framework.failover_timeout_s = (role,), failover_timeout_s
-        framework.name, framework.labels = name, {"mesos-actor/kind": "calls"}
+        framework.initializer = first_call
+        framework.waits.is_nested = environment.CONTAINER_ID in os.environ
+        framework.roles = (role,)
+        framework.failover_timeout_s = failover_timeout_s
+        framework.name = name
+        framework.labels = {"mesos-actor/kind": "calls"}
         framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled
         framework.info()  # raises if the role or the timeout is invalid
         watchdog = Watchdog(Connection(settings.masters, key_dir, insecure), log)

@@ -335,7 +335,8 @@ class CallableFramework(Framework):
     def _fill(self, offer: Offer) -> list[Task]:
         """As many waiting calls as fit: in free slots of the agent's workers first, then in new workers."""
         tasks: list[Task] = []
-        free, room = offer.resources, MAX_TASKS_BYTES
+        free = offer.resources
+        room = MAX_TASKS_BYTES
         self.cut_short = False
         while self._needs_offers():
             worker, rest = self.workers.with_free_slot(offer.agent_id, free)
@@ -349,12 +350,15 @@ class CallableFramework(Framework):
                 break
             if self.leases.can_serve(worker, call):
                 lease = self.leases.open(worker, call)
-                task_id, data = lease.task_id, lease.content.data
+                task_id = lease.task_id
+                data = lease.content.data
             elif self._launch(call, worker):
-                task_id, data = call.task_id, call.content.data
+                task_id = call.task_id
+                data = call.content.data
             else:
                 continue
-            free, room = rest - share, room - size
+            free = rest - share
+            room = room - size
             self.workers.occupy(worker, task_id)
             tasks.append(executor_task(task_id, worker.info, share, data))
         return tasks

@@ -101,9 +101,11 @@ class LocalChannel:
         with self._lock:
             if task_id != self.task_id:
                 self._hang_up()
-                self.task_id, self._modules_name = task_id, modules_name
+                self.task_id = task_id
+                self._modules_name = modules_name
                 self._socket = self._connect(task_id, address)
-            self._takes_calls, self._returned = self._socket is not None, False
+            self._takes_calls = self._socket is not None
+            self._returned = False
             return self._takes_calls
 
     def recall(self, has_ended: bool) -> bool:
@@ -160,7 +162,8 @@ class LocalChannel:
                 self.calls += 1
                 self._socket.sendall(message, socket.MSG_NOSIGNAL)
             except ConnectionError:  # not any OSError: a signal handler may raise TimeoutError after the send
-                self._call, self._takes_calls = None, False
+                self._call = None
+                self._takes_calls = False
                 return ""
             except BaseException:  # such as Ctrl-C, before or after the send: the process answers or hangs up
                 self._takes_calls = False
@@ -171,7 +174,8 @@ class LocalChannel:
     # -- in the connection's thread ---------------------------------------------------------------------------------
 
     def _read(self, connection: socket.socket) -> None:
-        descriptor, result = connection.fileno(), b""
+        descriptor = connection.fileno()
+        result = b""
         while result not in (ENDED, UNREAD):
             try:
                 result = read_framed(descriptor) or ENDED
@@ -191,7 +195,8 @@ class LocalChannel:
             call, self._call = self._call, None
             settles = result[:1] in (VALUE, FAILURE)
             if call is not None and not (settles and self._takes_calls):
-                self._takes_calls, self._returned = False, True
+                self._takes_calls = False
+                self._returned = True
                 self._post(Returned() if settles else Returned(call, result))
             return call if settles else None
 
@@ -231,7 +236,8 @@ class CallFuture(Future[R]):
             return True
         if self.done() or (owner := self._owner) is None:
             return False
-        post, number = owner[0].framework._post_beyond_limit, owner[1]
+        post = owner[0].framework._post_beyond_limit
+        number = owner[1]
         post(Terminate(number, grace_s))
         self.add_done_callback(lambda _: post(Cancelled(number)))
         return True
@@ -250,7 +256,8 @@ class CallFuture(Future[R]):
         """Undo `set_running_or_notify_cancel`, for which `Future` has no method."""
         with self._condition:
             if self._state == RUNNING:
-                self._state, self.task_id = PENDING, ""
+                self._state = PENDING
+                self.task_id = ""
 
 
 class _Capacity:
@@ -339,10 +346,12 @@ class Calls:
                 number = next(self._numbers)
                 # A call that went ahead of unfinished ones could start before them.
                 if not self._futures and (task_id := self.channel.send(number, content)):
-                    future._state, future.task_id = RUNNING, task_id
+                    future._state = RUNNING
+                    future.task_id = task_id
                 else:
                     self._post(Submitted(number, content))
-                self._futures[number], future._owner = future, (self, number)
+                self._futures[number] = future
+                future._owner = (self, number)
         except BaseException:
             self._room.leave(size_bytes)
             raise
@@ -370,7 +379,8 @@ class Calls:
         """Reject new calls and stop once all have finished. `cancel` cancels queued calls. If `grace_s` is given,
         running calls get SIGTERM, and SIGKILL after that time."""
         with self._lock:
-            first, self._shut = not self._shut, True
+            first = not self._shut
+            self._shut = True
             futures = list(self._futures.values())
         if cancel:
             for future in futures:
@@ -397,7 +407,8 @@ class Calls:
             )
 
     def _forget(self, number: int, size_bytes: int, future: Any) -> None:
-        cancelled, future._owner = future.cancelled(), None
+        cancelled = future.cancelled()
+        future._owner = None
         with self._lock:
             if self._futures.pop(number, None) is not None and cancelled:
                 future.set_running_or_notify_cancel()  # notifies wait() and as_completed() at once

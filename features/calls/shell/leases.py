@@ -166,14 +166,17 @@ class Leases:
         for lease in sorted(self._ready.values(), key=lambda lease: len(lease.window)):
             left = share
             while lease.wants_calls and (added := self._fill(lease, left)):
-                left, lease.quiet_ticks = left - added, 0
+                left = left - added
+                lease.quiet_ticks = 0
                 self._links.send(lease.worker, lease.batch())
             self._classify(lease)
             if not waiting:
                 return
 
     def _fill(self, lease: Lease, most: int) -> int:
-        waiting, claim, added = self._scheduler.waiting, self._scheduler.submitter.claim, 0
+        waiting = self._scheduler.waiting
+        claim = self._scheduler.submitter.claim
+        added = 0
         while waiting and added < most:
             call = next(iter(waiting.values()))
             content = call.content
@@ -203,7 +206,8 @@ class Leases:
 
     def _read(self, lease: Lease, offset_bytes: int, piece: bytes) -> bool:
         """Settle the calls that a piece of the journal finishes. Returns whether the piece had new bytes."""
-        before_bytes, first = lease.journal.size_bytes, lease.finished
+        before_bytes = lease.journal.size_bytes
+        first = lease.finished
         for number, (call, result, took_us) in enumerate(lease.results(offset_bytes, piece), first):
             self._estimate(call.content.function_name, took_us)
             if result[:1] == FILE:
@@ -270,10 +274,13 @@ class Leases:
 
     def on_returned(self, returned: Returned) -> None:
         """Use the lent lease again, and deal with the call that the borrower could not settle."""
-        lease, (call, result) = self.lent, returned
+        lease = self.lent
+        (call, result) = returned
         assert lease is not None
         assert lease.status is not None
-        self.lent, lease.quiet_ticks, is_live = None, 0, lease.task_id in self.live
+        self.lent = None
+        lease.quiet_ticks = 0
+        is_live = lease.task_id in self.live
         if call is not None and result[:1] == FILE:
             self._fetch(lease, call, result_name(channel_name(lease.task_id), call.number), result)
         elif call is not None:
@@ -292,7 +299,9 @@ class Leases:
     def on_running(self, lease: Lease, status: Status) -> None:
         """Start using a lease whose worker is ready."""
         if lease.status is None:
-            lease.status, lease.age_ticks, lease.quiet_ticks = status, 0, 0
+            lease.status = status
+            lease.age_ticks = 0
+            lease.quiet_ticks = 0
             self.imminent.pop(lease.task_id, None)
             if self._borrower is not None and lease.worker.address and self._borrower.is_near(lease.worker.address):
                 self._near[lease.task_id] = lease
@@ -306,7 +315,8 @@ class Leases:
             lease.journal.size_bytes or lease.unanswered or lease is self.lent
         ):
             lease.worker.failed_leases += 1
-        lease.status, lease.quiet_ticks = status, 0
+        lease.status = status
+        lease.quiet_ticks = 0
         if lease is self.lent:
             self.recall()
         elif lease.unanswered is not None:

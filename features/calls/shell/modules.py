@@ -63,7 +63,9 @@ class OwnModules:
                 if reloaded or sources != self._sources or specs != self._specs:
                     unused = _below_packages(sources, are_modules=True, limit_bytes=MAX_UNUSED_BYTES)
                     self._archive = self._packed(unused | _with_data(sources, MAX_DATA_BYTES), specs)
-                self._known_modules, self._sources, self._specs = count, sources, specs
+                self._known_modules = count
+                self._sources = sources
+                self._specs = specs
             return self._archive
 
     def archive_for(self, module: ModuleType | None, data_bytes: int) -> tuple[Content, str]:
@@ -189,7 +191,8 @@ def _with_data(sources: dict[str, Path], limit_bytes: int) -> dict[str, Path]:
 @cache
 def _package_files(package: Path, are_modules: bool, limit_bytes: int) -> list[Path]:
     """List a package's modules or data once, so that files that the program writes there later make no new archive."""
-    found, size_bytes = [], 0
+    found = []
+    size_bytes = 0
     for directory, folders, names in os.walk(package):
         folders[:] = [name for name in folders if name[0] != "." and name not in ("__pycache__", *_INSTALLED)]
         for path in (Path(directory, name) for name in names if name[0] != "." and name.endswith(".py") == are_modules):

@@ -117,7 +117,8 @@ class Snapshot:
         return not any(f"{name}.".startswith(f"{package}.") for package in self._by_value)
 
     def _function_parts(self, function: FunctionType) -> list[Any]:
-        names, cells = set(names_in(function.__code__)), function.__closure__ or ()
+        names = set(names_in(function.__code__))
+        cells = function.__closure__ or ()
         self._functions.append(function)
         self._variables += [(function.__globals__, name) for name in names]
         self._cells += cells
@@ -174,7 +175,9 @@ class FunctionCache:
         return call
 
     def _without_arguments(self, function: Callable[..., Any]) -> CallContent:
-        cached, now_s, modules = self._cached.get(id(function)), time.monotonic(), len(sys.modules)
+        cached = self._cached.get(id(function))
+        now_s = time.monotonic()
+        modules = len(sys.modules)
         if cached and now_s < cached.expires_s and cached.modules == modules and cached.snapshot.is_current():
             return cached.content
         snapshot = Snapshot(function)

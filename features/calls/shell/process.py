@@ -98,7 +98,8 @@ def serve(connection: Connection) -> None:
         os.pwrite(begun, begun_line(task_id), setup.slot * wire.BEGUN_LINE_BYTES)
         if _CALLS.decode(data).lease:
             _serve_lease(task_id, setup, local, *(_descriptor(connection) for _ in range(3)))
-            result, line = wire.RELEASED, ""
+            result = wire.RELEASED
+            line = ""
         else:
             result, line = outcome(task_id, data, sandbox, setup.settings)
         del data
@@ -129,7 +130,9 @@ def _descriptor(connection: Connection) -> int:
 
 def _serve_lease(task_id: str, setup: Setup, local: _LocalServer, *descriptors: int) -> None:
     """Run a lease's calls until the worker ends it. `LeaseRunner` in worker.py describes the descriptors."""
-    results, own_pid, pickled = f"{setup.sandbox}/{wire.RESULTS}/", os.getpid(), b""
+    results = f"{setup.sandbox}/{wire.RESULTS}/"
+    own_pid = os.getpid()
+    pickled = b""
     with (
         open(descriptors[0], "rb", buffering=0) as channel,
         open(descriptors[1], "rb", buffering=0) as permits,
@@ -178,7 +181,8 @@ class _LocalServer:
 
     def listen(self, name: str) -> None:
         """Make the socket `name` for a new lease. If that fails, the submitter uses the lane."""
-        self._name, self._poll = name, select.poll()
+        self._name = name
+        self._poll = select.poll()
         with contextlib.suppress(OSError), contextlib.ExitStack() as opened, contextlib.ExitStack() as on_error:
             directory = os.open(self._results, os.O_PATH | os.O_DIRECTORY)
             opened.callback(os.close, directory)

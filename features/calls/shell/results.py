@@ -212,7 +212,8 @@ class Pieces(io.RawIOBase):
         if not self._rest:
             self._rest = memoryview(next(self._pieces, b""))
         size = min(len(self._rest), len(target))
-        target[:size], self._rest = self._rest[:size], self._rest[size:]
+        target[:size] = self._rest[:size]
+        self._rest = self._rest[size:]
         return size
 
 

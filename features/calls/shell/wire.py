@@ -40,12 +40,18 @@ MAX_RESULT_BYTES = MAX_CALL_BYTES
 
 SCALARS = frozenset({type(None), bool, int, float, complex, str, bytes})
 """The types whose values refer to no other object, and so are pickled by shorter ways."""
-VALUE, FAILURE, FILE, WRONG_PYTHON, ENDED = b"V", b"E", b"F", b"P", b"X"
+VALUE = b"V"
+FAILURE = b"E"
+FILE = b"F"
+WRONG_PYTHON = b"P"
+ENDED = b"X"
 """First byte of a result: a pickled value, a `Failure`, a `FileNote`, a text that names both Python versions, or a
 marker that the process exited during the call."""
-FORGET, PIECE = b"D", b"A"
+FORGET = b"D"
+PIECE = b"A"
 """First byte of a message to a worker: remove the result file of the task named by the rest; a `Piece`."""
-ADDRESS, RELAYED = b"L", b"R"
+ADDRESS = b"L"
+RELAYED = b"R"
 """First byte of a message in either direction: a `LaneAddress` or the request for it; a frame of the lane."""
 RETIRE = b"Q"
 """The message that makes an idle worker exit."""

@@ -297,7 +297,8 @@ class LaneServer:
 
     def answer(self, frame: bytes) -> Reply | None:
         """Handle a request, and return its immediate reply if it has one. Raises msgspec.DecodeError."""
-        request, self._has_heard = _REQUESTS.decode(frame), True
+        request = _REQUESTS.decode(frame)
+        self._has_heard = True
         runner = self.leases.get(request.task_id)
         return Reply() if runner is None else runner.receiver.on_request(request)
 
@@ -331,9 +332,11 @@ KILL = "kill/"
 """Prefix of the timer that kills a call after its grace period; the task id follows."""
 TERMINATE = "terminate/"
 """Prefix of the timer that sends SIGTERM to a lease's process; the task id follows."""
-OUTPUT, OUTPUT_S = "output/", 0.25
+OUTPUT = "output/"
+OUTPUT_S = 0.25
 """The timer, and its interval, with which a busy worker looks whether a call has printed."""
-SILENCE, SILENCE_S = "silence/", 10.0
+SILENCE = "silence/"
+SILENCE_S = 10.0
 """The timer, and its interval, with which a worker frees the resources of an absent client's leases."""
 DRAIN_S = 0.25
 """How long the running call of a killed lease may go on before SIGTERM, so that short calls are not lost."""
@@ -493,7 +496,8 @@ class CallableExecutor(Executor):
 
     def on_registered(self) -> None:
         self.settings = msgspec.msgpack.decode(self.data, type=WorkerSettings)
-        ours, theirs = sys.version_info[:2], self.settings.python
+        ours = sys.version_info[:2]
+        theirs = self.settings.python
         if problems:
             self.refusal = problems[0]
         elif ours != tuple(theirs):
@@ -575,7 +579,8 @@ class CallableExecutor(Executor):
             self.lane.leases.pop(task_id).close()
             self.cancel_timer(TERMINATE + task_id)
             if task_id in self.killed and not line:
-                result, line = b"", "the lease was killed between two calls"
+                result = b""
+                line = "the lease was killed between two calls"
         self.cancel_timer(task_id)
         self.cancel_timer(KILL + task_id)
         if task_id in self.tasks:

@@ -92,7 +92,8 @@ class Links:
     def on_frame(self, worker: Worker) -> None:
         """Record that the worker's link works."""
         if link := self._links.get(worker):
-            link.has_worked, link.silent_ticks = True, 0
+            link.has_worked = True
+            link.silent_ticks = 0
 
     def on_tick(self, worker: Worker) -> None:
         """Ask for a missing address, ping a quiet link, and dial a link that is down."""
@@ -121,7 +122,8 @@ class Links:
 
     def _dial(self, worker: Worker, address: LaneAddress) -> None:
         if self._dialer is not None:
-            name, on_frame = worker.info.executor_id, partial(self._post, worker)
+            name = worker.info.executor_id
+            on_frame = partial(self._post, worker)
             self._links[worker].error = self._dialer.dial(name, address.endpoint, address.key, on_frame)
             self.send(worker, Request())
 

@@ -64,7 +64,9 @@ class Commands:
         addresses, _ = credentials(masters, key_dir, insecure, log)  # raise errors here, not in the thread
         events = log or Log(level="warning")
         scheduler = CommandScheduler(lambda text: events.event("warning", "jobs_wait", {"text": text}))
-        scheduler.name, scheduler.roles, scheduler.priority = name, (role,), priority
+        scheduler.name = name
+        scheduler.roles = (role,)
+        scheduler.priority = priority
         scheduler.failover_timeout_s = failover_timeout_s
         scheduler.info()  # raises for an invalid attribute
         self._token = random_tokens.token_hex(3)

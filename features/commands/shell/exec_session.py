@@ -102,7 +102,8 @@ class ExecSession:
                 task.cancel()
 
     async def _copy_output(self) -> int:
-        offset_bytes, is_broken = 0, False
+        offset_bytes = 0
+        is_broken = False
         while (result := await self.ask(ReadExec(new_id(), self.name, offset_bytes))).wait_status is None:
             offset_bytes += len(result.data)
             descriptor = 2 if result.is_stderr else 1

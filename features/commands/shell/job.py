@@ -137,7 +137,8 @@ class Listener:
         self._on_output = on_output
 
     def on_state(self, state: JobState, location: JobLocation | None) -> None:
-        self.job.location, self.job.state = location, state
+        self.job.location = location
+        self.job.state = state
         if state is JobState.RUNNING and location is not None and not self.job.started.done():
             with self._thread.calling_user():
                 self.job.started.set_result(location)

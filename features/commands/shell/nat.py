@@ -18,7 +18,8 @@ MAX_NAMED = 3
 
 def obstacles(listening: Listening, framework: Row, agents: Sequence[Row]) -> Iterator[str]:
     """Yield a sentence for each listening side that the leader sees under another address than its own."""
-    name, origin = framework["name"], framework.get("origin")
+    name = framework["name"]
+    origin = framework.get("origin")
     if listening != "jobs" and origin and not is_own(origin):
         yield (
             f"the workers of {name} must connect to this host, which seems to be behind NAT (the cluster sees it as "

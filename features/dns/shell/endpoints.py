@@ -47,13 +47,15 @@ async def watch_endpoints(
 ) -> AsyncIterator[tuple[Endpoint, ...]]:
     """Yield the service's endpoints, and again after each change. A removed service has none. While no master answers,
     the last list stays valid, and `on_outage` is called once. Only the first read raises, like `read_endpoints`."""
-    known, in_outage = await read_endpoints(client, service), False
+    known = await read_endpoints(client, service)
+    in_outage = False
     yield known.endpoints
     while True:
         await asyncio.sleep(poll_interval_s(known))
         before = known.endpoints
         try:
-            known, in_outage = await refreshed(client, service, known), False
+            known = await refreshed(client, service, known)
+            in_outage = False
         except Unavailable as error:
             if not in_outage:
                 on_outage(error)

@@ -24,7 +24,9 @@ from dns.rdatatype import AAAA, SOA, SRV, A
 from ....actors.endpoint_list import Endpoint, EndpointList
 from ....protocol.errors import ConfigError, InvalidInput, Unavailable
 
-MIN_UDP_BYTES, MAX_UDP_BYTES, MAX_TCP_BYTES = 512, 8_192, 65_535
+MIN_UDP_BYTES = 512
+MAX_UDP_BYTES = 8_192
+MAX_TCP_BYTES = 65_535
 MAX_RECORDS = 1_000
 """Limit on the records of one answer."""
 MAX_DOMAIN_CHARS = 200
@@ -107,7 +109,8 @@ class Zone:
         return dns.rrset.from_text(name, self._ttl_s, IN, AAAA if ":" in host else A, host)
 
     def _services(self, name: dns.name.Name, endpoints: Sequence[Endpoint], port_name: str, protocol: str) -> Records:
-        answer, targets = [], {}
+        answer = []
+        targets = {}
         for one in endpoints:
             named = (port for port in one.ports if port_name in ("", port.name.lower()))
             port = next((port for port in named if protocol in (port.protocol.lower() or protocol)), None)
@@ -176,7 +179,8 @@ class _Server(asyncio.DatagramProtocol):
 @contextlib.asynccontextmanager
 async def serving(zone: Zone, host: str, port: int) -> AsyncIterator[int]:
     """Serve `zone` during the block, and yield the port; port 0 chooses a free one. Raises ConfigError."""
-    server, loop = _Server(zone), asyncio.get_running_loop()
+    server = _Server(zone)
+    loop = asyncio.get_running_loop()
     for attempts_left in reversed(range(1 if port else BIND_ATTEMPTS)):
         with contextlib.ExitStack() as stack:
             try:

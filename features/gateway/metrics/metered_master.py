@@ -21,7 +21,8 @@ from ....protocol.messages.base import Message
 from .traffic import OFFER_OUTCOMES, Traffic
 
 ALLOCATE_TIMER = "allocate"
-MAX_PROBLEMS, MAX_PROBLEM_CHARS = 100, 1_000
+MAX_PROBLEMS = 100
+MAX_PROBLEM_CHARS = 1_000
 MAX_FRAMEWORKS = 1_000
 """Limit on the frameworks, oldest first, and on the principals whose counters are reported."""
 
@@ -58,12 +59,14 @@ class TermMeter:
             self._requested_us = ctx.now_us
 
     def allocation_starts(self, ctx: Context) -> None:
-        wait_us, self._requested_us = ctx.now_us - (self._requested_us or ctx.now_us), 0
+        wait_us = ctx.now_us - (self._requested_us or ctx.now_us)
+        self._requested_us = 0
         self._waits.add(wait_us / SECOND_US)
         self._waits_ms.append(wait_us / 1_000)
 
     def _measure(self, ctx: Context) -> tuple[Metrics, FrameworkCounts]:
-        traffic, pending = self.traffic, float(bool(self._requested_us))
+        traffic = self.traffic
+        pending = float(bool(self._requested_us))
         found = {"allocator/event_queue_dispatches": pending, "allocator/mesos/event_queue_dispatches": pending}
         found |= timer_metrics("allocator/mesos/allocation_run_latency_ms", self._waits_ms)
         found |= self._waits.series("allocator_wait_duration_seconds")

@@ -106,7 +106,8 @@ class Traffic:
                 continue
             if (framework := self._cluster.framework_at.get(effect.to)) is None:
                 continue
-            counts, events = self._counts(framework), 1
+            counts = self._counts(framework)
+            events = 1
             if type(message) is scheduler.Offers:
                 self._count_offers(counts, "sent", len(message.offers))
             elif type(message) is scheduler.Rescind:

@@ -16,8 +16,10 @@ from .mirror import Event, Mirror
 
 ASK_AGAIN_US = 10 * SECOND_US
 """After this much silence the Watch is repeated; a live leader answers a repeat immediately."""
-WATCH_TIMER, NEXT_TIMER = "watch", "next-watch"
-INTERVAL_US, BURST = 40_000, 25
+WATCH_TIMER = "watch"
+NEXT_TIMER = "next-watch"
+INTERVAL_US = 40_000
+BURST = 25
 """Rate limit on Watches. Without it, a busy scheduler causes two round trips to the leader for each task."""
 
 
@@ -103,7 +105,8 @@ class Feed:
             ctx.send(self.leader, self.mirror.question)
             ctx.set_timer(WATCH_TIMER, ASK_AGAIN_US)
             return
-        self.leader, self._is_repeated = Address(""), False
+        self.leader = Address("")
+        self._is_repeated = False
         self._search.advance()
         self.start(ctx)
 

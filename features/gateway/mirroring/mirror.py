@@ -91,8 +91,13 @@ Event = (
 
 def restricted(state: MirroredState, principal: str) -> MirroredState:
     """Return a copy of `state` with all agents, but only the principal's visible frameworks and roles."""
-    access, view = state.access, copy(state)
-    view.agents, view.tasks, view.executors, view.offers, view.census = {}, {}, {}, {}, {}
+    access = state.access
+    view = copy(state)
+    view.agents = {}
+    view.tasks = {}
+    view.executors = {}
+    view.offers = {}
+    view.census = {}
     view.weights = {role: weight for role, weight in state.weights.items() if access.may_see_role(principal, role)}
     view.quotas = {role: quota for role, quota in state.quotas.items() if access.may_see_role(principal, role)}
     visible = (one for one in state.frameworks.values() if access.may_see(principal, one.row.info))
@@ -168,7 +173,9 @@ class Mirror:
         _apply(self._next, changes)
         if changes.copied:
             return []
-        self._state, self._next, self.whole = self._next, None, True
+        self._state = self._next
+        self._next = None
+        self.whole = True
         return [Restarted()]
 
 

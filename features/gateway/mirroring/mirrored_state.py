@@ -82,8 +82,12 @@ class MirroredFramework(Holder):
     def copy(self) -> MirroredFramework:
         """Return a copy that later changes do not affect."""
         made = MirroredFramework(self.row)
-        made.tasks, made.unreachable, made.ended = self.tasks.copy(), self.unreachable.copy(), self.ended.copy()
-        made.executors, made.offers, made.states = self.executors.copy(), self.offers.copy(), self.states.copy()
+        made.tasks = self.tasks.copy()
+        made.unreachable = self.unreachable.copy()
+        made.ended = self.ended.copy()
+        made.executors = self.executors.copy()
+        made.offers = self.offers.copy()
+        made.states = self.states.copy()
         return made
 
     def group(self, place: str) -> dict[int, TaskRow]:
@@ -175,7 +179,8 @@ class MirroredState:
         row = self.tasks.pop(number, None)
         if row is None:
             return
-        framework, agent = self.frameworks[row.framework_id], self.agents.get(row.agent_id)
+        framework = self.frameworks[row.framework_id]
+        agent = self.agents.get(row.agent_id)
         del framework.group(row.place)[number]
         _less(framework, row.state)
         if agent is not None:

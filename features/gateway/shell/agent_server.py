@@ -24,7 +24,8 @@ from .tls import NEEDS_TLS_TEXT, FirstBytes, Tls
 
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys((AwaitDrain, ResumeBody, AbortResponse), Sender.PORT)
 NATIVE_REGISTRATION = b"/mesos.internal.RegisterExecutorMessage "
-MAX_SEARCHES, SEARCH_PAUSE_S = 50, 0.2
+MAX_SEARCHES = 50
+SEARCH_PAUSE_S = 0.2
 """A native driver registers only once, perhaps before the agent knows its process id. So its search is repeated."""
 
 

@@ -21,7 +21,8 @@ MAX_DRIVERS = 4_096
 """The drivers that are remembered. The connection to one follows its request at once."""
 UNKNOWN = MARKS[0]
 """The mark that reaches no port of a segment."""
-_TCP_SAVE_SYN, _TCP_SAVED_SYN = 27, 28
+_TCP_SAVE_SYN = 27
+_TCP_SAVED_SYN = 28
 _MAX_HEADERS_BYTES = 512
 
 
@@ -34,7 +35,8 @@ def first_mark(connection: socket.socket) -> int:
     """The one of MARKS that the first packet had, or 0. The kernel tells it once, and not after a SYN cookie."""
     with contextlib.suppress(OSError):  # the connection has ended
         if headers := connection.getsockopt(socket.IPPROTO_TCP, _TCP_SAVED_SYN, _MAX_HEADERS_BYTES):
-            is_ipv4, dscp = headers[0] >> 4 == 4, headers[1] >> 2
+            is_ipv4 = headers[0] >> 4 == 4
+            dscp = headers[1] >> 2
             return dscp if is_ipv4 and dscp in MARKS else 0
     return UNKNOWN
 

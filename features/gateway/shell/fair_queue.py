@@ -69,7 +69,8 @@ class FairQueue:
             return
         serve = next(iter(self._waiting[account]))
         self.discard(serve)
-        self._serving, self._started_cpu_s = serve, self._cpu_s()
+        self._serving = serve
+        self._started_cpu_s = self._cpu_s()
         try:
             serve()
         finally:

@@ -30,7 +30,8 @@ MAX_HEADER_BYTES = 64 << 10
 MAX_HEADERS = 100
 MAX_BODY_BYTES = 16 << 20
 """Limit on one request body, after decompression. The body of an unauthenticated request is discarded."""
-MIN_GZIP_BYTES, GZIP_LEVEL = 1_024, 1
+MIN_GZIP_BYTES = 1_024
+GZIP_LEVEL = 1
 """Shorter responses are not compressed (Mesos: GZIP_MINIMUM_BODY_LENGTH). 7 MB take about 50 ms at this level."""
 MAX_JOINED_BYTES = 256 << 10
 """A longer body is written apart from its headers, which saves a copy."""
@@ -153,9 +154,11 @@ class HttpConnection(PacedInput):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast(asyncio.Transport, transport)
-        own, peer = transport.get_extra_info("sockname"), transport.get_extra_info("peername")
+        own = transport.get_extra_info("sockname")
+        peer = transport.get_extra_info("peername")
         if isinstance(own, tuple) and isinstance(peer, tuple):
-            host, client = unmapped(own[0]), unmapped(peer[0])
+            host = unmapped(own[0])
+            client = unmapped(peer[0])
             self.here = f"[{host}]:{own[1]}" if ":" in host else f"{host}:{own[1]}"
             self.peer = (client, peer[1])
         found = transport.get_extra_info("socket")
@@ -247,7 +250,8 @@ class HttpConnection(PacedInput):
             self._take(request)
 
     def on_body(self, body: bytes) -> None:
-        request, self._read_bytes = self._reading, 0
+        request = self._reading
+        self._read_bytes = 0
         if request is None:
             return
         if not request.principal:
@@ -306,7 +310,8 @@ class HttpConnection(PacedInput):
         if request is None or self.transport.is_closing():
             return
         if not more and len(body) >= MIN_GZIP_BYTES and _takes_gzip(request):
-            headers, body = (*headers, ("Content-Encoding", "gzip")), zlib.compress(body, GZIP_LEVEL, wbits=31)
+            headers = (*headers, ("Content-Encoding", "gzip"))
+            body = zlib.compress(body, GZIP_LEVEL, wbits=31)
         lines = [f"HTTP/1.1 {status} {PHRASES.get(status, '')}", f"Date: {self._date()}"]
         if not more:
             lines.append(f"Content-Length: {len(body)}")
@@ -392,7 +397,8 @@ class HttpConnection(PacedInput):
             self._queue.discard(self._take_next)
         self._waiting.clear()
         self.unparsed.clear()
-        self._reading, self._waiting_bytes = None, 0
+        self._reading = None
+        self._waiting_bytes = 0
         if current is not None and current.exchange:
             self._owner.gone(current.exchange)
 

@@ -283,7 +283,8 @@ class Accounts:
         principal = self.principals.get(connection)
         if principal is None:
             return
-        account, size = self._buffered[principal], connection.buffered_bytes
+        account = self._buffered[principal]
+        size = connection.buffered_bytes
         self._total_bytes[principal] += size - account[connection]
         account[connection] = size
         if self._total_bytes[principal] <= MAX_BUFFERED_BYTES:

@@ -17,7 +17,10 @@ Origin = int | str
 T = TypeVar("T")
 
 # See sock_diag(7).
-_NETLINK_SOCK_DIAG, _SOCK_DIAG_BY_FAMILY, _NLM_F_REQUEST, _TCP_LISTEN = 4, 20, 1, 10
+_NETLINK_SOCK_DIAG = 4
+_SOCK_DIAG_BY_FAMILY = 20
+_NLM_F_REQUEST = 1
+_TCP_LISTEN = 10
 _REQUEST = struct.Struct("=IHH8x BB2xI 4s16s16s4xq")
 _ANSWER = struct.Struct("=4xH10x xB62xII")
 
@@ -27,10 +30,12 @@ def origin_of(accepted: Any) -> Origin:
     try:
         if accepted.family == socket.AF_UNIX:
             return ""
-        (host, port), (own_host, own_port) = accepted.getpeername()[:2], accepted.getsockname()[:2]
+        (host, port) = accepted.getpeername()[:2]
+        (own_host, own_port) = accepted.getsockname()[:2]
     except OSError:
         return ""
-    client, own = _packed(host), _packed(own_host)
+    client = _packed(host)
+    own = _packed(own_host)
     with contextlib.suppress(OSError):  # without sock_diag in the kernel, only addresses are known
         if (user := _user_of(client, own, struct.pack("!HH", port, own_port))) is not None:
             return user

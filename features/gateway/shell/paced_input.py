@@ -19,7 +19,8 @@ BURST_S = 0.002
 """CPU time that strangers may use without a pause."""
 SLICE_BYTES = 4 << 10
 """Parsed without interruption, in less than a millisecond."""
-READ_BYTES, SHORT_READ_BYTES = 256 << 10, 1 << 10
+READ_BYTES = 256 << 10
+SHORT_READ_BYTES = 1 << 10
 """The size of a read (as in asyncio), and of one for a stranger that must wait, which bounds its unparsed input."""
 MAX_SLICES_PER_TURN = 16
 """Each slice may resume a connection, and the cost of its next read is known only afterwards."""
@@ -51,7 +52,8 @@ class InputTurns:
         """Count the CPU time since `since_ns`, a value of `work_ns`, if the connection is a stranger."""
         if not self.is_stranger(connection):
             return
-        now_s, used_s = time.monotonic(), (work_ns() - since_ns) / 1e9
+        now_s = time.monotonic()
+        used_s = (work_ns() - since_ns) / 1e9
         if not self._used_s:
             asyncio.get_running_loop().call_soon(self._end_iteration)
         self._used_s += used_s
@@ -67,7 +69,8 @@ class InputTurns:
             self._schedule()
 
     def _schedule(self) -> None:
-        self._is_scheduled, pause_s = True, self._pause_s()
+        self._is_scheduled = True
+        pause_s = self._pause_s()
         asyncio.get_running_loop().call_later(pause_s + BURST_S if pause_s > 0 else 0, self._turn)
 
     def _turn(self) -> None:
@@ -146,7 +149,8 @@ class PacedInput(asyncio.BufferedProtocol, ABC):
             data, self.unparsed = self.unparsed, bytearray()
             self.parse(data)
             return
-        since_ns, data = work_ns(), self.unparsed[:SLICE_BYTES]
+        since_ns = work_ns()
+        data = self.unparsed[:SLICE_BYTES]
         del self.unparsed[:SLICE_BYTES]
         self.parse(data)
         self._turns.charge(self, since_ns)

@@ -73,7 +73,8 @@ class SocketHolders:
     def _update_index(self) -> None:
         if (executors := self.executors()) is self._indexed:
             return
-        self._indexed, known = executors, self._addresses
+        self._indexed = executors
+        known = self._addresses
         started = (name for name, pid in executors.items() if pid)
         self._addresses = {name: known[name] if name in known else self._address_of(name) for name in started}
         self._by_address = {address: name for name, address in self._addresses.items() if address}

@@ -20,7 +20,8 @@ HANDSHAKE_RECORD = b"\x16"
 NEEDS_TLS_TEXT = b"This server needs TLS; use https://\n"
 _HEAD = b"HTTP/1.1 400 Bad Request\r\nConnection: close\r\nContent-Length: %d\r\n\r\n" % len(NEEDS_TLS_TEXT)
 READ_BYTES = 64 << 10
-MAX_SILENT, SILENT_S = 256, 10.0
+MAX_SILENT = 256
+SILENT_S = 10.0
 """Connections that have sent nothing yet, and how long each may. A further one closes the oldest of the origin
 that has most."""
 ACCEPT_PAUSE_S = 1.0
@@ -145,7 +146,8 @@ class FirstBytes:
 # -- the pace of handshakes, each of which costs a signature before anybody is known -----------------------------------
 # Handshakes get at most half of the time, and origins (origins.py) take turns in starting them.
 
-MAX_WAITING, MAX_STARTED = 1_024, 256
+MAX_WAITING = 1_024
+MAX_STARTED = 256
 """Handshakes that wait, and unfinished ones. A further one ends the oldest of the origin that has most."""
 BURST_S = 0.02
 """CPU time that handshakes may use before new ones wait."""
@@ -200,7 +202,8 @@ class Handshakes:
         self._next_turn = asyncio.get_running_loop().call_later(pause_s, self._turn)
 
     def _timed(self, step: Callable[[], None]) -> None:
-        owed_s, began_ns = max(0.0, self._rested_s - time.monotonic()), work_ns()
+        owed_s = max(0.0, self._rested_s - time.monotonic())
+        began_ns = work_ns()
         if owed_s > MAX_BURST_S:
             raise ssl.SSLError("too many TLS handshakes at once")
         try:

@@ -59,7 +59,8 @@ class FileDatabase:
 
     def check_room(self) -> None:
         disk = os.statvfs(self._directory.parent)
-        free_bytes, size_bytes = disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize
+        free_bytes = disk.f_bavail * disk.f_frsize
+        size_bytes = disk.f_blocks * disk.f_frsize
         if free_bytes < min(self._low_bytes(), size_bytes // 10):
             raise OSError(errno.ENOSPC, "the disk is nearly full")
 

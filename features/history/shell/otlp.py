@@ -60,7 +60,8 @@ class _Forwarder(logging.Handler):
 def http_exporter(endpoint: str, warn: Callable[[str], None]) -> SpanExporter:
     """Return an exporter to the base URL of a receiver. `warn` is called with the SDK's warnings, on any thread."""
     logger = logging.getLogger("opentelemetry")
-    logger.handlers, logger.propagate = [_Forwarder(warn)], False
+    logger.handlers = [_Forwarder(warn)]
+    logger.propagate = False
     return OTLPSpanExporter(f"{endpoint.rstrip('/').removesuffix('/v1/traces')}/v1/traces", timeout=TIMEOUT_S)
 
 
@@ -79,7 +80,8 @@ class TaskTracer:
         for task in tasks:
             if not (steps := spans(task, task.ended_us)):
                 continue
-            self._ids.trace, self._ids.step = trace_id(task), ""
+            self._ids.trace = trace_id(task)
+            self._ids.step = ""
             shared = {"mesos_actor.cause": task.cause, "host.name": task.hostname}
             own = {f"mesos_actor.{name}": getattr(task, name) for name in ATTRIBUTES}
             own |= {"process.exit.code": task.exit_status, **shared}

@@ -47,14 +47,16 @@ ACCEPTS: dict[type[Message], Sender] = {
 MASTER = local("master")
 TICK_US = 1_000_000
 PRUNE_US = 60 * TICK_US
-BUSY_TICKS, IDLE_TICKS = 3, 10
+BUSY_TICKS = 3
+IDLE_TICKS = 10
 """After BUSY_TICKS without news or questions, the other masters are pulled from only every IDLE_TICKS."""
 CATCH_UP_US = 4 * TICK_US
 """How long a query waits for the other masters."""
 MAX_QUEUED_ROWS = 50_000
 """Limit on rows that wait for a write. Further reports are dropped, and their agents repeat them."""
 MAX_PROBLEM_CHARS = 200
-MAX_QUERIES, MAX_QUERIES_PER_PRINCIPAL = 32, 4
+MAX_QUERIES = 32
+MAX_QUERIES_PER_PRINCIPAL = 4
 
 
 class Database(Protocol):
@@ -215,12 +217,14 @@ class HistoryPort:
         if self.store is not None and now_us >= self._prune_at_us:
             self._prune(self.store)
         elif self.store is None and not self._is_opening:
-            self._is_opening, new_id = True, f"{self._outlet.rng.getrandbits(64):016x}"
+            self._is_opening = True
+            new_id = f"{self._outlet.rng.getrandbits(64):016x}"
             self._run(lambda: HistoryStore(self._database.connect(False), new_id, now_us), self._opened)
         self._serve_queries()
 
     def _opened(self, store: HistoryStore | None) -> None:
-        self._is_opening, self.store = False, store
+        self._is_opening = False
+        self.store = store
         if store is not None:
             self._set_problem("")
             for name, peer in self._peers.items():
@@ -234,7 +238,10 @@ class HistoryPort:
         store = self.store
         if self._is_writing or not self._queued or store is None:
             return
-        requests, self._queued, self._queued_rows, self._is_writing = self._queued, [], 0, True
+        requests = self._queued
+        self._queued = []
+        self._queued_rows = 0
+        self._is_writing = True
 
         def work() -> int:
             before = store.position
@@ -266,8 +273,10 @@ class HistoryPort:
         """Delete rows in small transactions until the store is within its limits."""
         if self._is_pruning:
             return
-        now_us, (max_age_us, max_bytes) = self._outlet.now_us(), self.retention
-        self._is_pruning, self._prune_at_us = True, now_us + PRUNE_US
+        now_us = self._outlet.now_us()
+        (max_age_us, max_bytes) = self.retention
+        self._is_pruning = True
+        self._prune_at_us = now_us + PRUNE_US
 
         def pruned(rows: int | None) -> None:
             self._is_pruning = False
@@ -295,7 +304,8 @@ class HistoryPort:
         """Return a function that says whether a majority of the given masters has all rows that are confirmed by now.
         Masters that were replaced faster than they copy would take rows with them."""
         self._follow_members()
-        number, position = self._pulls + 1, -1
+        number = self._pulls + 1
+        position = -1
         self._pull_all()
 
         def is_copied(names: Sequence[str]) -> bool:
@@ -372,7 +382,8 @@ class HistoryPort:
         def merged(is_stored: bool | None) -> None:
             peer.is_merging = False
             if is_stored:
-                has_moved, peer.cursor = cursor != peer.cursor, cursor
+                has_moved = cursor != peer.cursor
+                peer.cursor = cursor
                 peer.caught_up = peer.caught_up if page.more else max(peer.caught_up, page.number)
                 if has_moved:
                     self._pull(peer)
@@ -404,7 +415,8 @@ class HistoryPort:
 
     def _serve_queries(self) -> None:
         """Start the next query for which this store has caught up, and refuse those that have waited too long."""
-        now_us, ready = self._outlet.now_us(), list[_Query]()
+        now_us = self._outlet.now_us()
+        ready = list[_Query]()
         for key, query in list(self._queries.items()):
             if query is self._running or (self.store is not None and self._has_caught_up(query.number)):
                 ready.append(query)

@@ -145,14 +145,16 @@ class HistoryStore:
             self._db.execute("UPDATE cursors SET position = ? WHERE member = ''", (position,))
             if member:
                 self._db.execute("REPLACE INTO cursors VALUES (?, ?, ?)", (member, *cursor))
-        self.position, self.size_bytes = position, self._size_bytes()
+        self.position = position
+        self.size_bytes = self._size_bytes()
         if member:
             self.cursors[member] = cursor
 
     def changes(self, after: int, reader: str) -> tuple[HistoryRows, int]:
         """Return a page of the rows that changed after a position, and the position up to which it is complete. Rows
         that came from the store `reader` are left out."""
-        position, found = self.position, {}
+        position = self.position
+        found = {}
         for table in TABLES:
             found[table.name], last = self._select(table, "position > ? AND source != ?", (after, reader), PAGE_ROWS)
             if len(found[table.name]) == PAGE_ROWS:
@@ -314,7 +316,8 @@ def _conditions(request: ReadHistory, values: dict[str, Any]) -> list[str]:
     query = request.query
     found = [PERIODS[query.table], _is_own(request.roles, "roles", values)]
     for name, wanted in query.match.items():
-        column, parameter = _dimension(query.table, name), f"match_{name}"
+        column = _dimension(query.table, name)
+        parameter = f"match_{name}"
         if (count := wanted.count(",") + 1) > MAX_FILTER_VALUES:
             raise InvalidInput(f"{name}: {count} values are too many; ask for at most {MAX_FILTER_VALUES} at once")
         values[parameter] = json.dumps([wanted, *wanted.split(",")])  # an id may contain commas

@@ -115,7 +115,8 @@ def after_end(record: Kept, end: End, spec: TaskSpec) -> Kept:
     """Return the instance's record with this end counted. It is `done`, `failed`, or awaits a retry."""
     if end is End.FINISHED:
         return Kept("done", record.attempt, record.failures)
-    restarts, again = record.restarts + (end is not End.DROPPED), True
+    restarts = record.restarts + (end is not End.DROPPED)
+    again = True
     if end is End.UNFINISHED and record.requeues < spec.requeues:
         record = replace(record, requeues=record.requeues + 1, losses=0, agent_losses=0)
     elif end in (End.UNFINISHED, End.FAILED, End.INVALID):

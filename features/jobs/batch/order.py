@@ -96,7 +96,8 @@ class Group:
 
     @cached_property
     def resources(self) -> Resources:
-        resources, revocable = self.spec.total_resources("task"), self.spec.revocable
+        resources = self.spec.total_resources("task")
+        revocable = self.spec.revocable
         return resources.as_revocable(("cpus",) if revocable == "cpus" else ("cpus", "mem")) if revocable else resources
 
     @cached_property
@@ -269,7 +270,8 @@ class Lines:
 
     def update(self, group: Group) -> None:
         """Call this when the group's `launchable` may have changed."""
-        count, (line, before) = group.launchable(), self._counted.get(group, (None, 0))
+        count = group.launchable()
+        (line, before) = self._counted.get(group, (None, 0))
         if count == before:
             return
         line = line or self._enter(group)
@@ -302,7 +304,8 @@ class BatchOrder:
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes]) -> None:
         self.spec = spec
         self.instances = Records(spec.row(), kept)
-        named, dependencies = {group.name: group for group in spec.task}, spec.dependencies()
+        named = {group.name: group for group in spec.task}
+        dependencies = spec.dependencies()
         self._ranked = [Group(named[name], dependencies[name], at) for at, name in enumerate(self.instances.names)]
         #: In dependency order.
         self.groups = {group.spec.name: group for group in self._ranked}
@@ -388,7 +391,8 @@ class BatchOrder:
     def _open(self, group: Group) -> None:
         """Mark the instances ready that await a retry, and the unlaunched ones; with `same-index`, only those that wait
         for no other instance."""
-        group.opened, name = True, group.spec.name
+        group.opened = True
+        name = group.spec.name
         self.opened += 1
         ranges = list(self.instances.ranges(name))
         for indexes, record in ranges:
@@ -451,7 +455,8 @@ class BatchOrder:
     def cancel(self, instance: Instance) -> None:
         """Cancel an instance permanently, unless it has ended; a rank, with its whole gang. What waits for its success
         is cancelled too."""
-        name, group = instance[0], self.groups[instance[0]]
+        name = instance[0]
+        group = self.groups[instance[0]]
         group.ends.clear()
         for index in group.spec.chosen() if group.spec.gang else instance[1:]:
             self._cancel((name, index))
@@ -459,7 +464,8 @@ class BatchOrder:
             self.settle()
 
     def _cancel(self, instance: Instance) -> None:
-        record, group = self.instances.get(instance) or Kept("launched", 0, 0), self.groups[instance[0]]
+        record = self.instances.get(instance) or Kept("launched", 0, 0)
+        group = self.groups[instance[0]]
         if record.state in OVER or record.state == "cancelling":
             return
         if self.running.get(running := attempt_id(instance, record.attempt)) == instance:

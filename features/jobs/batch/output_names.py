@@ -55,7 +55,8 @@ def file_name(pattern: str, values: Mapping[str, str]) -> str:
             return values.get(part[0], part[0])
         return "%" if part[2] == "%" else values[LETTERS[part[2]]].zfill(int(part[1] or 0))
 
-    name, directory = _ANY_PART.sub(value, pattern), split_pattern(pattern)[0]
+    name = _ANY_PART.sub(value, pattern)
+    directory = split_pattern(pattern)[0]
     return name.removeprefix(f"{directory}/") if name.startswith(f"{directory}/{directory}/") else name
 
 
@@ -83,6 +84,7 @@ def output_files(
     files = []
     for pattern, some in streams.items():
         if pattern not in ("", DISCARD):
-            receipt, series = f"{values['task']}.{some[0]}", f"{values['group']}.{values['index']}.{some[0]}-{failures}"
+            receipt = f"{values['task']}.{some[0]}"
+            series = f"{values['group']}.{values['index']}.{some[0]}-{failures}"
             files.append(OutputFile(tuple(some), *locate(pattern, values), marker, receipt, series))
     return tuple(files)

@@ -19,7 +19,8 @@ QUEUE_S = 0.5
 """The intended time for a task and its queue, after which their resources are offered again."""
 LAST_QUEUE_S = 0.05
 """A queue this short may take all of the waiting work: another offer would cost more than an idle slot."""
-SHORT_TASK_S, BUSY_TASKS_PER_S = 0.1, 100
+SHORT_TASK_S = 0.1
+BUSY_TASKS_PER_S = 100
 """Longer tasks are queued only if this many end each second, as on a crowded host. Otherwise an offer for each costs
 little, and gives the allocator its say sooner."""
 UNKNOWN_TASK_S = 4.0
@@ -77,7 +78,8 @@ class QueueSizer:
 
     def note(self, status: Status) -> None:
         """Learn from an update. Those of other tasks are ignored."""
-        task_id, state = status.task_id, status.state
+        task_id = status.task_id
+        state = status.state
         if state is TaskState.STAGING or (launch := self._launches.get(task_id)) is None:
             return
         if task_id in self.queued:
@@ -95,9 +97,11 @@ class QueueSizer:
 
     def _learn(self, launch: _Launch) -> None:
         self._busy_slots -= launch.slots
-        span_s, depth = (launch.last_us - launch.first_us) / 1e6, launch.finished / launch.slots
+        span_s = (launch.last_us - launch.first_us) / 1e6
+        depth = launch.finished / launch.slots
         if launch.was_dropped:  # by a long or failing task, or a slower host: half of what has run is likely to fit
-            self._task_s, self._halvings = QUEUE_S / max(depth / 2, QUEUE_S / UNKNOWN_TASK_S), 1
+            self._task_s = QUEUE_S / max(depth / 2, QUEUE_S / UNKNOWN_TASK_S)
+            self._halvings = 1
         elif depth and launch.first_us:
             least_s = self._task_s / 2 ** min(launch.finished, self._halvings)
             self._task_s = min(UNKNOWN_TASK_S, max(span_s / depth, least_s, QUEUE_S / MAX_QUEUED_INDEXES))

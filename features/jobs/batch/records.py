@@ -64,7 +64,8 @@ class Records:
 
     def put(self, first: Instance, record: Kept, count: int = 1) -> None:
         """Give the record to `count` neighbours, which must all have the same one now, or none."""
-        start, records = self._position(first), self._records
+        start = self._position(first)
+        records = self._records
         at = self._split(start)
         self._split(start + count)
         self._changed.setdefault(start, records[at] is not None)
@@ -81,12 +82,15 @@ class Records:
         done = 0
         while done < len(indexes):
             at = bisect_right(self._starts, offset + done)
-            part, done = indexes[done : self._starts[at] - offset], self._starts[at] - offset
+            part = indexes[done : self._starts[at] - offset]
+            done = self._starts[at] - offset
             yield part, self._records[at - 1]
 
     def take_changes(self) -> Iterator[tuple[str, bytes | None]]:
         """Yield the keys and values to persist since the last call; None deletes a key."""
-        changed, self._changed, starts = self._changed, {}, self._starts
+        changed = self._changed
+        self._changed = {}
+        starts = self._starts
         for start, is_stored in changed.items():
             at = bisect_left(starts, start)
             if starts[at] == start and (record := self._records[at]) is not None:

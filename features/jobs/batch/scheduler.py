@@ -40,7 +40,10 @@ OUTCOME = "outcome"
 OTHERS = "others"
 """The timer that polls other batches."""
 ASK_AGAIN_S = 1.0
-START, LIMITS, DECLARE, DETAILS = "start", "limits", "declare", "details/"
+START = "start"
+LIMITS = "limits"
+DECLARE = "declare"
+DETAILS = "details/"
 REPEAT_LIMITS_S = 10.0
 """The interval at which a changed time limit is sent again to the tasks that were launched before the change."""
 
@@ -79,7 +82,8 @@ class Batch(Framework):
     def __init__(self, spec: BatchSpec) -> None:
         self.spec = spec
         self.name = spec.name
-        self.roles, self.priority = (spec.role,), spec.priority
+        self.roles = (spec.role,)
+        self.priority = spec.priority
         self.takes_revocable = any(group.revocable for group in spec.task)
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "batch"}
@@ -116,7 +120,8 @@ class Batch(Framework):
 
     def on_start(self) -> None:
         self.spec = _changed(self.spec, self.kept)
-        self.state, self.priority = self._make_state(self.kept), self.spec.priority
+        self.state = self._make_state(self.kept)
+        self.priority = self.spec.priority
         self._outdated = list(self.state.running) if CHANGES in self.kept else []
         self._update_pause()
         if OUTCOME in self.kept:
@@ -269,7 +274,8 @@ class Batch(Framework):
     def _declare(self) -> None:
         """Declare the demand when it has grown, and suppress offers when there is none. (Launches are deducted from the
         declared demand, so an instance that must run again has to be declared again.)"""
-        self._will_declare, waiting = False, self.state.waiting()
+        self._will_declare = False
+        waiting = self.state.waiting()
         wanted = (waiting, self.state.opened + self.state.returned if waiting else 0)
         if wanted == self.declared and self.suppressed == (not waiting):
             return
@@ -327,7 +333,8 @@ class Batch(Framework):
         spec = _changed(self.spec, {CHANGES: record})
         spec.check()
         self.persist(CHANGES, record)
-        self.spec, self.declared = spec, ((), -1)
+        self.spec = spec
+        self.declared = ((), -1)
         for one in spec.task:
             group = self.state.groups[one.name]
             group.spec = one

@@ -77,7 +77,8 @@ class BatchState(BatchOrder):
         for name, group in self.groups.items():
             if group.spec.indexes is None:
                 continue
-            indexes, start = group.spec.all_indexes(), 0
+            indexes = group.spec.all_indexes()
+            start = 0
             for index in (*group.spec.chosen(), indexes[-1] + 1):
                 end = start if start == len(indexes) or indexes[start] == index else bisect_left(indexes, index)
                 if start < end and self.instances.get((name, indexes[start])) is None:
@@ -121,8 +122,10 @@ class BatchState(BatchOrder):
         `shares`, as much as fits. All tasks fit in one message."""
         tasks: list[Task] = []
         self._arrays = []
-        available, self._room_bytes = offer.resources, MAX_TASKS_BYTES
-        lines, self.cut_short = self.waiting(), len(self.lines) > MAX_SHAPES_PER_ROLE
+        available = offer.resources
+        self._room_bytes = MAX_TASKS_BYTES
+        lines = self.waiting()
+        self.cut_short = len(self.lines) > MAX_SHAPES_PER_ROLE
         for line in lines:
             if shares is None and (line.head.spec.gang or line.head.refusal(offer) is not None):
                 continue
@@ -156,7 +159,9 @@ class BatchState(BatchOrder):
             self.lines.update(group)
             tasks.append(task)
         if indexes:
-            group, record, template = line.head, Kept("launched", 0, 0, offer.agent_id), tasks[-1]
+            group = line.head
+            record = Kept("launched", 0, 0, offer.agent_id)
+            template = tasks[-1]
             self._arrays.append(
                 Launch(tuple(tasks[-len(bundles) :][-MAX_SLOTS:]), queued_indexes=arrays.ranges_of(indexes))
             )
@@ -176,7 +181,8 @@ class BatchState(BatchOrder):
     def _array_indexes(self, group: Group, offer: Offer, bundles: Sequence[Resources]) -> list[int]:
         """The instances to queue as an array behind one on each bundle: first attempts that differ only in their index
         from the last of those."""
-        spec, slots = group.spec, len(bundles)
+        spec = group.spec
+        slots = len(bundles)
         is_alike = not (spec.each or self.spec.output_marker) and attempt_id((spec.name, 1), 0) == f"{spec.name}.1"
         if group.queues is None or not is_alike or bundles.count(bundles[0]) < slots:
             return []
@@ -227,7 +233,9 @@ class BatchState(BatchOrder):
         self.settle()
 
     def _task(self, group: Group, instance: Instance, record: Kept, resources: Resources, queued: bool) -> Task:
-        task_id, spec, index = attempt_id(instance, record.attempt), group.spec, instance[1]
+        task_id = attempt_id(instance, record.attempt)
+        spec = group.spec
+        index = instance[1]
         task = group.task(
             task_id, f"{self.spec.name}/{spec.name}{spec.which(index)}", resources, index, queued, record.restarts
         )
@@ -266,7 +274,8 @@ class BatchState(BatchOrder):
 
     def on_ended(self, status: Status, instance: Instance, end: End) -> None:
         """Release what an attempt has held, and conclude it; a rank's, once its whole gang has ended."""
-        record, group = self.instances[instance], self.groups[instance[0]]
+        record = self.instances[instance]
+        group = self.groups[instance[0]]
         del self.running[status.task_id]
         group.running -= 1
         group.placement.remove(status.task_id)
@@ -277,7 +286,8 @@ class BatchState(BatchOrder):
             self.lines.update(group)
         if status.state is TaskState.UNREACHABLE:
             remember(self.away, status.task_id, instance)
-        end, why = End.EVICTED if record.state == "requeueing" else end, self.describe(status)
+        end = End.EVICTED if record.state == "requeueing" else end
+        why = self.describe(status)
         if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
             self.conclude(instance, Kept("cancelled", record.attempt, record.failures))
         elif not group.spec.gang:
@@ -294,7 +304,8 @@ class BatchState(BatchOrder):
 
     def _end_gang(self, group: Group) -> None:
         """Give all ranks the fate of the first that ended in the decisive way. If that fails, the rest are skipped."""
-        end, name = end_of_gang(group.ends.values()), group.spec.name
+        end = end_of_gang(group.ends.values())
+        name = group.spec.name
         records = {index: self.instances[name, index] for index in group.ends}
         first = next(index for index, record in records.items() if record.end is end and record.why)
         fate = after_end(records[first], end, group.spec)
@@ -322,7 +333,8 @@ class BatchState(BatchOrder):
         instance = self.away.pop(status.task_id, None) if status.state not in _STILL_AWAY else None
         if instance is None:
             return
-        name, spec = instance[0], self.groups[instance[0]].spec
+        name = instance[0]
+        spec = self.groups[instance[0]].spec
         for index in spec.chosen() if spec.gang else instance[1:]:
             if (record := self.instances[name, index]).agent_losses:
                 self.keep((name, index), replace(record, agent_losses=record.agent_losses - 1))

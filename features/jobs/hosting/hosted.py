@@ -115,7 +115,8 @@ def _of_copies(state: ServiceState, now_us: int) -> Iterator[Fault]:
 
 def _of_batch(batch: Batch) -> Progress:
     state = batch.state
-    waiting, running = state.waiting(), state.started().total()
+    waiting = state.waiting()
+    running = state.started().total()
     return Progress(
         wanted=state.size,
         running=running,
@@ -171,7 +172,10 @@ REPORT_DELAY_US = SECOND_US
 """Events within this time share one report of the job's progress."""
 REPORT_AGAIN_US = 10 * SECOND_US
 """Interval of reports while there are faults, some of which end by time alone."""
-_RETRY, _FLUSH, _REQUEST, _REPORT = "log-retry", "log-flush", "log-", "job-report"
+_RETRY = "log-retry"
+_FLUSH = "log-flush"
+_REQUEST = "log-"
+_REPORT = "job-report"
 
 MakeScheduler = Callable[[Submission], Framework]
 """Returns the scheduler for a submission. Raises InvalidInput."""
@@ -263,7 +267,9 @@ class HostedScheduler(Actor):
         """Call a handler of the driver, collect its records, and hold back the messages that depend on them."""
         if self.driver is None:
             return
-        start, had_changes, was_urgent = len(ctx.effects), bool(self._changes), self._is_next_urgent
+        start = len(ctx.effects)
+        had_changes = bool(self._changes)
+        was_urgent = self._is_next_urgent
         try:
             if len(self._held) + len(self._held_next) > MAX_HELD:
                 raise Unavailable(f"more than {MAX_HELD} messages waited for the registry")
@@ -327,7 +333,9 @@ class HostedScheduler(Actor):
         if self._requests or not self._changes:
             return
         chunks, compacts = self._log.write(self._changes)
-        self._changes, self._held, self._held_next = {}, self._held_next, []
+        self._changes = {}
+        self._held = self._held_next
+        self._held_next = []
         self._is_urgent, self._is_next_urgent = self._is_next_urgent, False
         start, self._next_index = self._next_index, self._next_index + len(chunks)
         for index, chunk in enumerate(chunks, start):
@@ -352,7 +360,8 @@ class HostedScheduler(Actor):
             self._ask(ctx)
         else:
             ctx.effects += self._held
-            self._held, self._is_urgent = [], False
+            self._held = []
+            self._is_urgent = False
             self._flush(ctx)
 
     def _replay(self, ctx: Context, page: JobPage) -> None:

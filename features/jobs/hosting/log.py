@@ -16,7 +16,8 @@ import msgspec
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.jobs import MAX_CHUNK_BYTES, MAX_CHUNKS
 
-BEGINS, ENDS = 1, 2
+BEGINS = 1
+ENDS = 2
 MIN_COMPACTION_BYTES = 8 << 10
 """The transactions after the submission are compacted when they have twice the size of their result, plus this."""
 _TRANSACTION = msgspec.msgpack.Decoder(dict[str, bytes | None])
@@ -24,7 +25,8 @@ _TRANSACTION = msgspec.msgpack.Decoder(dict[str, bytes | None])
 
 def chunks_of(changes: Mapping[str, bytes | None]) -> tuple[bytes, ...]:
     """Return the chunks of one transaction."""
-    data, step = msgspec.msgpack.encode(changes), MAX_CHUNK_BYTES - 1
+    data = msgspec.msgpack.encode(changes)
+    step = MAX_CHUNK_BYTES - 1
     return tuple(
         bytes([BEGINS * (start == 0) | ENDS * (start + step >= len(data))]) + data[start : start + step]
         for start in range(0, len(data), step)
@@ -72,7 +74,8 @@ class JobLog:
     def _apply(self, changes: Mapping[str, bytes | None]) -> None:
         if self._submitted_keys is None:
             self.state = {key: value for key, value in changes.items() if value is not None}
-            self._submitted_keys, self._log_bytes = frozenset(self.state), 0
+            self._submitted_keys = frozenset(self.state)
+            self._log_bytes = 0
             return
         for key, value in changes.items():
             self.state.pop(key, None)

@@ -151,7 +151,8 @@ class SchedulerPools:
             return
         if self._has_waiting and not pool.address:
             self.timers.reset(ctx, "pools", 0)
-        pool.address, pool.polled_us = sender, ctx.now_us
+        pool.address = sender
+        pool.polled_us = ctx.now_us
         ended = dict(message.ended)
         for name, job in pool.jobs.items():
             if job.epoch in ended and name in self.cluster.frameworks:
@@ -183,7 +184,9 @@ class SchedulerPools:
 
     def _fence(self, ctx: Context, job: Assignment, problem: str) -> None:
         """Take the job away from its scheduler, whose later messages are refused."""
-        job.epoch, job.framework.scheduler, job.framework.scheduler_problem = 0, Address(""), problem
+        job.epoch = 0
+        job.framework.scheduler = Address("")
+        job.framework.scheduler_problem = problem
         if job.framework.connected:
             self.frameworks.disconnect(ctx, job.framework)
 
@@ -200,7 +203,8 @@ class SchedulerPools:
     def _stop(self, ctx: Context, pool: Pool) -> None:
         if self._by_token.pop(pool.token, None) is not None:
             ctx.send(PORT, StopSchedulers(pool.token))
-        pool.token, pool.address = "", Address("")
+        pool.token = ""
+        pool.address = Address("")
 
     def _fail(self, ctx: Context, pool: Pool, text: str) -> None:
         ctx.warn("scheduler_process_failed", principal=pool.principal, kind=pool.kind, text=text)

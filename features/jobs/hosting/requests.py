@@ -111,7 +111,8 @@ class Jobs:
             text = f"SubmitJob.digest {message.digest!r} belongs to other chunks; send the hash of these chunks"
             self.replies.refuse(ctx, request.sender, message, "invalid", text)
         else:
-            chunk, max_bytes = message.chunks[job.next_index], self._max_bytes(record.info.principal)
+            chunk = message.chunks[job.next_index]
+            max_bytes = self._max_bytes(record.info.principal)
             command = AppendToJob(record.framework_id, message.digest, job.next_index, chunk, 0, max_bytes)
             self.registry.propose(ctx, _subject(request, message), command, request)
 
@@ -124,7 +125,8 @@ class Jobs:
         elif message.index < framework.job.next_index:
             ctx.send(sender, OperationResult(message.operation_id, ok=True))  # a retry: there is only one writer
         else:
-            name, max_bytes = framework.framework_id, self._max_bytes(framework.info.principal)
+            name = framework.framework_id
+            max_bytes = self._max_bytes(framework.info.principal)
             command = AppendToJob(
                 name, framework.job.digest, message.index, message.chunk, message.first_index, max_bytes
             )

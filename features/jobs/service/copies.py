@@ -336,7 +336,8 @@ class ServiceCopies:
             if successor.task_id and self.spec.at_most_one and not copy.task_id:
                 version = copy.version
                 self._take_over(copy, successor)  # so that the slot stays taken until the task has ended
-                copy.version, copy.is_stale = version, True
+                copy.version = version
+                copy.is_stale = True
                 self._end(copy)
             elif successor.task_id:
                 self._remove_and_kill(successor.task_id, successor.agent_id)
@@ -345,10 +346,17 @@ class ServiceCopies:
         """Make the successor the slot's task."""
         if copy.task_id:
             self._remove_and_kill(copy.task_id, copy.agent_id)
-        copy.task_id, copy.agent_id, copy.ports = successor.task_id, successor.agent_id, successor.ports
-        copy.running_since_us, copy.unready_parts = successor.running_since_us, successor.unready_parts
+        copy.task_id = successor.task_id
+        copy.agent_id = successor.agent_id
+        copy.ports = successor.ports
+        copy.running_since_us = successor.running_since_us
+        copy.unready_parts = successor.unready_parts
         copy.failures = copy.not_before_us = copy.agent_losses = 0
-        copy.ending, copy.is_stale, copy.given_up, copy.successor, copy.version = False, False, "", None, self.version
+        copy.ending = False
+        copy.is_stale = False
+        copy.given_up = ""
+        copy.successor = None
+        copy.version = self.version
         self._keep(copy)
 
     # -- launching --------------------------------------------------------------------------------------------------
@@ -367,8 +375,13 @@ class ServiceCopies:
     def _launch(self, copy: Copy, version: Version, resources: Resources, agent_id: AgentId) -> Task:
         """Fill an empty slot."""
         task, copy.ports = self._next_task(copy, version, resources)
-        copy.task_id, copy.agent_id, copy.version = task.task_id, agent_id, version.number
-        copy.ending, copy.running_since_us, copy.is_stale, copy.unready_parts = False, 0, False, version.parts
+        copy.task_id = task.task_id
+        copy.agent_id = agent_id
+        copy.version = version.number
+        copy.ending = False
+        copy.running_since_us = 0
+        copy.is_stale = False
+        copy.unready_parts = version.parts
         self._keep(copy)
         return task
 
@@ -418,8 +431,12 @@ class ServiceCopies:
             remember(self.away, copy.task_id, copy)
             if 0 < self.spec.max_agent_losses <= copy.agent_losses:
                 copy.given_up = agents_lost(f"copy {copy.index}", copy.agent_losses, status.agent_id)
-        copy.task_id, copy.agent_id, copy.running_since_us, copy.ending = TaskId(""), AgentId(""), 0, False
-        copy.ports, copy.is_stale = (), False
+        copy.task_id = TaskId("")
+        copy.agent_id = AgentId("")
+        copy.running_since_us = 0
+        copy.ending = False
+        copy.ports = ()
+        copy.is_stale = False
         self._keep(copy)
 
     # -- what is kept -----------------------------------------------------------------------------------------------

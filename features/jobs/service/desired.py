@@ -21,7 +21,9 @@ from .version import Version
 MAX_REVISIONS = 10
 """The latest versions, to which `rollback --to` can return."""
 MAX_EXCUSED = 1_000
-GOOD, FAILED, ROLLED_BACK = "good", "failed", "rolled back"
+GOOD = "good"
+FAILED = "failed"
+ROLLED_BACK = "rolled back"
 
 
 class Revision(msgspec.Struct, array_like=True):
@@ -82,7 +84,8 @@ class DesiredService(ServiceCopies):
     def apply(self, spec: ServiceSpec) -> bool:
         """Make `spec` the desired state, and retry waiting and abandoned copies at once. Returns True if running copies
         must be replaced; service-level changes replace none. Raises InvalidInput."""
-        asked, before = self.version_of(spec), self.version
+        asked = self.version_of(spec)
+        before = self.version
         self.removing = False
         if asked.number == before:
             self._change_service(spec)
@@ -95,7 +98,8 @@ class DesiredService(ServiceCopies):
 
     def _switch(self, version: Version, trial: Trial, is_proven: bool) -> None:
         """Begin the rollout of another version."""
-        before, fallback = self.spec.instances, self._fallback()
+        before = self.spec.instances
+        fallback = self._fallback()
         for copy in self.copies.values():
             if copy.successor is not None and copy.successor.running_since_us and not is_ready(copy):
                 self._take_over(copy, copy.successor)  # it is all that serves
@@ -104,9 +108,12 @@ class DesiredService(ServiceCopies):
         unwell = (copy for copy in self.watched() if copy.version == version.number and not is_ready(copy))
         trial.excused = tuple(copy.index for copy in islice(unwell, MAX_EXCUSED))
         trial.needs_promotion &= fallback is not None
-        self.kept_instances, self.newest = max(self.kept_instances, before), max(self.newest, version.number)
+        self.kept_instances = max(self.kept_instances, before)
+        self.newest = max(self.newest, version.number)
         self.former = None if trial.is_rollback or (fallback and fallback.number == version.number) else fallback
-        self.wanted, self.trial, self.is_proven = version, trial, is_proven
+        self.wanted = version
+        self.trial = trial
+        self.is_proven = is_proven
         self._record(version, GOOD if is_proven else "")
         self._keep_trial()
         self._resize()
@@ -135,7 +142,8 @@ class DesiredService(ServiceCopies):
         if to == self.version or (to is None and self.trial.failure):  # it has gone back by itself
             self.retry()
             return
-        target, name = self.rollback_target(), self.spec.name
+        target = self.rollback_target()
+        name = self.spec.name
         if to in self.history:
             target = Version(to, self.history[to].spec)
         elif to is not None and (target is None or target.number != to):
@@ -145,7 +153,8 @@ class DesiredService(ServiceCopies):
                 f"no other version of {name} has run well, so there is none to go back to; correct the service's file "
                 "and apply it"
             )
-        left, is_good = self.wanted, target.number not in self.history or self.history[target.number].outcome == GOOD
+        left = self.wanted
+        is_good = target.number not in self.history or self.history[target.number].outcome == GOOD
         self._return_to(target, Trial(), is_good)
         self._record(left, ROLLED_BACK)
 
@@ -162,7 +171,8 @@ class DesiredService(ServiceCopies):
 
     def cover(self, hosts: set[AgentId]) -> None:
         """Have a slot for each of these agents. Without any there is one, so that the service says why it waits."""
-        self.hosts, kept = hosts, self.kept_instances
+        self.hosts = hosts
+        kept = self.kept_instances
         if (instances := max(1, len(hosts))) != self.spec.instances:
             self._change_service(replace(self.spec, instances=instances))
             self.kept_instances = kept  # the copies that an update's constraints exclude stay until it has succeeded
@@ -226,7 +236,9 @@ class DesiredService(ServiceCopies):
             before = (copy.is_skipped, copy.version, copy.failures, copy.not_before_us)
             copy.is_skipped = index < last and index not in chosen
             if index in chosen and not copy.task_id and (index not in staying or not copy.generation):
-                copy.version, copy.failures, copy.not_before_us = first.number, 0, 0
+                copy.version = first.number
+                copy.failures = 0
+                copy.not_before_us = 0
             if not copy.generation or before != (copy.is_skipped, copy.version, copy.failures, copy.not_before_us):
                 self._keep(copy)
         self._use(self.spec)
@@ -250,7 +262,8 @@ class DesiredService(ServiceCopies):
             if copy.failures or copy.not_before_us or copy.given_up:
                 copy.failures = copy.not_before_us = 0
                 if copy.given_up:
-                    copy.given_up, copy.agent_losses = "", 0
+                    copy.given_up = ""
+                    copy.agent_losses = 0
                 self._keep(copy)
 
     def restart(self) -> None:

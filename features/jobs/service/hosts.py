@@ -42,7 +42,8 @@ class MatchingHosts:
         if result.operation_id != f"hosts-{self.after}":
             return None
         for row in map(json.loads, result.rows):
-            agent_id, mode = AgentId(row["agent_id"]), row["mode"]
+            agent_id = AgentId(row["agent_id"])
+            mode = row["mode"]
             site = row["attributes"] | {"hostname": row["hostname"], "agent": agent_id, "isolation": row["isolation"]}
             is_open = (
                 row["state"] in _ADMITTED and mode not in _LEAVING and (mode != "cordoned" or agent_id in occupied)

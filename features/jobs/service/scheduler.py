@@ -90,7 +90,9 @@ class CopyCounts:
         """Bring the counts up to date."""
         state = self.state
         if self._basis != (basis := (state.wanted, state.former)):
-            self._basis, self._placements, self._counted = basis, {}, {}
+            self._basis = basis
+            self._placements = {}
+            self._counted = {}
         for constraints, placement in self._placements.items():
             self._count(placement, constraints, state.uncounted)
         state.uncounted = set()
@@ -144,7 +146,8 @@ class ServicePlan:
 
     def _reserve(self, version: Version, at: int) -> bool:
         """Take the resources of one copy, with the disk of its new volume, from an offer if they fit."""
-        spec, free = version.spec, [self._free[at]]
+        spec = version.spec
+        free = [self._free[at]]
         if spec.volume is not None:
             try:
                 plan = creation(free[0], spec.role, "new", spec.volume.size_milli, "new", root=spec.volume.disk)
@@ -159,7 +162,8 @@ class ServicePlan:
         return fits
 
     def _plan(self, missing: Missing, placement: Placement) -> None:
-        version, offers = missing.version, self._offers
+        version = missing.version
+        offers = self._offers
         take = partial(self._take, placement, partial(self._reserve, version))
         rounds = [[copy for copy in missing.copies if copy.successor is None]]
         rounds += ([copy] for copy in missing.copies if copy.successor is not None)
@@ -201,7 +205,8 @@ class Service(Framework):
     def __init__(self, spec: ServiceSpec) -> None:
         self.spec = spec
         self.name = spec.name
-        self.roles, self.priority = (spec.role,), spec.priority
+        self.roles = (spec.role,)
+        self.priority = spec.priority
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "service"}
         self.state = MovableService(spec)
@@ -401,7 +406,8 @@ class Service(Framework):
     def _plan(self, spec: ServiceSpec) -> dict[str, Any]:
         """What applying `spec` would do."""
         state = self.state
-        version, staying = state.version_of(spec), {copy.index for copy in state.staying(spec)}
+        version = state.version_of(spec)
+        staying = {copy.index for copy in state.staying(spec)}
         tasks = [copy for copy in state.places() if copy.task_id]
         return {
             "version": version.number,
@@ -502,8 +508,11 @@ class Service(Framework):
 
     def _demands(self, missing: Missing) -> Iterator[tuple[Demand, Iterable[Constraint]]]:
         """The demands for the missing copies of one version. A copy with a volume preempts only on that agent."""
-        spec, version, anywhere = self.state.spec, missing.version, len(missing.copies)
-        role, count = Role(self.spec.role), anywhere + (EXTRA_CANDIDATES if spec.instances > 1 else 0)
+        spec = self.state.spec
+        version = missing.version
+        anywhere = len(missing.copies)
+        role = Role(self.spec.role)
+        count = anywhere + (EXTRA_CANDIDATES if spec.instances > 1 else 0)
         if spec.volume is not None:
             homes = Counter(self.volumes.homes.get(copy.index) for copy in missing.copies)
             anywhere = homes.pop(None, 0)

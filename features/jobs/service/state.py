@@ -63,7 +63,8 @@ class ServiceState(DesiredService):
 
     def promote(self) -> None:
         """Let the update go on past its canaries. Raises InvalidInput unless they are all healthy now."""
-        name, healthy = self.spec.name, self._healthy_updated(self.now_us)
+        name = self.spec.name
+        healthy = self._healthy_updated(self.now_us)
         if not (self.trial.needs_promotion and self.is_updating):
             raise InvalidInput(f"no update of {name} waits for promotion; see: mesos-actor service list")
         if healthy < self._canaries:
@@ -122,7 +123,8 @@ class ServiceState(DesiredService):
 
     def _step(self, now_us: int) -> None:
         self._unwatch_settled(now_us)
-        was_updating, trial = self.is_updating, self.trial
+        was_updating = self.is_updating
+        trial = self.trial
         for copy in self.watched():
             if copy.successor is not None:
                 self._follow(copy, copy.successor, now_us)
@@ -162,7 +164,8 @@ class ServiceState(DesiredService):
 
     def _begin(self, now_us: int) -> None:
         """Choose the copies to replace next: empty slots first, then those that are not ready."""
-        watched, stop_first = self.watched(), not self._replaces_first()
+        watched = self.watched()
+        stop_first = not self._replaces_first()
         down = [copy for copy in watched if copy.index in self.behind and not is_ready(copy)]
         if self.trial.is_rollback:
             for copy in down if not self.unconfirmed else ():
@@ -188,7 +191,8 @@ class ServiceState(DesiredService):
                 break
             if stop_first and is_ready(copy) and (spare := spare - 1) < 0:
                 break
-            room, canaries = room - takes_room, canaries - 1
+            room = room - takes_room
+            canaries = canaries - 1
             copy.successor = Successor(since_us=now_us, is_alone=stop_first)
             self._keep(copy)
             if stop_first:
@@ -215,8 +219,10 @@ class ServiceState(DesiredService):
 
     def _judge(self, now_us: int) -> None:
         """End the rollout if it has succeeded or failed, and keep the time of its deadline."""
-        trial, unhealthy = self.trial, self._unhealthy(now_us)
-        healthy, before = self._begun() - len(unhealthy), (trial.since_us, trial.most_healthy)
+        trial = self.trial
+        unhealthy = self._unhealthy(now_us)
+        healthy = self._begun() - len(unhealthy)
+        before = (trial.since_us, trial.most_healthy)
         if not self.behind and not unhealthy:
             self._succeed()
             return
@@ -261,7 +267,8 @@ class ServiceState(DesiredService):
             self._keep(copy)
         if not self.is_proven:
             self._record(self.wanted, GOOD)
-        self.is_proven, self.kept_instances = True, 0
+        self.is_proven = True
+        self.kept_instances = 0
         self.trial = Trial(failed_version=self.trial.failed_version, failure=self.trial.failure)
         self._keep_desired()
         self._keep_trial()
@@ -274,7 +281,8 @@ class ServiceState(DesiredService):
     def _give_up(self) -> None:
         """Return to the last good version or, if that is not wanted or there is none, replace nothing more."""
         if self.former is not None and not self.is_proven and self.spec.update.auto_rollback:
-            failed, why = self.wanted, self.trial.stopped
+            failed = self.wanted
+            why = self.trial.stopped
             self._return_to(self.former, Trial(is_rollback=True, failed_version=failed.number, failure=why), True)
             self._record(failed, FAILED, why)
             return
@@ -282,7 +290,9 @@ class ServiceState(DesiredService):
             self._drop_successor(copy)
             has_failed = copy.failures and not copy.task_id and copy.version == self.version
             if has_failed and self.former is not None and not self.is_proven:
-                copy.version, copy.failures, copy.not_before_us = self.former.number, 0, 0
+                copy.version = self.former.number
+                copy.failures = 0
+                copy.not_before_us = 0
                 self._keep(copy)
 
     def next_wake_us(self, now_us: int) -> int:
@@ -308,7 +318,8 @@ class ServiceState(DesiredService):
         """The progress of the desired version: how many copies are `behind`, `healthy` (in any version), `missing`
         (need an offer) or `waiting` (their replacement needs an offer); the consecutive failures to start; why the
         update has `stopped`, or a first version is `overdue`; and the `failure` for which one was rolled back."""
-        watched, trial = self.watched(), self.trial
+        watched = self.watched()
+        trial = self.trial
         return {
             "done": not self.is_updating,
             "behind": len(self.behind),
@@ -343,7 +354,8 @@ class ServiceState(DesiredService):
     def place(self, offer: Offer, now_us: int, share: Sequence[Missing] | None = None) -> list[Task]:
         """The tasks to launch on this offer: those of `share`, by default all that are missing and fit."""
         tasks: list[Task] = []
-        available, room_bytes = offer.resources, MAX_TASKS_BYTES
+        available = offer.resources
+        room_bytes = MAX_TASKS_BYTES
         for version, copies, launch in self.missing(now_us) if share is None else share:
             if version.refusal(offer) is None:
                 bundles, available, room_bytes = version.fit(available, len(copies), room_bytes)
@@ -355,7 +367,9 @@ class ServiceState(DesiredService):
         successor = copy.successor
         assert successor is not None
         task, successor.ports = self._next_task(copy, version, resources)
-        successor.task_id, successor.agent_id, successor.unready_parts = task.task_id, agent_id, version.parts
+        successor.task_id = task.task_id
+        successor.agent_id = agent_id
+        successor.unready_parts = version.parts
         self._keep(copy)
         return task
 
@@ -417,7 +431,8 @@ class ServiceState(DesiredService):
             self.relapsed.pop(holder.task_id, None)
         if parts != holder.unready_parts or bool(parts) == bool(holder.running_since_us):
             copy.failures = self.failures(copy, now_us)
-            holder.unready_parts, holder.running_since_us = parts, 0 if parts else now_us
+            holder.unready_parts = parts
+            holder.running_since_us = 0 if parts else now_us
             self._keep(self.copies[copy.index])
 
     def _set_back(self, task_id: TaskId, status: Status, now_us: int) -> None:

@@ -77,7 +77,8 @@ class ServiceVolumes:
         """Correct the homes by the answer to `question`. Returns whether a copy may now be placed differently."""
         if result.operation_id != self._asked[0]:
             return False
-        before, listed = (self.may_create, dict(self.homes)), [json.loads(row) for row in result.rows]
+        before = (self.may_create, dict(self.homes))
+        listed = [json.loads(row) for row in result.rows]
         is_whole = not result.next and any(row["state"] == "visible" for row in listed)
         silent = {row["agent_id"]: row["hostname"] for row in listed if row["agent_id"] and "volume_id" not in row}
         found: dict[str, list[AgentId]] = {}
@@ -85,7 +86,8 @@ class ServiceVolumes:
             found.setdefault(row.get("volume_id", ""), []).append(AgentId(row["agent_id"]))
         self._doubts = {}
         for index, generation in self._asked[1].items():
-            agents, home = found.get(table.id_of(self._state.spec.name, index), []), self.homes.get(index)
+            agents = found.get(table.id_of(self._state.spec.name, index), [])
+            home = self.homes.get(index)
             is_current = self._state.copies[index].generation == generation and is_whole
             if is_current and home not in (*agents, *silent) and (len(agents) == 1 or home):
                 self._set_home(index, agents[0] if len(agents) == 1 else None)
@@ -123,7 +125,8 @@ class ServiceVolumes:
 
     def place(self, offer: Offer, share: Sequence[Missing]) -> Iterator[Launch]:
         """Launch the copies of `share` that fit, each after the operations that create or resize its volume."""
-        free, room_bytes = offer.resources, MAX_TASKS_BYTES
+        free = offer.resources
+        room_bytes = MAX_TASKS_BYTES
         for version, copies, launch in share:
             for copy in filter(_is_idle, copies[:MAX_COPIES_PER_OFFER]):
                 try:
@@ -150,7 +153,8 @@ class ServiceVolumes:
 
     def _volume(self, offer: Offer, free: Resources, version: Version, index: int) -> tuple[plans.Plan, Resources]:
         """The operations for the volume of a copy, and the volume after them. Raises InvalidInput."""
-        spec, table = version.spec, version.spec.volume
+        spec = version.spec
+        table = version.spec.volume
         assert table is not None
         if refusal := version.refusal(offer):
             raise InvalidInput(refusal)

@@ -32,7 +32,8 @@ async def instruct(client: Client, framework_id: str, instruction: Row) -> bytes
         try:
             return (await client.order(message)).data
         except Unavailable as error:
-            rows, text = await client.query("frameworks", {"framework_id": framework_id}), str(error)
+            rows = await client.query("frameworks", {"framework_id": framework_id})
+            text = str(error)
             if rows and isinstance(error, Unanswered):  # the leader has just sent `rows`
                 text = "the scheduler did not answer in time; it is busy or stopped: raise --timeout"
             if not rows or has_ended(rows[0]):

@@ -83,7 +83,8 @@ class SchedulersPort:
 
     def _spawn(self, message: StartSchedulers) -> None:
         public, secret = zmq.curve_keypair()
-        own, master = self._transport().keys, address(self._outlet.node, "master")
+        own = self._transport().keys
+        master = address(self._outlet.node, "master")
         keys = None if own is None else (own.server_public, public, secret)
         published = str(own.directory / "cluster.pub") if own and own.directory else ""
         config = ProcessConfig(master, message.token, message.kind, message.principal, keys, self._log_json, published)

@@ -61,7 +61,9 @@ class Watchdog:
 
     def close(self, is_work_left: bool = False) -> None:
         """End the watch. If `is_work_left`, the function is called now, in the background."""
-        shell, self._shell, self._code = self._shell, None, ""
+        shell = self._shell
+        self._shell = None
+        self._code = ""
         if shell is None or shell.stdin is None or os.getpid() != self._pid:
             return
         if not is_work_left:

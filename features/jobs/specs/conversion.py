@@ -59,7 +59,8 @@ def table_in(kind: Any) -> type[msgspec.Struct] | None:
 
 def noun(kind: Any, plural: str = "") -> str:
     """Return what users call a type: `list of texts`."""
-    origin, inner = get_origin(kind), get_args(kind)
+    origin = get_origin(kind)
+    inner = get_args(kind)
     if origin in (Union, UnionType):
         return " or ".join(noun(one, plural) for one in _alternatives(kind) if not (one is int and float in inner))
     if origin in (tuple, list):

@@ -27,7 +27,9 @@ def parse_indexes(items: tuple[int | str, ...], field: str) -> Sequence[int]:
             advice = "write numbers and ranges such as 3, 20-29 and 0-100:5"
             limit = ", and set max_running in place of %" if "%" in str(item) else ""
             raise InvalidInput(f"{field}: cannot read {shown(str(item))}; {advice}{limit}")
-        first, last, step = int(match[1]), int(match[2] or match[1]), int(match[3] or 1)
+        first = int(match[1])
+        last = int(match[2] or match[1])
+        step = int(match[3] or 1)
         if first > last or not step:
             raise InvalidInput(f"{field}: {item} is an empty range; put the lower number first, and step by 1 or more")
         found.append(range(first, last + 1, step))

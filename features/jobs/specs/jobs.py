@@ -237,7 +237,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         """The command of the instance of this index."""
         if not self.each:
             return command
-        plain, argv = values_of(self.each[index], index), command.argv
+        plain = values_of(self.each[index], index)
+        argv = command.argv
         values = {name: value.replace("{{", ESCAPE) for name, value in plain.items()} if command.expands else plain
         if self.shell:
             argv = (*argv[:-1], shell_line(self.shell)[0])
@@ -252,7 +253,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def fetched_files(self) -> list[tuple[str, str]]:
         """For each of `output_files`, the patterns of its path in the sandbox and on the submitting host."""
-        pairs, cwd = (text.partition("=") for text in self.output_files), self.cwd and f"{self.cwd.replace('%', '%%')}/"
+        pairs = (text.partition("=") for text in self.output_files)
+        cwd = self.cwd and f"{self.cwd.replace('%', '%%')}/"
         return [
             ((path if path.startswith("/") else cwd + path).rstrip("/"), (target or path).rstrip("/"))
             for path, _, target in pairs
@@ -270,7 +272,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def output_paths(self, where: str) -> Iterator[tuple[str, int, str]]:
         """Yield the key, the index and the path of each output file, with `%j` left in it. Raises InvalidInput."""
-        patterns, fetched = self.output_patterns(), self.fetched_files()
+        patterns = self.output_patterns()
+        fetched = self.fetched_files()
         for index in self.chosen() if patterns else ():
             values = self.name_values(index, "%j", f"{self.name}.{index}")
             for path in (file_name(source, values) for source, _ in fetched):
@@ -377,11 +380,14 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
             for field, index, path in group.output_paths(where):
                 if path in writers:
                     other, its_index, key = writers[path]
-                    whose, part = f"instance {its_index}{other.which(its_index)}", "%a, the index,"
+                    whose = f"instance {its_index}{other.which(its_index)}"
+                    part = "%a, the index,"
                     if other is not group:
-                        whose, part = other.name, "%x, the group's name,"
+                        whose = other.name
+                        part = "%x, the group's name,"
                     elif key != field or index == its_index:
-                        whose, part = f"{key} of {whose}", "another word"
+                        whose = f"{key} of {whose}"
+                        part = "another word"
                     raise InvalidInput(f"{where}.{field}: {path!r} is also the file of {whose}; put {part} into it")
                 writers[path] = (group, index, field)
 
@@ -425,7 +431,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         ordered: list[str] = []
         free = [name for name, count in waits.items() if not count]
         while free:
-            level, free = sorted(free, key=numbers.__getitem__), []
+            level = sorted(free, key=numbers.__getitem__)
+            free = []
             ordered += level
             for name in (name for done in level for name in dependents.get(done, ())):
                 waits[name] -= 1
@@ -438,7 +445,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         return ordered
 
 
-START_FIRST, STOP_FIRST = "start-first", "stop-first"
+START_FIRST = "start-first"
+STOP_FIRST = "stop-first"
 
 
 class UpdateSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):

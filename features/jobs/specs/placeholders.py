@@ -42,7 +42,8 @@ _EXTENSION = re.compile(r"\.[^/.]*\Z")
 
 def values_of(item: str, index: int) -> dict[str, str]:
     """Return what each placeholder stands for in the instance `index`."""
-    root, name = _EXTENSION.sub("", item), item.rpartition("/")[2]
+    root = _EXTENSION.sub("", item)
+    name = item.rpartition("/")[2]
     directory = item.rstrip("/").rpartition("/")[0].rstrip("/") or ("/" if item.startswith("/") else ".")
     return dict(zip(VARIABLES, (item, root, name, directory, root.rpartition("/")[2], str(index + 1)), strict=True))
 
@@ -73,7 +74,8 @@ def check_supported(text: str, field: str) -> None:
 _TOKEN = re.compile(
     PLACEHOLDER.pattern + r"""|\$\(\(|\$\(|<<<|<<-?[ \t]*(?P<quote>['"\\]?)(?P<word>[\w.-]+)['"]?|.""", re.DOTALL
 )
-_ARITHMETIC, _DOCUMENT = "$((", "<<"
+_ARITHMETIC = "$(("
+_DOCUMENT = "<<"
 _CLOSERS = {"'": "'", '"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")", "#": "\n"}
 _REFERENCES = {"'": "'\"${%s}\"'", '"': "${%s}", _DOCUMENT: "${%s}", _ARITHMETIC: "${%s}"}
 
@@ -82,16 +84,22 @@ _REFERENCES = {"'": "'\"${%s}\"'", '"': "${%s}", _DOCUMENT: "${%s}", _ARITHMETIC
 def shell_line(line: str, context: str = "") -> tuple[str, frozenset[str]]:
     """Return `line` with a reference to a variable for each placeholder, quoted to suit its place; and the placeholders
     within `$(( ))`, where some shells evaluate a variable's text. Raises InvalidInput."""
-    parts, opened, at = list[str](), [context], 0
-    computed, documents = set[str](), list[re.Match[str]]()
+    parts = list[str]()
+    opened = [context]
+    at = 0
+    computed = set[str]()
+    documents = list[re.Match[str]]()
     while found := _TOKEN.match(line, at):
-        token, inside = found[0], opened[-1]
-        is_code, is_literal = inside in ("", "(", "$(", "`"), inside in ("'", "#")
+        token = found[0]
+        inside = opened[-1]
+        is_code = inside in ("", "(", "$(", "`")
+        is_literal = inside in ("'", "#")
         if found["word"] and not is_code:
             token = "<"
         elif token == "\\" and not is_literal:
             token = line[at : at + 2]
-        starts_word, at = at == 0 or line[at - 1] in " \t\n;&|(", at + len(token)
+        starts_word = at == 0 or line[at - 1] in " \t\n;&|("
+        at = at + len(token)
         parts.append(_REFERENCES.get(inside, '"${%s}"') % VARIABLES[token] if token in VARIABLES else token)
         if token in VARIABLES and inside == _ARITHMETIC:
             computed.add(token)
@@ -109,7 +117,8 @@ def shell_line(line: str, context: str = "") -> tuple[str, frozenset[str]]:
             body = _here_document(documents.pop(0), at)
             text, more = shell_line(body, _DOCUMENT)
             parts.append(text)
-            computed, at = computed | more, at + len(body)
+            computed = computed | more
+            at = at + len(body)
     return "".join(parts), frozenset(computed)
 
 

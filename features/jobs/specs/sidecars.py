@@ -167,7 +167,8 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
         """Return `task` with its sidecars, which take their resources from those of `task`."""
         if not (self.sidecar or self.init):
             return task
-        rest, sidecars = task.resources, []
+        rest = task.resources
+        sidecars = []
         for one in self.members():
             taken = rest.take(one.resources("sidecar"))
             assert taken is not None

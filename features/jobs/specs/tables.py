@@ -131,7 +131,8 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         return check
 
     def _time_ms(self, field: str, where: str) -> int:
-        value, (least, most) = getattr(self, field), RANGES[f"{field}_ms"]
+        value = getattr(self, field)
+        (least, most) = RANGES[f"{field}_ms"]
         if not least <= (time_ms := duration_ms(value, f"{where}.{field}")) <= most:
             raise InvalidInput(f"{where}.{field}: {shown(value)} is not from {least}ms to {most // 86_400_000}d")
         return time_ms
@@ -255,7 +256,8 @@ def _parts(text: str, where: str) -> tuple[bool, int, int, str]:
             f"{where}: {shown(text)} is no published port; write HOST:CONTAINER or HOST:CONTAINER/udp, with numbers, "
             "or PORT0, PORT1, ... for HOST"
         )
-    is_fixed, number = match[1] is None, int(match[2])
+    is_fixed = match[1] is None
+    number = int(match[2])
     if not is_fixed and number >= MAX_PORTS:
         raise InvalidInput(
             f"{where}: {shown(text)}: a task has at most {MAX_PORTS} ports, PORT0 to PORT{MAX_PORTS - 1}"

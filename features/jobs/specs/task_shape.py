@@ -66,7 +66,8 @@ MAX_AGENT_LOSSES = 3
 def _resources(cpus: Amount, mem: Size, disk: Size, gpus: int, *others: tuple[str, Amount]) -> Resources:
     """Cached, because the groups of a graph have few shapes. The text of an InvalidInput continues a key."""
     # Parse each separately: in a combined text, a value could inject other resources, a range or a set.
-    usual, custom = {"cpus": cpus, "mem": mem, "disk": disk, "gpus": gpus}, dict(others)
+    usual = {"cpus": cpus, "mem": mem, "disk": disk, "gpus": gpus}
+    custom = dict(others)
     entries = []
     for name, value in (usual | custom).items():
         key = f".custom_resources.{name}" if name in custom else f".{name}"

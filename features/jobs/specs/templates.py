@@ -11,7 +11,8 @@ from ....protocol.resources.text import shown
 from ....protocol.validation.templates import templates_error
 from .fields import check_text
 
-RESTART, NOTHING = "restart", "nothing"
+RESTART = "restart"
+NOTHING = "nothing"
 SIGNALS = {"HUP": 1, "INT": 2, "QUIT": 3, "USR1": 10, "USR2": 12, "TERM": 15, "WINCH": 28}
 READ_BY_COMMANDS = "only mesos-actor's commands read files; give the file's content"
 

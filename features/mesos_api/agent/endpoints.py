@@ -30,11 +30,13 @@ class AgentEndpoints:
             answer_json(ctx, request, self._state(request))
 
     def _state(self, request: HttpRequest) -> Json:
-        view, settings = self._view, self._view.settings
+        view = self._view
+        settings = self._view.settings
         frameworks = view.frameworks(request.principal)
         allocated = total([one.resources for one in view.running()])
         seen = redacted(view.resources.total, lambda role: view.workload.access.may_see_role(request.principal, role))
-        reserved, unreserved = by_role(seen), seen.unreserved()
+        reserved = by_role(seen)
+        unreserved = seen.unreserved()
         found = VERSION | {
             "start_time": view.started_us / SECOND_US,
             "id": view.agent_id,

@@ -148,7 +148,8 @@ class ExecutorApi:
         if executor.stopping:
             subscription.send(ctx, ShutdownYourself(executor.info.shutdown_grace_ms))
         else:
-            executor.address, executor.channel = subscription.address, subscription.send
+            executor.address = subscription.address
+            executor.channel = subscription.send
             self._executors.connect(ctx, executor, tasks, updates)
 
     def _close(self, ctx: Context, subscription: Subscription) -> None:

@@ -152,7 +152,9 @@ class Files:
 
     def read(self, ctx: Context, request: HttpRequest) -> None:
         """Answer `/files/read`. Without an offset, or with -1, the answer's offset is the file's size."""
-        path, offset, length = _path_of(request), _number(request, "offset"), _number(request, "length")
+        path = _path_of(request)
+        offset = _number(request, "offset")
+        length = _number(request, "length")
 
         def then(ctx: Context, found: PathContents) -> None:
             # As in Mesos the bytes pass unchanged, valid UTF-8 or not: clients add their count to the offset.

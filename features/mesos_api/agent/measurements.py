@@ -69,12 +69,11 @@ def snapshot(view: AgentView, updates: Mapping[str, int], now_us: int) -> Metric
         **{f"tasks_{name}": updates.get(state, 0) for name, state in END_STATES.items()},
         **{f"executors_{name}": executors[name] for name in EXECUTOR_STATES},
     }
-    have, used = (
-        resources_json((view.settings.resources, view.workload.revocable)),
-        resources_json(one.resources for one in view.running()),
-    )
+    have = resources_json((view.settings.resources, view.workload.revocable))
+    used = resources_json(one.resources for one in view.running())
     for name in (*RESOURCES, *(f"{name}_revocable" for name in RESOURCES)):
-        total, taken = have.get(name, 0), used.get(name, 0)
+        total = have.get(name, 0)
+        taken = used.get(name, 0)
         found |= {f"{name}_total": total, f"{name}_used": taken, f"{name}_percent": taken / total if total else 0}
     named = {f"{PREFIXES.get(name.rpartition('_')[0], 'slave')}/{name}": float(value) for name, value in found.items()}
     return dict(sorted((named | dict.fromkeys(OF_ABSENT_FEATURES, 0.0)).items()))

@@ -43,7 +43,8 @@ RECONNECT_TIMER = "reconnect-executor:"
 RECONNECT_US = 500_000
 """Pause before each attempt to reconnect. Attempts end with the executor's registration timeout."""
 SLICE_TIMER = "driver-slice:"
-SLICE_BYTES, SLICE_GAP_US = 48 << 10, 1_000
+SLICE_BYTES = 48 << 10
+SLICE_GAP_US = 1_000
 """How much is encoded at once, and the pause before a driver's next slice."""
 CONNECTED = Address("/libprocess:driver")
 """The `address` of a connected executor, whose messages go through its `channel`."""
@@ -84,7 +85,8 @@ class NativeExecutors:
 
     def _carry_out(self, ctx: Context, kind: str, request: HttpRequest, sent: Json) -> None:
         executor = self._api.caller(ctx, request, {"executor_id": {"value": ""}} | sent)
-        framework_id, executor_id = executor.framework_id, executor.info.executor_id
+        framework_id = executor.framework_id
+        executor_id = executor.info.executor_id
         if kind in ("RegisterExecutor", "ReregisterExecutor"):
             self._register(ctx, executor, _peer_of(request), sent, is_first=kind == "RegisterExecutor")
         elif executor.address != CONNECTED:
@@ -112,11 +114,13 @@ class NativeExecutors:
             return
         if executor.address == CONNECTED:
             tasks = list(executor.runs)  # a repeat does not list the tasks that are on their way to the driver
-        executor.address, executor.channel = CONNECTED, functools.partial(self._send, executor, peer, is_first)
+        executor.address = CONNECTED
+        executor.channel = functools.partial(self._send, executor, peer, is_first)
         self._executors.connect(ctx, executor, tasks, updates)
 
     def _send(self, executor: Executor, peer: str, is_first: bool, ctx: Context, message: Message) -> None:
-        agent, framework_id = self._view.agent_info(), executor.framework_id
+        agent = self._view.agent_info()
+        framework_id = executor.framework_id
         framework = {"framework_id": {"value": framework_id}}
         ids = framework | {"agent_id": agent["id"]}
         hosted = self._view.workload.frameworks
@@ -162,7 +166,8 @@ class NativeExecutors:
             ctx.set_timer(SLICE_TIMER + peer, SLICE_GAP_US)
 
     def _encode(self, ctx: Context, peer: str, kind: str, body: Json) -> int:
-        name, sender = f"mesos.internal.{kind}Message", f"slave(1)@{self._view.settings.http_endpoint}"
+        name = f"mesos.internal.{kind}Message"
+        sender = f"slave(1)@{self._view.settings.http_endpoint}"
         data = write_protobuf(name, body)
         ctx.send(LIBPROCESS, PeerMessage(peer, sender, name, data))
         return len(data)
@@ -170,7 +175,8 @@ class NativeExecutors:
     @timer(SLICE_TIMER)
     def send_slice(self, ctx: Context, peer: str) -> None:
         """Send the next messages of the driver's backlog, if it still has one."""
-        backlog, size_bytes = self._backlogs.get(peer), 0
+        backlog = self._backlogs.get(peer)
+        size_bytes = 0
         while backlog and size_bytes < SLICE_BYTES:
             size_bytes += self._encode(ctx, peer, *backlog.take())
         if backlog:

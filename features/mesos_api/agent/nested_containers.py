@@ -121,7 +121,8 @@ class NestedContainers:
         with as_call_error(CallError(400, f"Parent container {shown(start.container_id)} does not exist")):
             source = f"{session.request.peer} (HTTP)"
             started = self._sessions.start(ctx, session.request.principal, source, start, then, nested_id)
-        started.on_end, started.is_read = self._ended, bool(session.media_type) or session.is_detached
+        started.on_end = self._ended
+        started.is_read = bool(session.media_type) or session.is_detached
         self._running[session.name] = session
 
     def _launch_session(self, ctx: Context, request: HttpRequest, call: Json) -> None:
@@ -308,7 +309,8 @@ class NestedContainers:
         elif (session := self._running.get(stream.name)) is None:
             return
         elif "data" in call[field]:
-            data, was_idle = call[field]["data"].get("data", b""), not session.input
+            data = call[field]["data"].get("data", b"")
+            was_idle = not session.input
             session.input += (data[at : at + CHUNK_BYTES] for at in range(0, len(data) or 1, CHUNK_BYTES))
             if was_idle:
                 self._write(ctx, session)
@@ -406,7 +408,8 @@ def termination(result: ExecResult) -> Json:
 
 def start_of(call: Json, kind: str) -> StartExec:
     """Convert the payload of a launch call, whose field in agent.Call is `kind`. Raises CallError."""
-    container_id, container = call["container_id"], call.get("container", {})
+    container_id = call["container_id"]
+    container = call.get("container", {})
     field = f"{kind}.container_id"
     if problem := id_error(container_id["value"]):
         raise CallError(400, f"Failed to validate agent::Call: '{field}' is invalid: {problem}")

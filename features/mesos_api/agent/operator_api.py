@@ -74,7 +74,8 @@ class AgentOperatorApi:
         check_post(request)
         call = READERS[content_type]("agent.Call", request.body)
         request = replace(request, body=b"")  # a call can wait for as long as a task runs
-        kind, payload = call["type"], call.get(call["type"].lower(), {})
+        kind = call["type"]
+        payload = call.get(call["type"].lower(), {})
         if kind in self._nested.calls:
             self._nested.calls[kind](ctx, request, payload)
             return

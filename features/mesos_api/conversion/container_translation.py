@@ -140,7 +140,9 @@ def _group_volume_of(info: Json) -> GroupVolume | None:
 
 def volume_of(info: Json) -> Volume:
     """Convert a mesos.v1.Volume. Raises InvalidInput."""
-    target, read_only, source = info["container_path"], info.get("mode") == "RO", info.get("source", {})
+    target = info["container_path"]
+    read_only = info.get("mode") == "RO"
+    source = info.get("source", {})
     if "host_path" in info:
         return Volume(info["host_path"], target, read_only)
     if (named := source.get("docker_volume")) is None:
@@ -222,7 +224,8 @@ def with_secrets(command: Command, info: Json, container: Json) -> Command:
     volumes = list(filter(is_secret_volume, container.get("volumes", ())))
     if not (variables or volumes):
         return command
-    env, uses = dict(command.env), []
+    env = dict(command.env)
+    uses = []
     for one in variables:
         if "value" in one["secret"]:
             try:

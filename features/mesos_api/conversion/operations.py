@@ -39,7 +39,8 @@ def operation_of(kind: Kind, call: Json, known: Resources, operation_id: str = "
     """Convert the payload of an Offer.Operation or operator call. `known` has the existing volumes. Raises
     InvalidInput."""
     listed = [call["volume"]] if "volume" in call else [*call.get("resources", ()), *call.get("volumes", ())]
-    resources, amount_milli = resources_of(listed), 0
+    resources = resources_of(listed)
+    amount_milli = 0
     if kind == "CREATE" and any(one.get("disk", {}).get("volume", {}).get("mode") == "RO" for one in listed):
         raise InvalidInput("Read-only persistent volume not supported")
     if kind != "CREATE":
@@ -95,7 +96,8 @@ def _mounted(command: Command, listed: list[Json], known: Resources) -> tuple[Co
 
 def resource_order(state: MirroredState, name: str, call: Json) -> ChangeResources:
     """Return the order for one of OPERATOR_CALLS. Raises CallError (400) if the call is invalid."""
-    agent_id, kind = AgentId(call.get("agent_id", {}).get("value", "")), OPERATOR_CALLS[name]
+    agent_id = AgentId(call.get("agent_id", {}).get("value", ""))
+    kind = OPERATOR_CALLS[name]
     agent = state.agents.get(agent_id)
     if agent is None or agent.row.state in COUNTED_OUT:
         raise CallError(400, "No agent found with specified ID")

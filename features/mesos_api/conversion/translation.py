@@ -52,7 +52,8 @@ from .container_translation import in_container, with_secrets
 Json = dict[str, Any]
 
 MILLISECOND_NS = 1_000_000
-MAX_CACHED, MAX_CACHED_BYTES = 256, 2_048
+MAX_CACHED = 256
+MAX_CACHED_BYTES = 2_048
 """Limits on the entries of this module's caches, and on one cached list of resources."""
 MAX_LIMIT = 1e12
 """A limit of this many cpus or MiB counts as infinite."""
@@ -253,7 +254,8 @@ def limits_of(limits: Json) -> TaskLimits:
     values = {name: one["value"] for name, one in limits.items()}
     if values.keys() - {"cpus", "mem"} or not all(value > 0 for value in values.values()):
         raise InvalidInput("Only cpus and mem may be included in a task's resource limits, and must be positive")
-    cpus, mem_mib = values.get("cpus", MAX_LIMIT), values.get("mem")
+    cpus = values.get("cpus", MAX_LIMIT)
+    mem_mib = values.get("mem")
     return TaskLimits(
         cpus_milli=round(cpus * MILLI) if cpus < MAX_LIMIT else None,
         mem_bytes=None if mem_mib is None else round(mem_mib * (1 << 20)) if mem_mib < MAX_LIMIT else UNLIMITED,
@@ -285,7 +287,8 @@ def executor_of(info: Json) -> ExecutorInfo:
 def command_of(info: Json, container: Json | None) -> Command:
     """Convert a mesos.v1.CommandInfo and its ContainerInfo. Raises InvalidInput."""
     shell = info.get("shell", True)
-    value, arguments = info.get("value"), info.get("arguments", [])
+    value = info.get("value")
+    arguments = info.get("arguments", [])
     if shell and value is None:
         raise InvalidInput("Shell command is not specified")
     # Except with Docker, Mesos' `arguments` include argv[0]; this cluster always uses the program's path for it.
@@ -412,7 +415,8 @@ REMOTE = "the agent is in another region than the masters, and the framework is 
 
 def domain_field(attributes: Attributes) -> Json:
     """Return `{"domain": a mesos.v1.DomainInfo}`, or no field unless the host has both attributes."""
-    region, zone = attributes.get("region"), attributes.get("zone")
+    region = attributes.get("region")
+    zone = attributes.get("zone")
     if region is None or zone is None:
         return {}
     return {"domain": {"fault_domain": {"region": {"name": region.value}, "zone": {"name": zone.value}}}}
@@ -541,7 +545,8 @@ def check_json(check: Check, purpose: str) -> Json:
 
 def check_status_json(status: CheckStatus) -> Json:
     """Return the CheckStatusInfo."""
-    kind, code = HTTP if status.kind == HTTPS else status.kind, status.code
+    kind = HTTP if status.kind == HTTPS else status.kind
+    code = status.code
     if kind not in _RESULTS:  # a native executor may report any kind and any code
         return {"type": "UNKNOWN"}
     if code is None or not 0 <= code < 1 << 31:

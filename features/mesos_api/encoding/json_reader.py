@@ -95,7 +95,8 @@ def _message(message: Message, value: dict[str, Any], depth: int) -> dict[str, A
     found: dict[str, Any] = {}
     # Mesos reports the error of the alphabetically first field.
     for name in sorted(value):
-        item, field = value[name], message.by_name.get(name)
+        item = value[name]
+        field = message.by_name.get(name)
         if field is None or item is None:
             continue
         if field.is_map and isinstance(item, dict):
@@ -175,7 +176,8 @@ def _missing(message: Message, value: dict[str, Any], prefix: str) -> Iterator[s
     yield from (prefix + name for name, field in message.by_name.items() if field.required and name not in value)
     for _, field in sorted(message.by_number.items()):
         if field.name in value and isinstance(field.target, Message):
-            item, path = value[field.name], prefix + field.name
+            item = value[field.name]
+            path = prefix + field.name
             for index, one in enumerate(item.values() if field.is_map else item if field.repeated else [item]):
                 place = f"[{index}].value" if field.is_map else f"[{index}]" * field.repeated
                 yield from _missing(field.target, one, f"{path}{place}.")

@@ -14,7 +14,10 @@ from google.protobuf.message import DecodeError
 
 from .schema import MAX_VALUES, POOL, Enum, Field, Message, message, normal
 
-VARINT, DOUBLE, BYTES, FLOAT = 0, 1, 2, 5
+VARINT = 0
+DOUBLE = 1
+BYTES = 2
+FLOAT = 5
 """Wire types."""
 
 
@@ -65,7 +68,8 @@ def _value(field: Field, value: Any) -> Any:
 def _check_count(kind: Message, data: bytes) -> None:
     """Raises Broken if `data` has more than MAX_VALUES values, and IndexError if it is cut short. The library has no
     such limit, and would build a gigabyte from 16 MiB of empty messages."""
-    left, spans = MAX_VALUES, [(kind.by_number, 0, len(data))]
+    left = MAX_VALUES
+    spans = [(kind.by_number, 0, len(data))]
     while spans:
         fields, at, end = spans.pop()
         while at < end:
@@ -78,7 +82,8 @@ def _check_count(kind: Message, data: bytes) -> None:
                 raise Broken(f"field {tag >> 3} is of wire type {tag & 7}, which Mesos does not use")
             else:
                 length, start = _varint(data, at)
-                at, field = start + length, fields.get(tag >> 3)
+                at = start + length
+                field = fields.get(tag >> 3)
                 if field is not None and field.is_map:
                     spans.append(({2: msgspec.structs.replace(field, is_map=False)}, start, at))
                 elif field is not None and isinstance(field.target, Message):
@@ -93,7 +98,8 @@ def _varint(data: bytes, at: int) -> tuple[int, int]:
     """Return the number at offset `at`, and the offset after it."""
     value = 0
     for shift in range(0, 70, 7):
-        value, at = value | (data[at] & 127) << shift, at + 1
+        value = value | (data[at] & 127) << shift
+        at = at + 1
         if data[at - 1] < 128:
             return value, at
     raise Broken("a number has more than ten bytes")

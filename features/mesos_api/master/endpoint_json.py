@@ -142,7 +142,8 @@ def agent_json(agent: MirroredAgent) -> bytes:
 
 def _description(agent: MirroredAgent) -> tuple[bytes, bytes]:
     """Encode the fields before and after those that depend on the agent's tasks and offers."""
-    row, resources = agent.row, agent.row.total
+    row = agent.row
+    resources = agent.row.total
     before = recovered_agent_json(agent)
     before["pid"] = pid_of(row.info)
     before["registered_time"] = row.registered_us / SECOND_US
@@ -245,7 +246,9 @@ class EndpointJson:
 
     def framework(self, framework: MirroredFramework, reader: Principal) -> bytes:
         """Encode a framework for `/state`, as `reader` may see it."""
-        row, used, offered = framework.row, used_by(framework), offered_by(framework)
+        row = framework.row
+        used = used_by(framework)
+        offered = offered_by(framework)
         summary = framework_summary(framework, used, offered)
         summary["user"] = row.info.user
         summary["failover_timeout"] = row.info.failover_timeout_ms / 1_000

@@ -88,7 +88,8 @@ class Endpoints:
     # -- the cluster --------------------------------------------------------------------------------------------------
 
     def _census(self) -> dict[str, Any]:
-        census, agents = self._facts.state.census, self._facts.state.agents.values()
+        census = self._facts.state.census
+        agents = self._facts.state.agents.values()
         if "listed" not in census:  # the web page keeps a value there too
             census["listed"] = [agent for agent in agents if is_listed(agent.row)]
             census["recovering"] = [agent for agent in agents if agent.row.state == RECOVERING]
@@ -114,8 +115,10 @@ class Endpoints:
     def _state(self, request: HttpRequest) -> Json:
         self._json.tasks.keep(self._facts.state.tasks)
         self._json.offers.keep(self._facts.state.offers)
-        agents, (frameworks, completed) = self._agents(), self._known_frameworks()
-        master, active = self._facts.master(request.here), self._census()["active"]
+        agents = self._agents()
+        (frameworks, completed) = self._known_frameworks()
+        master = self._facts.master(request.here)
+        active = self._census()["active"]
         return VERSION | {
             "start_time": self._facts.elected_s(),
             "elected_time": self._facts.elected_s(),
@@ -183,20 +186,24 @@ class Endpoints:
 
     def _tasks(self, request: HttpRequest) -> Json:
         query = query_of(request)
-        framework_id, task_id = query.get("framework_id"), query.get("task_id")
+        framework_id = query.get("framework_id")
+        task_id = query.get("task_id")
         tasks = self._facts.state.tasks.values()
         rows = [row for row in tasks if framework_id in (None, row.framework_id) and task_id in (None, row.task_id)]
         rows.sort(key=_first_status_us, reverse=query.get("order") != "asc")
-        limit, offset = _number(query.get("limit"), TASK_LIMIT), max(0, _number(query.get("offset"), 0))
+        limit = _number(query.get("limit"), TASK_LIMIT)
+        offset = max(0, _number(query.get("offset"), 0))
         shown = rows[offset : offset + limit] if limit >= 0 else rows[offset:]
         return {"tasks": json_list(map(self._json.task, shown))}
 
     def _roles(self, request: HttpRequest) -> Json:
         state = self._facts.state
-        held, entries = held_by_role(state), (one for agent in self._agents() for one in agent.row.total)
+        held = held_by_role(state)
+        entries = (one for agent in self._agents() for one in agent.row.total)
         reserved = {role: total(Resources((one,)) for one in own) for role, own in by_role(entries).items()}
         none = (Resources(), Resources())
-        found, roles = [], roles_of(state)
+        found = []
+        roles = roles_of(state)
         consumed = consumption(roles, ((role, used) for role, (used, _) in held.items()), reserved.values())
         for role, frameworks in roles.items():
             allocated, offered = held.get(role, none)

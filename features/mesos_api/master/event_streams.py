@@ -53,7 +53,8 @@ class EventStreams:
         self._end_outdated(ctx)
         if not self.open:
             ctx.set_timer("listeners", HEARTBEAT_US)
-        self.open[exchange], self._principals[exchange] = writer, principal
+        self.open[exchange] = writer
+        self._principals[exchange] = principal
         subscribed = writer.joined(
             "master.Event.Subscribed", {"get_state": state}, heartbeat_interval_seconds=HEARTBEAT_US / SECOND_US
         )

@@ -147,7 +147,8 @@ class Facts:
         self._resume(ctx, NOT_MEASURED)
 
     def _resume(self, ctx: Context, of_term: TermMeasured) -> None:
-        self._of_term, self._fresh_until_us = of_term, ctx.now_us + MEASURE_US
+        self._of_term = of_term
+        self._fresh_until_us = ctx.now_us + MEASURE_US
         while self._waiting:
             ctx.send(HOST, MeasureHost(self._waiting.pop()))
 
@@ -156,10 +157,15 @@ class Facts:
         if message.exchange in self._asked:
             reader, tell = self._asked.pop(message.exchange)
             elected = bool(self.feed.leader) and node_of(self.feed.leader) == node_of(self._own)
-            state, counts, of_cluster = self.state, self._counts, self._series
+            state = self.state
+            counts = self._counts
+            of_cluster = self._series
             of_term = self._of_term if self.feed.leader else NOT_MEASURED
             if not (self.mirror.whole and self.mirror.access.sees_all(reader)):  # the table was unknown at the request
-                state, counts, of_cluster, of_term = MirroredState(), metrics.Counts(), ClusterSeries(), NOT_MEASURED
+                state = MirroredState()
+                counts = metrics.Counts()
+                of_cluster = ClusterSeries()
+                of_term = NOT_MEASURED
             known = metrics.snapshot(state, counts, len(self._streams.open), elected, ctx.now_us)
             known |= dict(of_term.metrics) | metrics.of_traffic(state, of_term.frameworks) | of_quotas(state)
             # Only the leader's gateway has the cluster's series, so that a sum over all masters is right.

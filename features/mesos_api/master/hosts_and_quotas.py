@@ -107,7 +107,8 @@ def quota_order(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
 
 def _set_quota(state: MirroredState, request: Json) -> UpdateQuotas:
     """The older call: the guarantee is also the limit, and an existing quota is not replaced."""
-    role, scalars = Role(request.get("role", "")), {}
+    role = Role(request.get("role", ""))
+    scalars = {}
     if problem := role_error(role):
         raise CallError(400, f"{_SET_FAILED}QuotaInfo with invalid role: {problem}")
     for one in request.get("guarantee", ()):
@@ -122,7 +123,8 @@ def _set_quota(state: MirroredState, request: Json) -> UpdateQuotas:
         raise CallError(400, f"{_SET_FAILED}QuotaInfo with empty 'guarantee'")
     if role in state.quotas:
         raise CallError(400, f"{_SET_FAILED}Cannot set quota for role '{role}' which already has quota")
-    quota, force = _checked(Quota(role, _milli(scalars), _milli(scalars)), _SET_FAILED), request.get("force", False)
+    quota = _checked(Quota(role, _milli(scalars), _milli(scalars)), _SET_FAILED)
+    force = request.get("force", False)
     total = capacity(one.row.total for one in state.agents.values() if one.row.state not in COUNTED_OUT)
     if not force and (text := overcommitment(updated(state.quotas, (quota,)).values(), total)):
         raise CallError(
@@ -150,7 +152,8 @@ def numbers(amounts_milli: Mapping[str, int]) -> dict[str, float]:
 
 def quota_status(state: MirroredState) -> Json:
     """A QuotaStatus."""
-    infos, configs = [], []
+    infos = []
+    configs = []
     for role, quota in sorted(state.quotas.items()):
         guarantees, limits = (
             {name: {"value": value} for name, value in numbers(part).items()}

@@ -33,7 +33,8 @@ class PartWriter:
 
     def joined(self, kind: str, parts: Mapping[str, bytes | Iterable[bytes]], **simple: Any) -> bytes:
         """Encode message type `kind` from the plain values `simple` and `parts`: encoded messages, or lists of them."""
-        fields, data = message(kind).by_name, self.write(kind, simple)
+        fields = message(kind).by_name
+        data = self.write(kind, simple)
         if self.media_type == JSON:
             found = decode(data, type=dict[str, Raw])
             found |= {name: Raw(one) if isinstance(one, bytes) else json_list(one) for name, one in parts.items()}
@@ -70,7 +71,9 @@ class KeptTexts:
 
     def keep(self, table: Mapping[Any, Any]) -> None:
         """Encode new and changed rows and evict removed ones. Caching stops at `max_bytes`."""
-        before, now, size = self._kept, {}, 0
+        before = self._kept
+        now = {}
+        size = 0
         for key, row in table.items():
             kept = before.get(key)
             if kept is None or kept[0] is not row:

@@ -275,7 +275,8 @@ def exposition(metrics: Metrics, open_metrics: bool, prefix: str, families: Sequ
     """Format `metrics` in Prometheus' text format, or in OpenMetrics."""
     lines: list[str] = []
     for one in families:
-        family, total = f"mesos_{prefix}_{one.name}", "_total" if one.kind == "counter" else ""
+        family = f"mesos_{prefix}_{one.name}"
+        total = "_total" if one.kind == "counter" else ""
         lines += heading(family, one.kind, one.help, open_metrics)
         for suffix in one.suffixes:
             labels = f'{{{one.label}="{one.renamed.get(suffix, suffix)}"}}' if one.label else ""
@@ -284,7 +285,8 @@ def exposition(metrics: Metrics, open_metrics: bool, prefix: str, families: Sequ
     for name in MEASURED:
         family = f"mesos_{prefix}_{name}"
         lines += [f"# TYPE {family} gauge", f"# HELP {family} Free and used {name}; mem and disk in MiB."]
-        have, used = metrics[f"{prefix}/{name}_total"], metrics[f"{prefix}/{name}_used"]
+        have = metrics[f"{prefix}/{name}_total"]
+        used = metrics[f"{prefix}/{name}_used"]
         lines += [f'{family}{{type="free"}} {have - used!r}', f'{family}{{type="used"}} {used!r}']
     for name in sorted(name for name in metrics if name.startswith(PLAIN)):
         family = "mesos_" + name.replace("/", "_")

@@ -134,7 +134,8 @@ class OperatorApi:
         failed = "Failed to validate update weights request JSON"
         orders = []
         for info in infos:
-            role, weight = info.get("role", ""), info["weight"]
+            role = info.get("role", "")
+            weight = info["weight"]
             if problem := role_error(role):
                 raise CallError(400, f"{failed}: Invalid role '{role}': {problem}")
             if not weight > 0:

@@ -324,9 +324,11 @@ def held_by_role(state: MirroredState) -> dict[Role, tuple[Resources, Resources]
 
 def roles_message(state: MirroredState) -> Json:
     """A GetRoles."""
-    held, found = held_by_role(state), []
+    held = held_by_role(state)
+    found = []
     for role, frameworks in roles_of(state).items():
-        ids, resources = [{"value": one} for one in frameworks], plain(total(held.get(role, ())))
+        ids = [{"value": one} for one in frameworks]
+        resources = plain(total(held.get(role, ())))
         found.append({"name": role, "weight": weight_of(state, role), **present(frameworks=ids, resources=resources)})
     return present(roles=found)
 

@@ -173,5 +173,6 @@ class Verbosity:
         # A GET changes the level, so a link or an image on another site could make an operator's browser do it.
         if request.principal not in TRUSTED or request.headers.get("user-agent", "").startswith("Mozilla/"):
             raise CallError(403, f"{STATUS_TEXTS[403]} Only operators may set the level, and not from a browser")
-        self.level, self._until_us = level, ctx.now_us + duration_us
+        self.level = level
+        self._until_us = ctx.now_us + duration_us
         answer(ctx, request, 200, "")

@@ -54,7 +54,8 @@ class Admission:
             raise CallError(503, f"Principal '{principal}' has {MAX_SUBSCRIPTIONS} subscriptions; close one first")
         self._keep(principal, size_bytes := decoded_bytes(call))
         self._subscriptions[principal] += 1
-        self.subscribers[mailbox], self._sizes_bytes[mailbox] = principal, (size_bytes, 0)
+        self.subscribers[mailbox] = principal
+        self._sizes_bytes[mailbox] = (size_bytes, 0)
 
     def update(self, mailbox: Address, call: Json) -> None:
         """Count an UPDATE_FRAMEWORK in place of the subscription's last. Raises CallError (503) at the limit."""

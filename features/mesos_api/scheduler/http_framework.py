@@ -353,7 +353,8 @@ class HttpFramework(Actor):
 
     def suppress(self, ctx: Context, roles: tuple[Role, ...], suppressed: bool) -> None:
         """Suppress or revive `roles` (empty: all), also with later leaders. A call with a foreign role is dropped."""
-        named, before = set(roles or self.info.roles), set(self.suppressed)
+        named = set(roles or self.info.roles)
+        before = set(self.suppressed)
         if named.issubset(self.info.roles):
             self.suppressed = tuple(sorted(before | named if suppressed else before - named))
             if suppressed:
@@ -381,7 +382,9 @@ class HttpFramework(Actor):
 
     def _deliver_offers(self, ctx: Context) -> None:
         """Deliver or decline the oldest unchecked offers, and set OFFERS_TIMER if some remain."""
-        master, count, offers = self.request.master, self.constraints.count, []
+        master = self.request.master
+        count = self.constraints.count
+        offers = []
         for offer in list(islice(self.unchecked.values(), MAX_CONSTRAINTS // count if count else None)):
             del self.unchecked[offer.offer_id]
             # Without the master's domain, a scheduler could not tell which region is local.
@@ -617,7 +620,8 @@ class Calls:
                 groups += self._group(ctx, operation["launch_group"], known, len(launches) + len(groups))
             elif change := self._operation(ctx, operation, known, unknown, len(launches) + len(groups)):
                 launches += (*_nonempty(tasks, groups), Launch((), preceded_by=change))
-                tasks, groups = [], []
+                tasks = []
+                groups = []
                 known = known and replace(known, resources=known.resources.without(change.consumed) + change.result)
         if launches := [*launches, *_nonempty(tasks, groups)]:
             self.proxy.tell(ctx, Accept(self.proxy.framework_id, ids, tuple(launches), filters))
@@ -678,7 +682,8 @@ class Calls:
         self, ctx: Context, operation: Json, offer: Offer | None, unknown: list[OfferId], earlier: int
     ) -> ResourceOperation | None:
         """Convert an operation other than a launch. If it is invalid, report that if it has an id, and return None."""
-        kind, operation_id = operation.get("type", ""), OperationId(operation.get("id", {}).get("value", ""))
+        kind = operation.get("type", "")
+        operation_id = OperationId(operation.get("id", {}).get("value", ""))
         try:
             if unknown:
                 raise InvalidInput(f"Operation attempted with invalid offers: Offer {unknown[0]} is no longer valid")
@@ -725,7 +730,8 @@ class Calls:
         self.proxy.tell(ctx, Reconcile(self.proxy.framework_id, tasks))
 
     def _acknowledge_operation(self, ctx: Context, call: Json) -> None:
-        agent_id, version = AgentId(call.get("agent_id", {}).get("value", "")), call["uuid"].decode(errors="replace")
+        agent_id = AgentId(call.get("agent_id", {}).get("value", ""))
+        version = call["uuid"].decode(errors="replace")
         self.proxy.tell(ctx, AcknowledgeOperation(self.proxy.framework_id, agent_id, version))
 
     def _reconcile_operations(self, ctx: Context, call: Json) -> None:
@@ -737,11 +743,13 @@ class Calls:
             self.proxy.tell(ctx, ReconcileOperations(self.proxy.framework_id, tuple(asked[at : at + MAX_FEW])))
 
     def _message(self, ctx: Context, call: Json) -> None:
-        agent_id, executor_id = AgentId(call["agent_id"]["value"]), ExecutorId(call["executor_id"]["value"])
+        agent_id = AgentId(call["agent_id"]["value"])
+        executor_id = ExecutorId(call["executor_id"]["value"])
         self.proxy.tell(ctx, ToExecutor(self.proxy.framework_id, agent_id, executor_id, call["data"]))
 
     def _shutdown(self, ctx: Context, call: Json) -> None:
-        agent_id, executor_id = AgentId(call["agent_id"]["value"]), ExecutorId(call["executor_id"]["value"])
+        agent_id = AgentId(call["agent_id"]["value"])
+        executor_id = ExecutorId(call["executor_id"]["value"])
         self.proxy.tell(ctx, StopExecutor(self.proxy.framework_id, agent_id, executor_id))
 
 

@@ -83,7 +83,8 @@ class LiveTasks:
         """Mark tasks as unconfirmed whose launch or kill has shown no effect since the previous sweep."""
         slow = [one for one, (_, state) in self._tasks.items() if state is TaskState.STAGING or one in self._kills]
         self._unconfirmed |= dict.fromkeys(one for one in slow if one in self._slow)
-        self._slow, self.client_reconciles = set(slow), False
+        self._slow = set(slow)
+        self.client_reconciles = False
         self._asked = {one: sweep for one, sweep in self._asked.items() if sweep == self._sweeps}
         self._sweeps += 1
         if self._sweeps % SWEEPS_PER_FULL == 0:
@@ -107,7 +108,8 @@ class LiveTasks:
 
     def update(self, status: Status) -> bool:
         """Record a status. Returns False for an answer to the gateway's Reconcile that the client does not need."""
-        task_id, state = status.task_id, status.state
+        task_id = status.task_id
+        state = status.state
         before = self._tasks[task_id][1] if task_id in self._tasks else TaskState.STAGING
         asked = status.reason is Reason.RECONCILIATION and task_id in self._asked
         if asked and task_id not in self._tasks and state in LOST_STATES:

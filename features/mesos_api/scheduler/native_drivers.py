@@ -78,7 +78,8 @@ class NativeDrivers:
             whose = owner_of(info, request.principal)
             problem = subscription_error(info, call["subscribe"])
         except CallError as error:
-            whose, problem = request.principal, str(error)
+            whose = request.principal
+            problem = str(error)
         if problem:
             channel.send(ctx, [{"type": "ERROR", "error": {"message": problem}}], last=True)
             return

@@ -30,7 +30,8 @@ from .subscription_rules import SubscribeRequest, check_owner, owner_of, subscri
 
 MAX_REMOVED = 1_000
 """Limit on remembered ids of disconnected frameworks; the oldest is forgotten."""
-UUID_BYTES, UUID_VERSIONS = 16, range(1, 6)
+UUID_BYTES = 16
+UUID_VERSIONS = range(1, 6)
 MAILBOX = "http-framework-"
 """Prefix of the name of a subscription's actor; its exchange follows."""
 

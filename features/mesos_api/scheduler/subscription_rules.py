@@ -112,7 +112,8 @@ def update_error(before: Json, owner: Principal, framework_id: str, update: Json
 # An agent must meet all constraints of at least one group. The gateway declines other offers for the framework. Source:
 # Mesos include/mesos/v1/scheduler/scheduler.proto, `OfferConstraints`.
 
-MAX_CONSTRAINTS, MAX_PATTERNS = 2_000, 100
+MAX_CONSTRAINTS = 2_000
+MAX_PATTERNS = 100
 """Limits on one framework's constraints, and on the distinct regular expressions among them."""
 EXCLUDED = "the agent does not meet the framework's offer constraints"
 
@@ -121,10 +122,12 @@ class _Constraint:
     """A scheduler.AttributeConstraint. Its regular expression is added to `patterns`. Raises InvalidInput."""
 
     def __init__(self, constraint: Json, patterns: set[str]) -> None:
-        selector, predicate = constraint["selector"], constraint["predicate"]
+        selector = constraint["selector"]
+        predicate = constraint["predicate"]
         if len(selector) != 1:
             raise InvalidInput("Exactly one of 'attribute_name' or 'pseudoattribute_type' must be set")
-        self._name, self._pseudoattribute = selector.get("attribute_name"), selector.get("pseudoattribute_type")
+        self._name = selector.get("attribute_name")
+        self._pseudoattribute = selector.get("pseudoattribute_type")
         if self._pseudoattribute == "UNKNOWN":
             raise InvalidInput("Unknown pseudoattribute type")
         if len(predicate) != 1:

@@ -85,7 +85,8 @@ class Peer(asyncio.Protocol):
 
     def finish(self, reset: bool) -> None:
         """Close the connection once everything is sent; see `ClosePeer`."""
-        self._finished, self._reset = True, reset
+        self._finished = True
+        self._reset = reset
         if self._transport is not None:
             if reset:
                 self._transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)

@@ -134,7 +134,8 @@ class SaslServer(HttpServer):
 
     def _step(self, connection: HttpConnection, request: Request) -> None:
         """Answer one message. Raises CallError, whose text holds nothing that the client has chosen."""
-        kind, pending = request.path.removeprefix("/master/"), self._pending.get(connection)
+        kind = request.path.removeprefix("/master/")
+        pending = self._pending.get(connection)
         if kind == "mesos.internal.AuthenticateMessage":
             self._finish(connection)
             self._attempts[connection.peer[0]] += 1
@@ -185,7 +186,8 @@ class SaslServer(HttpServer):
 
     def _post(self, connection: HttpConnection, step: str, body: Json | None = None) -> None:
         if connection in self._pending:
-            name, peer = f"mesos.internal.Authentication{step}Message", self._pending[connection].peer
+            name = f"mesos.internal.Authentication{step}Message"
+            peer = self._pending[connection].peer
             data = b"" if body is None else write_protobuf(name, body)
             self._outlet.send(LIBPROCESS, PeerMessage(peer, f"master@{connection.here}", name, data))
 

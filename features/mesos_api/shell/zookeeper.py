@@ -84,11 +84,13 @@ async def announce(url: str, own: str, facts: Facts, log: Log) -> None:
     logging.getLogger("kazoo").addHandler(logging.NullHandler())  # its raw lines would break --log-json
     credentials, _, place = url.removeprefix("zk://").rpartition("@")
     hosts, _, path = place.partition("/")
-    retry, logins = {"max_tries": -1, "max_delay": TIMEOUT_S}, [("digest", credentials)] if credentials else []
+    retry = {"max_tries": -1, "max_delay": TIMEOUT_S}
+    logins = [("digest", credentials)] if credentials else []
     client = KazooClient(hosts, timeout=TIMEOUT_S, connection_retry=retry, auth_data=logins)
     announcement = Announcement(client, f"/{path}".rstrip("/"), credentials)
     host, port = host_and_port("masters", own)
-    withdraw_s, logged = 0.0, "withdrawn"
+    withdraw_s = 0.0
+    logged = "withdrawn"
     client.start_async()
     try:
         while True:

@@ -53,7 +53,8 @@ async def serve(
     def transport(deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         return ZmqTransport(security=keys, on_deliver=deliver, on_link_lost=lost, masters=masters)
 
-    actor, server = PageServer(masters, page_files(), read_only), HttpServer(LOOPBACK, port, authenticate)
+    actor = PageServer(masters, page_files(), read_only)
+    server = HttpServer(LOOPBACK, port, authenticate)
     runtime = Runtime(transport=transport, log=Log(level="warning"), supervisor=Supervisor(intensity=0))
     runtime.add_port(master_list.MAILBOX, master_list.ListFollower(masters))
     runtime.add_port("http", server)

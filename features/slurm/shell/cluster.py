@@ -113,7 +113,8 @@ def signal_number(name: str) -> int:
 
 def unix_time_s(text: str, is_future: bool = False) -> int:
     """Return a time as Slurm's options take it. With `is_future`, a time of day is the next one. Raises BadOption."""
-    now, word = datetime.now().replace(microsecond=0), text.lower()
+    now = datetime.now().replace(microsecond=0)
+    word = text.lower()
     units_s = {"": 1, "second": 1, "minute": 60, "hour": 3_600, "day": 86_400, "week": 604_800}
     if (found := re.fullmatch(r"now(?:([+-]\d{1,9})([a-z]*?)s?)?", word)) and (found[2] or "") in units_s:
         return int(now.timestamp()) + int(found[1] or 0) * units_s[found[2] or ""]

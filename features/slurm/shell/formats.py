@@ -32,7 +32,9 @@ def date(time_s: int, otherwise: str = "Unknown") -> str:
 
 def duration(seconds: int, is_short: bool = False) -> str:
     """`00:02:00` or `1-02:00:00`; in short `2:00` or `1:30:00`."""
-    days, hours, rest = seconds // 86_400, seconds // 3_600 % 24, f"{seconds // 60 % 60:02}:{seconds % 60:02}"
+    days = seconds // 86_400
+    hours = seconds // 3_600 % 24
+    rest = f"{seconds // 60 % 60:02}:{seconds % 60:02}"
     if days or not is_short:
         return f"{days}-" * bool(days) + f"{hours:02}:{rest}"
     return f"{hours}:{rest}" if hours else rest.removeprefix("0")
@@ -84,7 +86,8 @@ def dependency(entry: Entry) -> str:
 
 def file(entry: Entry, stream: int) -> str:
     """The path of the script's input (0), output (1) or error (2)."""
-    job, host = entry.job, Node(entry.runs[0].host if entry.runs else "%N", 0)
+    job = entry.job
+    host = Node(entry.runs[0].host if entry.runs else "%N", 0)
     allocation = Allocation(job.request, job.framework_id, entry.indexes[-1], [host], 0, 0)
     return posixpath.join(job.request.directory, allocation.file_name(job.request.files[stream]))
 

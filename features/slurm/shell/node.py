@@ -64,7 +64,8 @@ def _resolves(name: str) -> bool:
 
 def _start_script(job: Allocation) -> int:
     """Start the script in a session of its own, and return its pid. Our standard error becomes the script's."""
-    passed, script = sandbox.unpack(os.environ[PACKED]), f"{os.environ[environment.SANDBOX]}/{sandbox.SCRIPT}"
+    passed = sandbox.unpack(os.environ[PACKED])
+    script = f"{os.environ[environment.SANDBOX]}/{sandbox.SCRIPT}"
     env = enter_job(job, passed)
     with open(script, "rb") as file:
         if re.search(rb"bash\s+(-\w*l|--login)", file.readline(200)):  # /etc/profile replaces PATH
@@ -77,7 +78,8 @@ def _start_script(job: Allocation) -> int:
     os.write(1, os.fsencode(f"the output of job {job.job_id} is in {os.path.abspath(out)}\n"))
     os.dup2(files[err], 2)
     streams = [(os.POSIX_SPAWN_DUP2, os.open(source, os.O_RDONLY), 0), (os.POSIX_SPAWN_DUP2, files[out], 1)]
-    argv, ignored = [script, *passed["arguments"]], (signal.SIGPIPE, signal.SIGXFSZ)
+    argv = [script, *passed["arguments"]]
+    ignored = (signal.SIGPIPE, signal.SIGXFSZ)
     try:
         return spawn_in_session(script, argv, env, streams, ignored)
     except OSError as error:

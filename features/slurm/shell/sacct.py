@@ -27,7 +27,8 @@ _OF_HISTORY = ("task_id", "hostname", "cpus_milli", "launched_us", "ended_us", "
 
 
 def _resources(entry: Entry) -> str:
-    request, nodes = entry.job.request, len(entry.job.request.layout)
+    request = entry.job.request
+    nodes = len(entry.job.request.layout)
     gpus = f",gres/gpu={request.gpus * nodes}" * bool(request.gpus)
     return f"cpu={formats.cpus(entry)}{gpus},mem={formats.size(request.mem_mib * nodes)},node={nodes}"
 
@@ -93,7 +94,8 @@ def _columns(text: str) -> Iterator[tuple[str, int, bool]]:
 
 
 def _cell(name: str, entry: Entry, is_step: bool, unit: str) -> str:
-    value, step = FIELDS[name][1](entry), "0" if entry.job.request.is_attended else "batch"
+    value = FIELDS[name][1](entry)
+    step = "0" if entry.job.request.is_attended else "batch"
     if name == "MaxRSS":
         amount = int(str(value)) / 1_024 ** (1 + "kmg".index(unit))
         return f"{amount:.{0 if unit == 'k' else 2}f}{unit.upper()}" if is_step and amount else ""
@@ -110,7 +112,8 @@ async def _read(client: Client, ids: Sequence[JobId], age_s: int | None, needs_h
     names = list(ended)
     with contextlib.suppress(InvalidInput):  # the cluster keeps no history
         for start in range(0, len(names), MAX_IDS):
-            match, after = {"framework_id": ",".join(names[start : start + MAX_IDS])}, ""
+            match = {"framework_id": ",".join(names[start : start + MAX_IDS])}
+            after = ""
             while True:
                 rows, after = await client.page(QueryHistory(new_id(), "tasks", match, after=after))
                 for row in rows:
@@ -128,7 +131,8 @@ def main(options: Options, words: list[str]) -> None:
         return
     text = "JobID,State,ExitCode" if "brief" in options else os.environ.get("SACCT_FORMAT", DEFAULT)
     columns = list(_columns(options.get("format", options.get("fields", text))))
-    ids, unit = parse_ids(re.sub(r"\.\w+", "", options.get("jobs", ""))), one_of(options, "units", "k", "m", "g")
+    ids = parse_ids(re.sub(r"\.\w+", "", options.get("jobs", "")))
+    unit = one_of(options, "units", "k", "m", "g")
     since_s = cluster.unix_time_s(options.get("starttime", "today")) if "starttime" in options or not ids else 0
     until_s = cluster.unix_time_s(options["endtime"]) if options.get("endtime", "now") != "now" else 1 << 62
     age_s = max(0, int(time.time()) - since_s) + 60 if since_s else None

@@ -16,8 +16,10 @@ from typing import Any
 
 from ....protocol.environment import SANDBOX
 
-FOLDER, SCRIPT = ".slurm", "slurm_script"
-STEPS, SHELL = 64, 128
+FOLDER = ".slurm"
+SCRIPT = "slurm_script"
+STEPS = 64
+SHELL = 128
 FORWARDED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIGTERM)
 
 

@@ -65,13 +65,15 @@ async def submit(client: Client, options: Options, command: str, script: bytes =
         is_attended=not script,
         may_requeue=request.may_requeue and bool(script),
     )
-    labels, secret = {LABEL: request.encode()}, passed_variables.PREFIX + new_id()
+    labels = {LABEL: request.encode()}
+    secret = passed_variables.PREFIX + new_id()
     if script:
         group["files"] = [{"name": sandbox.SCRIPT, "data": base64.b64encode(script).decode(), "executable": True}]
     if client.keys is None:  # there are no secrets then
         group["env"] = {cluster.INSECURE: "1", PACKED: packed}
     elif packed:
-        group["secrets"], labels[passed_variables.SECRET_LABEL] = [secret], secret
+        group["secrets"] = [secret]
+        labels[passed_variables.SECRET_LABEL] = secret
     if len(variables := passed_variables.encode({PACKED: packed})) > MAX_SECRET_BYTES:
         raise InvalidInput("the environment and the arguments are too large; choose the variables with --export")
     spec: dict[str, Any] = batch_of(request, group, role, list(dict.fromkeys(other for _, other in after)))

@@ -44,7 +44,8 @@ async def _cancel(client: Client, job: Job, entries: Sequence[Entry]) -> None:
 
 async def _order(client: Client, task: Row, order: int) -> None:
     """Write a byte to the FIFO of a job's process on one node."""
-    session, agent = new_id(), agent_of(task)
+    session = new_id()
+    agent = agent_of(task)
     start = StartExec(new_id(), session, task["container_id"], Command(("/bin/sh", "-c", _WRITE, f"\\{order:o}")))
     for request in (start, ReadExec(new_id(), session, 0)):
         if (result := result_of(await client.ask(agent, request, request.operation_id, 2 * client.timeout_s))) is None:

@@ -30,7 +30,8 @@ Record = Sequence[Mapping[str, object]]
 
 
 def _job(one: Entry) -> Record:
-    request, start_s = one.job.request, formats.started_s(one)
+    request = one.job.request
+    start_s = formats.started_s(one)
     array = {"ArrayJobId": one.job.number, "ArrayTaskId": one.index_text} if request.array else {}
     return [
         {"JobId": one.raw_id, **array, "JobName": request.name},
@@ -101,7 +102,8 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
         if not (records := list(map(_job, formats.chosen(_entries(text), {}, "all")))):
             print("No jobs in the system")
     elif subject in ("node", "nodes", "part", "partition", "partitions"):
-        hosts, names = cluster.connection().ask(cluster.read_hosts), hostlist.expand(text)
+        hosts = cluster.connection().ask(cluster.read_hosts)
+        names = hostlist.expand(text)
         every = {str(*one[0].values()): one for one in (map(_node, hosts) if subject[0] == "n" else _partitions(hosts))}
         if unknown := [name for name in names if name not in every]:
             raise NotFound(f"{unknown[0]} not found; see: sinfo")

@@ -126,7 +126,8 @@ async def _run_job(client: Client, options: Options, argv: list[str]) -> int:
     from .sbatch import submit
 
     framework_id = await submit(client, {"job-name": argv[0].rpartition("/")[2]} | options, argv[0])
-    client.failover_timeout_s, number = cluster.connection(is_patient=True).failover_timeout_s, id_number(framework_id)
+    client.failover_timeout_s = cluster.connection(is_patient=True).failover_timeout_s
+    number = id_number(framework_id)
     waiting = asyncio.ensure_future(cluster.running_tasks(client, framework_id, ["batch.0"]))
     try:
         with loop_signals((signal.SIGINT, signal.SIGTERM, signal.SIGHUP), lambda _: waiting.cancel()):

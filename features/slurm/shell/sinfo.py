@@ -15,7 +15,8 @@ from .formats import NULL, Field, Format
 OPTIONS = """all|a clusters|M= exact|e Format|O= format|o= local long|l Node|N noconvert noheader|h nodes|n=
     partition|p= responding|r sort|S= states|t= summarize|s"""
 SHORT_STATES = {"mixed": "mix", "allocated": "alloc", "draining": "drng", "drained": "drain"}
-BUSY, FREE = ("mixed", "allocated", "draining"), ("idle",)
+BUSY = ("mixed", "allocated", "draining")
+FREE = ("idle",)
 
 
 class Line(NamedTuple):
@@ -37,7 +38,8 @@ def _node_counts(line: Line) -> str:
 
 
 def _cpu_counts(line: Line) -> str:
-    used, total = sum(one.used_cpus for one in line.hosts), sum(one.cpus for one in line.hosts)
+    used = sum(one.used_cpus for one in line.hosts)
+    total = sum(one.cpus for one in line.hosts)
     free = sum(one.cpus - one.used_cpus for one in line.hosts if one.state in ("idle", "mixed"))
     return f"{used}/{free}/{total - used - free}/{total}"
 
@@ -88,8 +90,10 @@ def main(options: Options, words: list[str]) -> None:
     """List the partitions and their nodes."""
     cluster.refuse_words(words)
     hosts = cluster.connection().ask(cluster.read_hosts)
-    shown, known = Format(FIELDS, options, _default_format(options, hosts)), partitions_of(hosts)
-    names, states = hostlist.expand(options.get("nodes", "")), options.get("states", "").lower().split(",")
+    shown = Format(FIELDS, options, _default_format(options, hosts))
+    known = partitions_of(hosts)
+    names = hostlist.expand(options.get("nodes", ""))
+    states = options.get("states", "").lower().split(",")
     hosts = [one for one in hosts if one.name in (names or [one.name]) and any(map(one.state.startswith, states))]
     hosts = [one for one in hosts if one.state != "down" or "responding" not in options]
     lines: dict[object, Line] = {}

@@ -24,7 +24,8 @@ def _left(entry: Entry) -> str:
 
 def end_s(entry: Entry) -> int:
     """When it has ended, or will reach its time limit; 0 if that is not known."""
-    start_s, limit_s = started_s(entry), entry.job.limit_s
+    start_s = started_s(entry)
+    limit_s = entry.job.limit_s
     return formats.ended_s(entry) or (start_s + limit_s if start_s and limit_s else 0)
 
 
@@ -83,7 +84,8 @@ def main(options: Options, words: list[str]) -> None:
     """List the jobs that wait or run."""
     cluster.refuse_words(words)
     default = LONG if "long" in options else START if "start" in options else os.environ.get("SQUEUE_FORMAT", SHORT)
-    shown, ids = Format(FIELDS, options, default), parse_ids(options.get("jobs", ""))
+    shown = Format(FIELDS, options, default)
+    ids = parse_ids(options.get("jobs", ""))
     states = options.get("states", "PD" if "start" in options else ",".join(LIVE))
     age_s = cluster.MIN_JOB_AGE_S if ids or "states" in options else 60  # an ended job's tasks have a grace period
     jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, "states" in options))

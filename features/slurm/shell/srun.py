@@ -20,13 +20,16 @@ from .step import PLAN, Step
 
 OPTIONS = SRUN
 LOOK_AGAIN_S = 0.05
-_TURN, _COUNTER, _SLOTS = 0, 1, 1 << 16
+_TURN = 0
+_COUNTER = 1
+_SLOTS = 1 << 16
 """The bytes that are locked to wait for resources, and to count steps. CPUs and GPUs have a block on each node."""
 
 
 def _lock_some(locks: int, block: int, wanted: int, there: int) -> list[int] | None:
     """Lock `wanted` of a block's first `there` bytes and return their positions; or lock none, and return None."""
-    start, got = _SLOTS * (1 + block), list[int]()
+    start = _SLOTS * (1 + block)
+    got = list[int]()
     for at in (at for at in range(there) if len(got) < wanted):
         with contextlib.suppress(BlockingIOError, PermissionError):
             fcntl.lockf(locks, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, start + at)
@@ -42,7 +45,8 @@ def _reserve(job: Allocation, shape: StepShape, locks: int | None) -> dict[int, 
     while True:
         found: dict[int, list[int]] = {}
         for node in (node for node in shape.candidates if len(found) < len(shape.tasks)):
-            tasks, cpus = shape.tasks[len(found)], job.nodes[node].cpus
+            tasks = shape.tasks[len(found)]
+            cpus = job.nodes[node].cpus
             gpus = max(shape.gpus_per_node, tasks * shape.gpus_per_task)
             if locks is None:
                 found[node] = list(range(gpus))
@@ -76,10 +80,12 @@ def _files(job: Allocation, options: Options, number: int, appends: bool) -> lis
     words = [options.get("input", ""), options.get("output", ""), options.get("error") or options.get("output", "")]
     if digits := [word for word in words if word.isdigit()]:
         raise BadOption(f"the task number {digits[0]} in place of a file is not supported; give all, none or a file")
-    files, opened = [{"none": os.devnull, "all": ""}.get(word.lower(), word) for word in words], dict[str, int]()
+    files = [{"none": os.devnull, "all": ""}.get(word.lower(), word) for word in words]
+    opened = dict[str, int]()
     for stream, pattern in enumerate(files):
         if pattern and not local.is_per_task(pattern):
-            name, files[stream] = job.file_name(pattern, number), ""
+            name = job.file_name(pattern, number)
+            files[stream] = ""
             if stream:
                 opened[name] = opened.get(name) or sandbox.open_output(name, appends)
             os.dup2(opened[name] if stream else os.open(name, os.O_RDONLY), stream)
@@ -88,7 +94,8 @@ def _files(job: Allocation, options: Options, number: int, appends: bool) -> lis
 
 def run_step(options: Options, argv: list[str]) -> int:
     """Run a step in the job that this process belongs to, and return its exit status."""
-    job, env = Allocation.of(os.environ), dict(os.environ)
+    job = Allocation.of(os.environ)
+    env = dict(os.environ)
     if "pty" in options:
         options = options | {"ntasks": "1", "nodes": "1", "overcommit": "", "overlap": ""}
     shape = step_shape(job, options, env)

@@ -59,13 +59,15 @@ class Lines:
     """Passes a stream on in whole lines, so that those of several tasks do not mix."""
 
     def __init__(self, label: bytes = b"") -> None:
-        self._label, self._rest = label, b""
+        self._label = label
+        self._rest = b""
 
     def feed(self, data: bytes) -> bytes:
         """Return what may be written now. Empty `data` is the stream's end."""
         text = self._rest + data
         end = text.rfind(b"\n") + 1 if data and len(text) < 2 * MAX_LINE_BYTES else len(text)
-        whole, self._rest = text[:end], text[end:]
+        whole = text[:end]
+        self._rest = text[end:]
         if not self._label or not whole:
             return whole
         return b"".join(b"%b%b\n" % (self._label, line) for line in whole.removesuffix(b"\n").split(b"\n"))
@@ -102,7 +104,9 @@ class _Tasks:
     """The processes of one step on this node."""
 
     def __init__(self, job: Allocation, step: Step) -> None:
-        self.job, self.step, self.at = job, step, step.nodes.index(job.node)
+        self.job = job
+        self.step = step
+        self.at = step.nodes.index(job.node)
         self.status = 0
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         #: The pipe from a task -> where its lines go.
@@ -111,7 +115,9 @@ class _Tasks:
         self.is_terminated = False
 
     def _variables(self, rank: int, local: int) -> dict[str, str]:
-        job, step, total = self.job, self.step, sum(self.step.tasks)
+        job = self.job
+        step = self.step
+        total = sum(self.step.tasks)
         found: dict[str, object] = {"STEP_ID": step.number, "STEPID": step.number, "STEP_NUM_TASKS": total}
         found |= {"STEP_NODELIST": hostlist.compress(job.nodes[at].name for at in step.nodes)}
         found |= {"STEP_NUM_NODES": len(step.nodes), "STEP_TASKS_PER_NODE": counts_text(step.tasks)}
@@ -127,7 +133,9 @@ class _Tasks:
 
     def _output(self, stream: int, rank: int, ours: contextlib.ExitStack) -> int:
         """Return the descriptor that the task writes this stream to."""
-        step, target, total = self.step, stream, sum(self.step.tasks)
+        step = self.step
+        target = stream
+        total = sum(self.step.tasks)
         if pattern := step.files[stream]:
             name = self.job.file_name(pattern, step.number, rank)
             target = self._files[name] = self._files.get(name) or sandbox.open_output(name, step.appends)
@@ -141,7 +149,9 @@ class _Tasks:
 
     def start(self) -> None:
         """Start all tasks. One that cannot be executed ends with the error's number, as in Slurm."""
-        step, first, count = self.step, sum(self.step.tasks[: self.at]), self.step.tasks[self.at]
+        step = self.step
+        first = sum(self.step.tasks[: self.at])
+        count = self.step.tasks[self.at]
         program = shutil.which(step.argv[0], path=f"{step.env['PATH']}:.") or step.argv[0]
         inputs = copy_input(count) if count > 1 and not step.files[0] else [0] * count
         for rank, source in enumerate(inputs, first):
@@ -214,7 +224,8 @@ def run(job: Allocation, step: Step) -> int:
     os.umask(step.umask)
     control = sandbox.listen(name := f"step-{step.number}-{os.getpid()}", (*sandbox.FORWARDED, signal.SIGCHLD))
     from_terminal = (signal.SIGINT, signal.SIGQUIT) if "pty" in step.flags else ()  # the task gets these itself
-    tasks, due_s = _Tasks(job, step), time.monotonic() + step.limit_s if step.limit_s else None
+    tasks = _Tasks(job, step)
+    due_s = time.monotonic() + step.limit_s if step.limit_s else None
     try:
         tasks.start()
         while tasks.running:

@@ -137,7 +137,8 @@ class _Portable(ClusterHandle):
         return self._cluster().ask(to, handler, args, kwargs)
 
     def tell(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        cluster, handled = self._cluster(), Future[None]()
+        cluster = self._cluster()
+        handled = Future[None]()
 
         def on_end(outcome: Outcome, data: bytes) -> None:
             cluster._told(to.name, handler, outcome, data)
@@ -166,6 +167,8 @@ _CONNECTED: WeakValueDictionary[_Portable, Cluster] = WeakValueDictionary()
 
 def stop_actors(connection: Connection, namespace: str, role: str, owner: str) -> None:
     """End the actors of the program `owner` that are not detached. Raises Unavailable."""
-    masters, key_dir, insecure = connection.masters, connection.key_dir, connection.insecure
+    masters = connection.masters
+    key_dir = connection.key_dir
+    insecure = connection.insecure
     with Cluster(masters, namespace=namespace, role=role, key_dir=key_dir, insecure=insecure) as cluster:
         cluster._order(Stop(cluster._token(), owner=owner), connection.timeout_s)

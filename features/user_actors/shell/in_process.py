@@ -72,7 +72,8 @@ class _Node(ThreadPlatform):
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self.loop = asyncio.get_running_loop()
         self.ended: asyncio.Future[None] = self.loop.create_future()
-        self.load, self._warn = classes.load, log
+        self.load = classes.load
+        self._warn = log
         self.pack = classes.code_of
         self.client = Client(identity, self, self)
         self._worker = Worker(self, self)
@@ -147,7 +148,8 @@ class _Node(ThreadPlatform):
         self.loop.call_soon(self._supervise)
 
     def _supervise(self) -> None:
-        directory, now_s = self._directory, self.now_s
+        directory = self._directory
+        now_s = self.now_s
         for entry in directory.startable(now_s):
             directory.launch(entry, HERE, HERE, HERE, Resources())
             self._worker.launch(entry.task_id, Assignment(entry.name, entry.epoch), random.Random())

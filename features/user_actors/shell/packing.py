@@ -76,7 +76,8 @@ def pack_child(kind: type[Actor], parent: bytes) -> bytes:
 
 
 def _code(kind: type[Actor], archive: bytes, cwd: bytes) -> bytes:
-    module, file = sys.modules.get(kind.__module__), io.BytesIO()
+    module = sys.modules.get(kind.__module__)
+    file = io.BytesIO()
     with _REGISTRY_LOCK, contextlib.ExitStack() as registered:
         by_value = {"__main__", *cloudpickle.list_registry_pickle_by_value()}
         if module is not None and kind.__module__ not in by_value and not _is_importable(module, archive):

@@ -75,7 +75,9 @@ class WorkerPlatform(ThreadPlatform):
         super().__init__(post)
         first, last = assignment.lane_ports or (0, 0)
         public, secret = (key.decode() for key in zmq.curve_keypair())
-        self._executor, self._secret, ports = executor, secret, range(first, last + 1)
+        self._executor = executor
+        self._secret = secret
+        ports = range(first, last + 1)
         self._listener = SharedLaneListener(executor.agent_host, ports, public, MAX_FRAME_BYTES, on_request)
         word, *masters = os.environ.get(environment.RELAYS, "").split(" ")
         routes = Routes(tuple(map(Address, masters)), word)
@@ -84,7 +86,9 @@ class WorkerPlatform(ThreadPlatform):
         self.code_cache = CodeCache()
         self._output = OutputTail(self._sandbox)
         self._cwd = b""
-        self.send, self.hang_up, self.reply = self._links.send, self._links.hang_up, self._listener.reply
+        self.send = self._links.send
+        self.hang_up = self._links.hang_up
+        self.reply = self._listener.reply
 
     @property
     def address(self) -> LaneAddress:

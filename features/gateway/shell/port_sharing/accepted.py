@@ -73,7 +73,8 @@ def opened_directory(directory: Path) -> Iterator[str]:
 
 
 async def _readable(link: socket.socket) -> None:
-    loop, ready = asyncio.get_running_loop(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+    ready = asyncio.Event()
     loop.add_reader(link, ready.set)
     try:
         await ready.wait()

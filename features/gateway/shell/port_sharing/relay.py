@@ -63,9 +63,12 @@ class Relay:
     def join(self, one: socket.socket, other: socket.socket, to_one: bytes = b"", to_other: bytes = b"") -> None:
         """Relay between two non-blocking connections until both directions have ended, then close them. Each is first
         sent the given bytes, and may still be connecting then."""
-        first, second = End(one), End(other)
-        first.pending, second.pending = to_one, to_other
-        first.peer, second.peer = second, first
+        first = End(one)
+        second = End(other)
+        first.pending = to_one
+        second.pending = to_other
+        first.peer = second
+        second.peer = first
         for end in (first, second):
             self.ends[end.socket.fileno()] = end
             self._received_bytes[end.socket.fileno()] = 0

@@ -28,7 +28,9 @@ class RelayPort:
         leader: Callable[[], Address],
         has_agent: bool,
     ) -> None:
-        self._transport, self._members, self._leader = transport, members, leader
+        self._transport = transport
+        self._members = members
+        self._leader = leader
         self._has_agent = has_agent
 
     def start(self, outlet: Outlet) -> None:
@@ -42,9 +44,11 @@ class RelayPort:
 
     def decide(self, token: str, command: int, host: str, port: int) -> str:
         """Return the answer to the sharing process; see relay_requests.py."""
-        transport, target = self._transport(), Node(f"tcp://{host}:{port}")
+        transport = self._transport()
+        target = Node(f"tcp://{host}:{port}")
         masters = {Node(f"tcp://{name}") for name in self._members()}
-        is_forwarded, command = bool(command & socks.FORWARDED), command & ~socks.FORWARDED
+        is_forwarded = bool(command & socks.FORWARDED)
+        command = command & ~socks.FORWARDED
         if target == transport.node:
             return "no" if command == socks.ANSWER else "here"  # its token is not known
         if target in masters:

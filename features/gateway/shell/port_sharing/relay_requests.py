@@ -48,7 +48,9 @@ class RelayRequests:
     def __init__(
         self, relay: Relay, control: socket.socket, limit: int, to_master: Callable[[socket.socket], None]
     ) -> None:
-        self._relay, self._control, self._to_master = relay, control, to_master
+        self._relay = relay
+        self._control = control
+        self._to_master = to_master
         self._most = min(MAX_RELAYED, limit // 8)
         #: The cluster's pass; empty until the master has told it.
         self.word = ""
@@ -60,7 +62,8 @@ class RelayRequests:
 
     def add(self, connection: socket.socket, request: socks.Request) -> bool:
         """Take over a connection. Returns False, and closes it, if it is one too many."""
-        word, token = request.word[: socks.PASS_CHARS], request.word[socks.PASS_CHARS :]
+        word = request.word[: socks.PASS_CHARS]
+        token = request.word[socks.PASS_CHARS :]
         with (
             contextlib.ExitStack() as refusal,
             contextlib.suppress(OSError),
@@ -80,7 +83,8 @@ class RelayRequests:
             else:
                 token = os.urandom(socks.TOKEN_CHARS // 2).hex()
                 self._control.send(f"? {token} {request.command} {request.host or '-'} {request.port}".encode())
-                self.waiting[token], self._origins[connection] = (time.monotonic(), connection, request), origin
+                self.waiting[token] = (time.monotonic(), connection, request)
+                self._origins[connection] = origin
                 self._counts[origin] += 1
                 refusal.pop_all()
         return True

@@ -79,7 +79,8 @@ class SharedPort:
     def start(self, directory: Path, relay_pass: str = "", decide: Decide | None = None) -> None:
         """Start serving, with the gateway's socket in `directory`. Peers that show `relay_pass` are relayed as `decide`
         says. Needs a running event loop. Raises OSError."""
-        self._pass, self._decide = relay_pass, decide
+        self._pass = relay_pass
+        self._decide = decide
         self._socket_file = directory / GATEWAY_SOCKET
         self._socket_file.unlink(missing_ok=True)
         self._gateways = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)

@@ -218,7 +218,9 @@ class Actor:
             for kind in getattr(attribute, "__handles__", ()):
                 cls.handlers[kind] = attribute
         unguarded = (None, Sender.ANYBODY)
-        cls._public = {kind: one for kind, one in cls.handlers.items() if vars(one)["__sender__"] in unguarded}
+        cls._public = {
+            kind: handler for kind, handler in cls.handlers.items() if vars(handler)["__sender__"] in unguarded
+        }
 
     def on_start(self, ctx: Context) -> None:
         """Called first; the persisted records are in `ctx.recovered`."""

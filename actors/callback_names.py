@@ -19,7 +19,7 @@ def check_callbacks(kind: type, base: type, may_be_async: bool = False) -> None:
     another method uses it.
     """
     callbacks = {name[3:]: name for name in dir(base) if name.startswith("on_")}
-    owners = [one for one in kind.__mro__ if one not in base.__mro__]
+    owners = [ancestor for ancestor in kind.__mro__ if ancestor not in base.__mro__]
     methods = [(owner, *pair) for owner in owners for pair in vars(owner).items() if inspect.isfunction(pair[1])]
     for owner, name, method in methods:
         if name in callbacks.values():
@@ -27,7 +27,9 @@ def check_callbacks(kind: type, base: type, may_be_async: bool = False) -> None:
                 fix = "remove `async`, and let a coroutine pass its results to `post`"
                 raise LocalError(f"{owner.__name__}.{name}: callbacks of {base.__name__} are not awaited; {fix}")
         elif name.startswith("on") and (meant := _closest(name, callbacks)) and meant not in vars(owner):
-            others = (getattr(inspect.unwrap(one), "__code__", None) for _, other, one in methods if other != name)
+            others = (
+                getattr(inspect.unwrap(method), "__code__", None) for _, other, method in methods if other != name
+            )
             if _fits(method, getattr(base, meant)) and not any(name in names_in(code) for code in others if code):
                 fix = f"rename it to {meant}, or to _{name} if it is a helper"
                 raise LocalError(f"{owner.__name__}.{name}: {base.__name__} has no such callback; {fix}")

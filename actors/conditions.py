@@ -21,10 +21,10 @@ _UNITS = ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s"))
 def bounded(conditions: tuple[Condition, ...]) -> tuple[Condition, ...]:
     """Apply size limits to an agent's conditions. They are informational, so they are truncated instead of refused."""
     kept = conditions[:MAX_CONDITIONS]
-    if all(len(one.kind) + len(one.text) <= MAX_CONDITION_TEXT for one in kept):
+    if all(len(condition.kind) + len(condition.text) <= MAX_CONDITION_TEXT for condition in kept):
         return kept
     half = MAX_CONDITION_TEXT // 2
-    return tuple(replace(one, kind=one.kind[:half], text=one.text[:half]) for one in kept)
+    return tuple(replace(condition, kind=condition.kind[:half], text=condition.text[:half]) for condition in kept)
 
 
 def lasting(since_us: int, now_us: int) -> str:
@@ -36,7 +36,11 @@ def lasting(since_us: int, now_us: int) -> str:
 
 def obstacles(conditions: Iterable[Condition], now_us: int) -> str:
     """Explain why an agent with these conditions launches no tasks."""
-    return "; ".join(f"{one.text} ({lasting(one.since_us, now_us)})" for one in conditions if one.blocks_launches)
+    return "; ".join(
+        f"{condition.text} ({lasting(condition.since_us, now_us)})"
+        for condition in conditions
+        if condition.blocks_launches
+    )
 
 
 class Conditions:

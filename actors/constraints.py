@@ -79,7 +79,7 @@ def matcher(pattern: str) -> Callable[[str], bool]:
 
 def site_of(offer: Offer) -> Site:
     """Return the site of an offer's agent."""
-    attributes = {one.name: one.value for one in offer.attributes}
+    attributes = {attribute.name: attribute.value for attribute in offer.attributes}
     return attributes | {"hostname": offer.hostname, "agent": offer.agent_id, "isolation": offer.isolation}
 
 
@@ -177,7 +177,7 @@ KEEPS_LIMITS = Constraint("isolation", Operator.DIFFERS, "process")
 
 def first_unmet(constraints: Iterable[Constraint], offer: Offer) -> str | None:
     """Why a task with these constraints cannot use the offer, or None."""
-    return next((problem for one in constraints if (problem := one.matches(offer)) is not None), None)
+    return next((problem for constraint in constraints if (problem := constraint.matches(offer)) is not None), None)
 
 
 @lru_cache(MAX_CACHED)

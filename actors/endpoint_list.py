@@ -58,7 +58,7 @@ class EndpointList(msgspec.Struct, frozen=True):
             return EndpointList()
         recovering = set(rows[start]["recovering_agents"])
         unknown = recovering.union(rows[start].get("lost_agents", ()))
-        kept = [one for one in self.endpoints if one.agent_id in unknown]
+        kept = [endpoint for endpoint in self.endpoints if endpoint.agent_id in unknown]
         listed = msgspec.convert(rows[start + 1 :], list[Endpoint])
-        by_task = {(one.framework_id, one.task_id): one for one in (*kept, *listed)}
+        by_task = {(endpoint.framework_id, endpoint.task_id): endpoint for endpoint in (*kept, *listed)}
         return EndpointList(tuple(by_task[key] for key in sorted(by_task)), True, len(recovering))

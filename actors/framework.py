@@ -232,7 +232,10 @@ class Framework(Callbacks):
         Raises LocalError for offers of several agents, or a task id that is in use by a live task.
         """
         driver = self._driving()
-        asked = tuple(one if isinstance(one, Launch) else Launch((), preceded_by=one) for one in operations)
+        asked = tuple(
+            operation if isinstance(operation, Launch) else Launch((), preceded_by=operation)
+            for operation in operations
+        )
         launched = tuple(tasks)
         if launched:
             asked = (Launch(launched, OperationId(operation_id)), *asked)
@@ -253,13 +256,13 @@ class Framework(Callbacks):
         Raises LocalError for two offers of one agent, a task id that is in use, or more than 500 tasks.
         """
         launches = [
-            (offer, [one if isinstance(one, Launch) else Launch((one,)) for one in tasks]) for offer, tasks in parts
+            (offer, [task if isinstance(task, Launch) else Launch((task,)) for task in tasks]) for offer, tasks in parts
         ]
         self._driving().accept_gang(launches, _ms("refuse_s", refuse_s), _ms("start_timeout_s", start_timeout_s))
 
     def watch_gang(self, task_ids: Iterable[str], start_timeout_s: float = DEFAULT_GANG_START_S) -> None:
         """After a restart of the framework, give the live tasks of an earlier `accept_gang` their shared fate again."""
-        self._driving().watch_gang([TaskId(one) for one in task_ids], _ms("start_timeout_s", start_timeout_s))
+        self._driving().watch_gang([TaskId(task_id) for task_id in task_ids], _ms("start_timeout_s", start_timeout_s))
 
     def decline(
         self,

@@ -71,7 +71,7 @@ def apply_settings(ctx: Context, old: MasterSettings | AgentSettings, message: A
         ctx.warn("settings_refused", text=f"{', '.join(fixed)} cannot change without a restart")
         return
     new = msgspec.structs.replace(old, **dict(message.values))
-    holders = {id(one): one for owner in owners for one in (owner, *getattr(owner, "__dict__", {}).values())}
+    holders = {id(holder): holder for owner in owners for holder in (owner, *getattr(owner, "__dict__", {}).values())}
     for holder in holders.values():
         for name, value in getattr(holder, "__dict__", {}).items():
             if value is old:

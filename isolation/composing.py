@@ -155,19 +155,19 @@ class ComposingContainerizer:
         self._outlet = outlet
         #: For the launches of unknown kinds. Exits are resent by the containerizers themselves.
         self._reporter = ExitReporter(outlet, tuple)
-        for kind, one in self._by_kind.items():
-            one.start(_InnerOutlet(kind, outlet, self._on_reply))
+        for kind, containerizer in self._by_kind.items():
+            containerizer.start(_InnerOutlet(kind, outlet, self._on_reply))
 
     def on_flush(self) -> None:
-        for one in self._by_kind.values():
-            one.on_flush()
+        for containerizer in self._by_kind.values():
+            containerizer.on_flush()
 
     def close(self) -> None:
-        for one in reversed(self._by_kind.values()):
-            one.close()
+        for containerizer in reversed(self._by_kind.values()):
+            containerizer.close()
 
     def is_live(self, container_id: ContainerId) -> bool:
-        return any(one.is_live(container_id) for one in self._by_kind.values())
+        return any(containerizer.is_live(container_id) for containerizer in self._by_kind.values())
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if (route := self._reporter.handler_of(sender, principal, message, self._ROUTES)) is None:
@@ -237,8 +237,8 @@ class ComposingContainerizer:
 
     def _on_recovered(self, kind: str, message: ContainersRecovered) -> None:
         request = self._recovery
-        for one in message.containers:
-            self._owner[one.container_id] = kind
+        for container in message.containers:
+            self._owner[container.container_id] = kind
         if request is None:
             return
         request.missing.discard(kind)

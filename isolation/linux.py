@@ -74,8 +74,10 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
     ]
     network = None
     if os.geteuid() == 0:
-        isolators.append(DevicesIsolator(lambda one: tree.of(one).directory, work_dir / "gpus", gpus=discover()))
-        isolators.append(PortsIsolator(lambda one: tree.of(one).directory))
+        isolators.append(
+            DevicesIsolator(lambda container_id: tree.of(container_id).directory, work_dir / "gpus", gpus=discover())
+        )
+        isolators.append(PortsIsolator(lambda container_id: tree.of(container_id).directory))
         network = NetworkIsolator(work_dir, name[-_DIGEST_CHARACTERS:], config.container_subnet)
         isolators += (
             network,

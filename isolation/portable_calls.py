@@ -67,7 +67,9 @@ def _spawn_by_libc(
     import ctypes
 
     def call(function: str, *arguments: object) -> None:
-        if error := libc[function](*(os.fsencode(one) if isinstance(one, str) else one for one in arguments)):
+        if error := libc[function](
+            *(os.fsencode(argument) if isinstance(argument, str) else argument for argument in arguments)
+        ):
             raise OSError(error, os.strerror(error), file)
 
     libc = ctypes.CDLL(None)

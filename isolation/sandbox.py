@@ -111,9 +111,9 @@ MAX_DELETIONS = 10_000
 
 def _names_of(ids: Iterable[str]) -> set[str]:
     names = set()
-    for one in ids:
+    for identifier in ids:
         with contextlib.suppress(InvalidInput):  # an invalid id has no sandbox
-            names.add(directory_name("id", one))
+            names.add(directory_name("id", identifier))
     return names
 
 

@@ -25,7 +25,7 @@ def unenforced(
     work_dir: Path, resources: Resources, isolation: str, containerizers: Collection[str]
 ) -> tuple[str, ...]:
     """Return the names of the unmet requirements of an agent that offers `resources`. Raises OSError."""
-    disks = {work_dir, *(Path(one.details.root) for one in resources if one.details and one.details.root)}
+    disks = {work_dir, *(Path(entry.details.root) for entry in resources if entry.details and entry.details.root)}
     lacking = {
         "root": os.geteuid() != 0,
         "cgroups": isolation != "cgroups",

@@ -80,8 +80,8 @@ class Access:
             for name in rule.members if is_group(rule) else (rule.name,):
                 rules.setdefault(name, []).append(rule)
         self._grants = {name: Grant(*(_union(own, field) for field in Grant._fields)) for name, own in rules.items()}
-        self._networks = {name: next((one.network for one in own if one.network), "") for name, own in rules.items()}
-        self._segments = {name: next((one.segment for one in own if one.segment), "") for name, own in rules.items()}
+        self._networks = {name: next((rule.network for rule in own if rule.network), "") for name, own in rules.items()}
+        self._segments = {name: next((rule.segment for rule in own if rule.segment), "") for name, own in rules.items()}
         tops = {name: [role.partition("/")[0] for role in grant.roles] for name, grant in self._grants.items()}
         firsts = ((name, next((role for role in own if role != DEFAULT_ROLE), "")) for name, own in tops.items())
         self._teams = {name: GROUP_PREFIX + role for name, role in firsts if role and name not in TRUSTED}
@@ -154,10 +154,10 @@ class Access:
         """Whether `principal` may see a framework, and its tasks, offers, labels, events and usage."""
         return self.sees_all(principal) or self._is_in_team(principal, framework)
 
-    def share_names(self, one: FrameworkInfo, other: FrameworkInfo) -> bool:
+    def share_names(self, first: FrameworkInfo, other: FrameworkInfo) -> bool:
         """Whether two jobs need different names: the owner of one sees the other, or their qualified names are one."""
-        is_seen = self.may_see(one.principal, other) or self.may_see(other.principal, one)
-        return is_seen or qualified_name("", one.roles) == qualified_name("", other.roles)
+        is_seen = self.may_see(first.principal, other) or self.may_see(other.principal, first)
+        return is_seen or qualified_name("", first.roles) == qualified_name("", other.roles)
 
     def may_see_role(self, principal: str, role: str) -> bool:
         """Whether `principal` may see a role's weight, quota and usage: its own roles, their parents, and `*`."""

@@ -34,13 +34,13 @@ class KnownMasters(Sequence[Address]):
 
     def extend(self, present: Iterable[Address], former: Sequence[Address]) -> None:
         """Add `present`. Drop `former` masters, or put them last if they were given."""
-        current = [one for one in dict.fromkeys((*self._all, *present)) if one not in former]
-        self._all = (*current[-MAX_ADDRESSES:], *(one for one in self._given if one in former))
+        current = [master for master in dict.fromkeys((*self._all, *present)) if master not in former]
+        self._all = (*current[-MAX_ADDRESSES:], *(master for master in self._given if master in former))
 
     def learn(self, present: Sequence[Address], former: Sequence[Address]) -> None:
         """Like `extend`, for a list from the cluster itself. Raises what `on_learned` raises."""
         self.extend(present, former)
-        others = (one for one in self._all if one not in present and one not in former)
+        others = (master for master in self._all if master not in present and master not in former)
         self._on_learned((*present, *others)[:MAX_ADDRESSES], former)
 
     def learn_names(self, present: Iterable[str], former: Iterable[str]) -> None:

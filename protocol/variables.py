@@ -67,7 +67,7 @@ def with_texts(task: Task, change: Callable[[str], str]) -> Task:
     """Return the command task with `change` applied to its arguments, its variables and the commands of its checks."""
     assert task.command is not None
     env = {name: change(value) for name, value in task.command.env.items()}
-    checks = {purpose: replace(one, argv=tuple(map(change, one.argv))) for purpose, one in task.checks().items()}
+    checks = {purpose: replace(check, argv=tuple(map(change, check.argv))) for purpose, check in task.checks().items()}
     return replace(task, command=replace(task.command, argv=tuple(map(change, task.command.argv)), env=env), **checks)
 
 

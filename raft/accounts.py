@@ -94,5 +94,5 @@ class Accounts:
         having = [(principal, account) for principal, account in self.of.items() if account.removed]
         if not having:
             return None
-        _, most = max(having, key=lambda one: (one[1].removed_bytes if by_bytes else len(one[1].removed), one[0]))
+        _, most = max(having, key=lambda item: (item[1].removed_bytes if by_bytes else len(item[1].removed), item[0]))
         return most.removed[0][1]

@@ -129,11 +129,15 @@ def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | 
         return state.frameworks.get(known)
     if kind == "batch":
         return None
-    named = (one for one in state.frameworks.values() if not one.removed and one.info.name == info.name)
-    jobs = (one for one in named if one.job and one.job.kind == kind and state.access.share_names(one.info, info))
+    named = (record for record in state.frameworks.values() if not record.removed and record.info.name == info.name)
+    jobs = (
+        record
+        for record in named
+        if record.job and record.job.kind == kind and state.access.share_names(record.info, info)
+    )
     if kind == "actors":  # each principal has namespaces of its own
-        jobs = (one for one in jobs if one.info.principal == info.principal)
-    return min(jobs, key=lambda one: (one.info.principal != info.principal, one.framework_id), default=None)
+        jobs = (record for record in jobs if record.info.principal == info.principal)
+    return min(jobs, key=lambda record: (record.info.principal != info.principal, record.framework_id), default=None)
 
 
 def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
@@ -142,10 +146,14 @@ def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
         return None
     own = existing_job(state, command)
     info = (own or command.admit).info
-    services = (one for one in state.frameworks.values() if not one.removed and one.job and one.job.kind == "service")
-    for one in (one for one in services if state.access.share_names(one.info, info)):
-        if one is not own and dns_name(one.info.name) == dns_name(info.name):
-            return f"name: {info.name!r} and the service {one.info.name!r} are one name in DNS; choose another"
+    services = (
+        record
+        for record in state.frameworks.values()
+        if not record.removed and record.job and record.job.kind == "service"
+    )
+    for service in (service for service in services if state.access.share_names(service.info, info)):
+        if service is not own and dns_name(service.info.name) == dns_name(info.name):
+            return f"name: {info.name!r} and the service {service.info.name!r} are one name in DNS; choose another"
     return None
 
 

@@ -89,7 +89,10 @@ class Leadership:
         last_index = self._replica.journal.last_index
         self.broadcast(
             self._announced_index == last_index
-            and all((one.round, one.match_index) == (self.round, last_index) for one in self.progress.values())
+            and all(
+                (follower.round, follower.match_index) == (self.round, last_index)
+                for follower in self.progress.values()
+            )
         )
 
     def broadcast(self, is_idle: bool = False) -> None:

@@ -142,13 +142,13 @@ class MemberChanges:
             return WAITING, "waiting for the leader"
         if replica.members.is_changing:
             return WAITING, "waiting for a majority to store the new list"
-        names = [own_name if one == ALONE else one for one in replica.members.names]
+        names = [own_name if member == ALONE else member for member in replica.members.names]
         if (name in names) == adds:
             if not adds:
                 return UNCHANGED, f"{name} is not a master; name one of {', '.join(names)}"
             return UNCHANGED, f"{name} is a master already; to give its address to a new one, remove it first"
         if self._change is None:
-            self._begin(name, [*names, name] if adds else [one for one in names if one != name])
+            self._begin(name, [*names, name] if adds else [member for member in names if member != name])
         change = self._change
         assert change is not None
         if change.name != name:
@@ -203,29 +203,35 @@ class MemberChanges:
             self._replication.progress[name] = progress
         if replica.members.unsaved:
             return "storing the leader's address"
-        self._propose({one: replica.members.disk_of(one) for one in replica.members.names} | {name: change.storage_id})
+        self._propose(
+            {member: replica.members.disk_of(member) for member in replica.members.names} | {name: change.storage_id}
+        )
         progress.counts = True
         replica.engine.matched(name, progress.match_index)
         return "waiting for a majority to store the new list"
 
     def _remove(self, change: _Change) -> str:
         replica = self._replica
-        after = [one for one in replica.members.names if one != change.name]
+        after = [member for member in replica.members.names if member != change.name]
         if text := self._obstacle(change, after, after):
             return text
         if change.name == replica.name:  # pysyncobj's commit rule always counts the leader
             progress = self._replication.progress
-            successor = max(self._present(change, after), key=lambda one: progress[one].match_index)
+            successor = max(self._present(change, after), key=lambda member: progress[member].match_index)
             self.end()
             return self._replication.transfer(successor) or f"giving the lead to {successor}"
-        self._propose({one: replica.members.disk_of(one) for one in after})
+        self._propose({member: replica.members.disk_of(member) for member in after})
         return "waiting for a majority to store the new list"
 
     def _present(self, change: _Change, names: Sequence[str]) -> list[str]:
         """Those of `names` that have just answered."""
         since_s = self._replica.now_s - FRESH_S
         progress = self._replication.progress
-        fresh = {name for name, one in progress.items() if one.round >= change.round and one.answered_s > since_s}
+        fresh = {
+            name
+            for name, follower in progress.items()
+            if follower.round >= change.round and follower.answered_s > since_s
+        }
         return [name for name in names if name in fresh or name == self._replica.name]
 
     def _obstacle(self, change: _Change, after: Sequence[str], holders: Sequence[str]) -> str:

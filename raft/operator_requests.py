@@ -224,7 +224,7 @@ class OperatorRequests:
                 del self._transfers[operation_id]
 
     def _serve_reader(self, order: Order, operation_id: OperationId) -> None:
-        retried = (one for one in self._exports.values() if one.readers.get(operation_id) == order)
+        retried = (export for export in self._exports.values() if export.readers.get(operation_id) == order)
         export = next(retried, None) or self._current_export()
         if export.is_complete:
             self._send_first_piece(order, operation_id, export)

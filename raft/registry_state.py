@@ -418,8 +418,10 @@ def _add_invitation(state: RegistryState, _cluster: ClusterRecord, command: AddI
         return refusal
     forgotten = []
     if len(state.invitations) >= MAX_INVITATIONS:
-        spent = (one for one in state.invitations.values() if redemption_error(one, command.now_us))
-        if not (forgotten := sorted(spent, key=lambda one: (one.expires_us, one.key_id))[:1]):
+        spent = (
+            invitation for invitation in state.invitations.values() if redemption_error(invitation, command.now_us)
+        )
+        if not (forgotten := sorted(spent, key=lambda invitation: (invitation.expires_us, invitation.key_id))[:1]):
             return NotApplied("invalid", f"{MAX_INVITATIONS} invitations are open; revoke some, or use --uses")
     state.put(record)
     return Applied((record,), (*map(state.drop, forgotten), *state.make_room()))
@@ -445,9 +447,9 @@ def _redeem(state: RegistryState, _cluster: ClusterRecord, command: RedeemInvita
     key = KeyRecord(name, command.public, user, command.hostname, invitation.key_id, invited_by, command.now_us)
     if refusal := _new_key_refusal(state, key):
         return refusal
-    joined = (one for one in state.keys.values() if not one.framework_id)
+    joined = (key for key in state.keys.values() if not key.framework_id)
     most = MAX_USER_KEYS if user else state.max_agents
-    if len(state.keys) >= most and sum(bool(one.user) == bool(user) for one in joined) >= most:
+    if len(state.keys) >= most and sum(bool(key.user) == bool(user) for key in joined) >= most:
         return NotApplied("full", f"The registry holds {most} such keys, the most it may; have unused ones revoked")
     records = key, replace(invitation, used=invitation.used + 1)
     for record in records:
@@ -462,7 +464,7 @@ def _add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobK
     owner = framework.info.principal
     name = key_id(command.public)
     key = KeyRecord(name, command.public, JOB_PRINCIPAL + owner, "", "", owner, command.now_us, command.framework_id)
-    owners = [one.invited_by for one in state.keys.values() if one.framework_id]
+    owners = [key.invited_by for key in state.keys.values() if key.framework_id]
     if state.access.is_full_for(owner, len(owners), MAX_JOB_KEYS, owners):
         return NotApplied("full", f"{len(owners)} jobs have credentials; wait until some have ended")
     if refusal := _new_key_refusal(state, key):
@@ -474,12 +476,14 @@ def _add_job_key(state: RegistryState, _cluster: ClusterRecord, command: AddJobK
 def _remove_keys(state: RegistryState, _cluster: ClusterRecord, command: RemoveKeys) -> Applied | NotApplied:
     name = command.name
     records: list[KeyRecord | InvitationRecord] = [*state.keys.values(), *state.invitations.values()]
-    found = [one for one in records if one.key_id == name]
+    found = [record for record in records if record.key_id == name]
     if not found:
-        of_user = [one for one in records if name and one.user == name]
-        of_hosts = [one for one in state.keys.values() if not one.user and one.hostname == name]
+        of_user = [record for record in records if name and record.user == name]
+        of_hosts = [key for key in state.keys.values() if not key.user and key.hostname == name]
         # Her open invitations would let her back in, under another name.
-        made = [one for one in state.invitations.values() if one.invited_by == name != one.user]
+        made = [
+            invitation for invitation in state.invitations.values() if invitation.invited_by == name != invitation.user
+        ]
         if (count := len(of_hosts) + bool(of_user or made)) != 1:
             problem = f"{count} users and agents have" if count else "No key or invitation has"
             return NotApplied("invalid", f"{problem} the name {name!r}; give an ID from: mesos-actor keys list")
@@ -518,12 +522,14 @@ def _set_access(state: RegistryState, _cluster: ClusterRecord, command: SetAcces
 def _set_quotas(state: RegistryState, _cluster: ClusterRecord, command: SetQuotas) -> Applied | NotApplied:
     if problem := update_error({role: record.quota for role, record in state.quotas.items()}, command.quotas):
         return NotApplied("invalid", problem)
-    records = tuple(QuotaRecord(one.role, one.guarantees, one.limits) for one in command.quotas if not one.is_empty)
+    records = tuple(
+        QuotaRecord(quota.role, quota.guarantees, quota.limits) for quota in command.quotas if not quota.is_empty
+    )
     if problem := next(filter(None, map(state.room_error, records)), None):
         return NotApplied("full", problem)
     for record in records:
         state.put(record)
-    cleared = [state.quotas[one.role] for one in command.quotas if one.is_empty and one.role in state.quotas]
+    cleared = [state.quotas[quota.role] for quota in command.quotas if quota.is_empty and quota.role in state.quotas]
     return Applied(records, (*map(state.drop, cleared), *state.make_room()))
 
 
@@ -532,8 +538,8 @@ def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: Append
     before = records.get(command.principal)
     changed = [AuditRecord(command.principal, audit.merged(before.lines if before else (), command.lines))]
     state.put(changed[0])
-    while (surplus := sum(len(one.lines) for one in records.values()) - audit.MAX_LINES) > 0:
-        largest = max(records.values(), key=lambda one: (len(one.lines), one.principal))
+    while (surplus := sum(len(record.lines) for record in records.values()) - audit.MAX_LINES) > 0:
+        largest = max(records.values(), key=lambda record: (len(record.lines), record.principal))
         changed.append(AuditRecord(largest.principal, largest.lines[surplus:]))
         state.put(changed[-1])
     return Applied(tuple(changed))
@@ -557,7 +563,10 @@ def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecre
         return Applied((), (state.drop(before),))
     if before is not None and command.replaces:
         record = replace(before, sealed=command.sealed) if before.sealed == command.replaces else before
-    elif sum(_weight(state, one) for one in records.values() if one.principal in team and one is not before) >= most:
+    elif (
+        sum(_weight(state, record) for record in records.values() if record.principal in team and record is not before)
+        >= most
+    ):
         holder = state.access.holder_text(record.principal)
         return NotApplied("full", f"{holder} has set {MAX_SECRETS} secrets, the most it may; remove some")
     if problem := state.room_error(record):
@@ -571,7 +580,7 @@ def _collect(state: RegistryState, _cluster: ClusterRecord, command: CollectReco
     # An agent with volumes stays: once forgotten it cannot return, and a service would start on an empty volume.
     agents = [r for r in state.agents.values() if r.state == "unreachable" and r.since_us < before and r.volumes == ()]
     frameworks = [r for r in state.frameworks.values() if r.removed and r.since_us < before]
-    invitations = [one for _, one in sorted(state.invitations.items()) if one.expires_us < before]
+    invitations = [invitation for _, invitation in sorted(state.invitations.items()) if invitation.expires_us < before]
     return Applied((), (*map(state.drop, agents), *map(state.drop, frameworks), *map(state.drop, invitations)))
 
 

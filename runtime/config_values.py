@@ -155,8 +155,8 @@ def parse_masters(masters: str | Iterable[str], where: str = "masters") -> tuple
     parts = masters.split(",") if isinstance(masters, str) else list(masters)
     found: list[str] = []
     for part in parts:
-        one = host_and_port(where, part)
-        written = join_host_port(*one)
+        parsed = host_and_port(where, part)
+        written = join_host_port(*parsed)
         if written in found:
             raise refused(where, part, "is named twice", "name each master once")
         found.append(written)
@@ -179,13 +179,13 @@ def check_replicas(masters: Sequence[str]) -> None:
 
 def host_and_port(where: str, value: object) -> tuple[str, int]:
     """Parse one master's address into its host (lower case, without brackets) and port."""
-    one = text(where, value)
-    if "/" in one:
-        place = one.rpartition("@")[2].split("://")[-1].partition("/")[0]
+    written = text(where, value)
+    if "/" in written:
+        place = written.rpartition("@")[2].split("://")[-1].partition("/")[0]
         raise refused(where, value, "is not HOST:PORT", f"write only {shown(place)}" if place else "write HOST:PORT")
-    head, colon, tail = one.rpartition(":")
-    if not colon or one.endswith("]"):
-        head = one
+    head, colon, tail = written.rpartition(":")
+    if not colon or written.endswith("]"):
+        head = written
         tail = str(DEFAULT_MASTER_PORT)
     elif ":" in head and not head.startswith("["):
         raise refused(where, value, "is ambiguous", "put an IPv6 address in brackets, like [fd00::1]:5050")
@@ -203,7 +203,7 @@ def join_host_port(name: str, number: int) -> str:
 def master_addresses(masters: str | Iterable[str]) -> tuple[Address, ...]:
     """The mailboxes of masters, each once, given as `host:port` or as mailboxes. Raises ConfigError."""
     listed = masters.split(",") if isinstance(masters, str) else masters
-    places = (one.strip().removeprefix("tcp://").removesuffix("/master") for one in listed)
+    places = (item.strip().removeprefix("tcp://").removesuffix("/master") for item in listed)
     found = (address(Node(f"tcp://{join_host_port(*host_and_port('masters', place))}"), "master") for place in places)
     return tuple(dict.fromkeys(found))
 
@@ -215,8 +215,8 @@ def name_of(master: Address) -> str:
 
 def masters(where: str, value: object) -> tuple[str, ...]:
     """A list of masters, `host:port` each, from text or a list. Raises ConfigError."""
-    if isinstance(value, list | tuple) and all(isinstance(one, str) for one in value):
-        return parse_masters([str(one) for one in value], where)
+    if isinstance(value, list | tuple) and all(isinstance(item, str) for item in value):
+        return parse_masters([str(item) for item in value], where)
     return parse_masters(text(where, value), where)
 
 
@@ -253,7 +253,7 @@ def subnet(where: str, value: object) -> str:
 def directories(where: str, value: object) -> tuple[str, ...]:
     """Absolute paths, from text with commas or a list. Raises ConfigError."""
     written = value if isinstance(value, list | tuple) else text(where, value).split(",")
-    paths = tuple(str(one).strip() for one in written)
+    paths = tuple(str(item).strip() for item in written)
     for path in paths:
         if not path.startswith("/") or "\0" in path or ".." in path.split("/"):
             raise refused(where, value, "is no list of absolute paths", "write /srv/data, or /srv/data,/scratch")
@@ -263,7 +263,7 @@ def directories(where: str, value: object) -> tuple[str, ...]:
 def names(where: str, value: object) -> tuple[str, ...]:
     """Unique names, from comma-separated text or a list. Raises ConfigError."""
     written = value if isinstance(value, list | tuple) else text(where, value).split(",")
-    names = tuple(str(one).strip() for one in written)
+    names = tuple(str(item).strip() for item in written)
     for name in names:
         if not name or not name.isprintable() or names.count(name) > 1:
             raise refused(where, value, "is no list of names, each once", "write docker, or docker,mine")

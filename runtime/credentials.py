@@ -91,13 +91,13 @@ def known_masters(given: Sequence[Address], directory: Path | None) -> KnownMast
         before = stored_masters(directory, FORMER_FILE)
         if stored and {*stored, *before}.isdisjoint((*present, *former)):
             return
-        if gone := [one for one in dict.fromkeys((*before, *former)) if one not in present]:
+        if gone := [master for master in dict.fromkeys((*before, *former)) if master not in present]:
             store_masters(directory, gone[-MAX_ADDRESSES:], FORMER_FILE)
         store_masters(directory, present)
 
     known = KnownMasters(given, store)
     stored = stored_masters(directory)
-    former = [one for one in stored_masters(directory, FORMER_FILE) if one not in stored] if stored else []
+    former = [master for master in stored_masters(directory, FORMER_FILE) if master not in stored] if stored else []
     if not {*stored, *former}.isdisjoint(given):
         known.extend(stored, former)
     return known

@@ -77,7 +77,7 @@ class Runtime(CommittingLoop):
                 self.transport = self._make_transport(self._deliver, self._link_lost)
             if isinstance(transport := cast(object, self.transport), Regulated):
                 self._regulated = transport
-                transport.regulate(self._inbox.__len__, frozenset(one.name for one in self._ports if one.urgent))
+                transport.regulate(self._inbox.__len__, frozenset(port.name for port in self._ports if port.urgent))
             for name, target in self._names.items():
                 self._add_routes(name, target)
             for port_cell in self._ports:

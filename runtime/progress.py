@@ -57,7 +57,7 @@ class _Line:
 
     def draw(self, *_: object) -> None:
         now_s = time.monotonic()
-        due = [one for one in self.activities if now_s - one.began_s >= SHOW_AFTER_S]
+        due = [waiting for waiting in self.activities if now_s - waiting.began_s >= SHOW_AFTER_S]
         with contextlib.suppress(OSError):  # the terminal has closed, or is not ours
             if due and not self.is_busy and os.tcgetpgrp(2) == os.getpgrp():
                 self.is_drawn = True
@@ -106,17 +106,17 @@ def tell_once(text: str) -> None:
 @contextlib.contextmanager
 def activity(text: str) -> Iterator[Activity]:
     """Show `text` while the block takes longer than a second. Of several such blocks, the latest is shown."""
-    one = Activity(text)
+    started = Activity(text)
     if _line.pid != os.getpid():
-        yield one
+        yield started
         return
     if not _line.activities:
         signal.setitimer(signal.ITIMER_REAL, SHOW_AFTER_S, TICK_S)
-    _line.activities.append(one)
+    _line.activities.append(started)
     try:
-        yield one
+        yield started
     finally:
-        _line.activities.remove(one)
+        _line.activities.remove(started)
         if not _line.activities:
             signal.setitimer(signal.ITIMER_REAL, 0)
             _line.erase()

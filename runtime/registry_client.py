@@ -82,7 +82,7 @@ async def describe(client: Client) -> list[MasterStatus]:
             if standing.name != name:
                 asked.add(standing.name)
         known = [standing.description for standing in found.values() if standing.description is not None]
-        names = sorted({name for one in known for name in _named_by(one)} - asked)
+        names = sorted({name for master in known for name in _named_by(master)} - asked)
     answered = [standing for standing in found.values() if standing.description is not None]
     if not answered:
         refusals = [standing.problem for standing in found.values() if standing.problem != "no answer"]
@@ -91,7 +91,9 @@ async def describe(client: Client) -> list[MasterStatus]:
         raise Unavailable(f"no master answered within {_patience_s(client):g} s at {', '.join(found)}; {client.hint()}")
     leader = leader_of(answered)
     removed = leader.removed if leader is not None else ()
-    shown = (one for one in found.values() if one.description is not None or one.name not in removed)
+    shown = (
+        standing for standing in found.values() if standing.description is not None or standing.name not in removed
+    )
     return sorted(shown, key=lambda standing: standing.name)
 
 
@@ -99,8 +101,10 @@ def _patience_s(client: Client) -> float:
     return min(DESCRIBE_S, client.timeout_s)
 
 
-def _named_by(one: MemberDescription) -> Iterable[str]:
-    return filter(None, (name_of(one.leader), *one.missing, *one.joining, *(peer.name for peer in one.peers)))
+def _named_by(member: MemberDescription) -> Iterable[str]:
+    return filter(
+        None, (name_of(member.leader), *member.missing, *member.joining, *(peer.name for peer in member.peers))
+    )
 
 
 async def _describe(client: Client, name: str) -> MasterStatus:
@@ -120,8 +124,12 @@ def _words(answer: Message) -> str:
 
 def leader_of(standings: Iterable[MasterStatus]) -> MemberDescription | None:
     """The leader with the newest term. A deposed leader may still report itself as leader of an older term."""
-    leaders = (one.description for one in standings if one.description and one.description.state == "leader")
-    return max(leaders, key=lambda one: one.origin.term, default=None)
+    leaders = (
+        standing.description
+        for standing in standings
+        if standing.description and standing.description.state == "leader"
+    )
+    return max(leaders, key=lambda leader: leader.origin.term, default=None)
 
 
 # -- leadership transfer --------------------------------------------------------------------------------------------

@@ -220,7 +220,9 @@ def verify_store(path: Path) -> Seals | None:
 def _verify_records(database: sqlite3.Connection, path: Path) -> Seals:
     """Read the whole store. Raises StorageError if records are corrupt or missing."""
     rows = database.execute("SELECT actor, key, record, seal, summary FROM kept").fetchall()
-    store, commits, records, total = max((_read_summary(row[4]) for row in rows), key=lambda one: one[1], default=NEVER)
+    store, commits, records, total = max(
+        (_read_summary(row[4]) for row in rows), key=lambda summary: summary[1], default=NEVER
+    )
     if not commits:
         raise StorageError(f"{path}: is damaged: no summary of its records is left; {REPAIR}")
     seals = Seals(store, commits)

@@ -41,15 +41,15 @@ def to_close(connections: Iterable[Buffered], max_bytes: int) -> list[Buffered]:
     buffers most. An honest peer's frame is complete soon. `connections` are given oldest first."""
     sums: Counter[str] = Counter()
     of_account: dict[str, list[Buffered]] = {}
-    for one in reversed([one for one in connections if one.size_bytes > FREE_BYTES]):
-        sums[one.account] += one.size_bytes
-        of_account.setdefault(one.account, []).append(one)
+    for connection in reversed([connection for connection in connections if connection.size_bytes > FREE_BYTES]):
+        sums[connection.account] += connection.size_bytes
+        of_account.setdefault(connection.account, []).append(connection)
     closed = list[Buffered]()
     excess_bytes = sums.total() - max_bytes
     while excess_bytes > 0:
-        closed.append(one := of_account[max(sums, key=sums.__getitem__)].pop())
-        sums[one.account] -= one.size_bytes
-        excess_bytes -= one.size_bytes
+        closed.append(connection := of_account[max(sums, key=sums.__getitem__)].pop())
+        sums[connection.account] -= connection.size_bytes
+        excess_bytes -= connection.size_bytes
     return closed
 
 
@@ -131,15 +131,15 @@ class BufferGuard:
         numbers = self.handshakes.numbers()
         known = self._state.connections.by_descriptor()
         self._closing &= {*numbers.values()}
-        for one in to_close(self._buffered(), self._state.settings.max_buffered_bytes):
-            self._state.count("buffering_connections_closed", account=one.account, size_bytes=one.size_bytes)
-            if (connection := known.get(one.descriptor)) is None:
-                is_still = partial(self.handshakes.is_still, one.descriptor, numbers[one.descriptor])
-                self._closing |= {numbers[one.descriptor]}
+        for culprit in to_close(self._buffered(), self._state.settings.max_buffered_bytes):
+            self._state.count("buffering_connections_closed", account=culprit.account, size_bytes=culprit.size_bytes)
+            if (connection := known.get(culprit.descriptor)) is None:
+                is_still = partial(self.handshakes.is_still, culprit.descriptor, numbers[culprit.descriptor])
+                self._closing |= {numbers[culprit.descriptor]}
             else:
                 is_still = partial(self._state.connections.has, connection)
                 self._refuse(connection, SENDS_TOO_MUCH)
-            self._state.listener.hang_up(one.descriptor, is_still, 0)
+            self._state.listener.hang_up(culprit.descriptor, is_still, 0)
 
     def _buffered(self) -> Iterator[Buffered]:
         for descriptor, number in self.handshakes.numbers().items():

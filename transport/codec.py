@@ -179,7 +179,10 @@ class _FrameDecoder:
             raw = _raw_frame_decoder.decode(data)
             self._left -= len(raw.envelopes)
             if self._left >= 0:
-                envelopes = [Envelope(one.to, one.sender, one.cause, _by_tag(one.message)) for one in raw.envelopes]
+                envelopes = [
+                    Envelope(envelope.to, envelope.sender, envelope.cause, _by_tag(envelope.message))
+                    for envelope in raw.envelopes
+                ]
                 return Frame(raw.version, raw.node, raw.epoch, raw.sequence, raw.notice, envelopes, raw.ping)
         self.build()
         return self.decode(data)

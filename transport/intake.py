@@ -110,8 +110,8 @@ class Intake:
 
     def largest(self, only_clients: bool = False) -> Account:
         """Return the account with the highest queued cost. There must be one."""
-        accounts = (one for one in self._accounts.values() if one.is_client or not only_clients)
-        return max(accounts, key=lambda one: one.cost_bytes)
+        accounts = (account for account in self._accounts.values() if account.is_client or not only_clients)
+        return max(accounts, key=lambda account: account.cost_bytes)
 
     def add(self, name: str, parcel: Parcel) -> Account:
         """Append `parcel` to its node's queue."""

@@ -54,7 +54,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
     @classmethod
     def new(cls, user: str, keys: Keys, masters: Sequence[str]) -> Token:
         """Return a token with a new secret, for the cluster of `keys`."""
-        publics = filter(None, (keys.server_public, keys.previous_public, *(one.public for one in keys.masters)))
+        publics = filter(None, (keys.server_public, keys.previous_public, *(master.public for master in keys.masters)))
         secret = z85.decode(zmq.curve_keypair()[1])
         first = z85.decode(keys.first_public or b"")
         return cls(user, secret, tuple(map(z85.decode, publics)), first, ",".join(masters))
@@ -66,7 +66,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
         try:
             data = base64.b32decode(digits + "=" * (-len(digits) % 8), casefold=True)
             token = msgspec.msgpack.decode(data[:-_CHECK_BYTES], type=cls)
-            sizes = {len(one) for one in (token.secret, *token.listeners, token.first_public or token.secret)}
+            sizes = {len(key) for key in (token.secret, *token.listeners, token.first_public or token.secret)}
             if str(token) == text.strip() and token.listeners and sizes == {32}:
                 return token
         except (ValueError, msgspec.DecodeError):
@@ -84,7 +84,7 @@ class Token(msgspec.Struct, frozen=True, array_like=True):
         secret = z85.encode(self.secret)
         (cluster, *others) = map(z85.encode, self.listeners)
         first = z85.encode(self.first_public) or None
-        masters = tuple(MasterKey("", one, b"") for one in others)
+        masters = tuple(MasterKey("", other, b"") for other in others)
         return Keys(cluster, zmq.curve_public(secret), secret, first_public=first, masters=masters)
 
 

@@ -83,7 +83,7 @@ def create_master_key(key_dir: Path, host: str, target: Path) -> None:
     """Make the key directory `target` for the master on `host`, and list its key in `cluster.pub`, in place of that
     host's earlier key."""
     keys = master_keys(key_dir)
-    others = tuple(one for one in keys.masters if one.host != host)
+    others = tuple(master for master in keys.masters if master.host != host)
     if len(others) >= MAX_MASTER_KEYS:
         raise SecurityError(f"{len(others)} masters have keys; remove unused ones with `mesos-actor keys revoke`")
     _prepare(host, target)
@@ -98,7 +98,7 @@ def create_master_key(key_dir: Path, host: str, target: Path) -> None:
 def has_own_key(key_dir: Path, host: str) -> bool:
     """Whether `revoke` would withdraw something."""
     has_agent = bool(_HOST(host)) and (key_dir / "authorized" / f"{host}{AGENT_SUFFIX}").exists()
-    return has_agent or any(one.host == host for one in load_keys(key_dir).masters)
+    return has_agent or any(master.host == host for master in load_keys(key_dir).masters)
 
 
 def revoke(key_dir: Path, host: str) -> list[str]:
@@ -106,7 +106,7 @@ def revoke(key_dir: Path, host: str) -> list[str]:
     Only a master's key needs `cluster.key` in `key_dir`."""
     keys = load_keys(key_dir)
     changed = []
-    others = tuple(one for one in keys.masters if one.host != host)
+    others = tuple(master for master in keys.masters if master.host != host)
     if others != keys.masters:
         _publish(key_dir, replace(master_keys(key_dir), masters=others))
         changed.append("cluster.pub")
@@ -148,7 +148,7 @@ def _publish(key_dir: Path, keys: Keys) -> None:
 
     plain = b"".join(keys.sealing_keys)
     masters = tuple(
-        replace(one, sealed=SealedBox(PublicKey(z85.decode(one.public))).encrypt(plain).hex().encode())
-        for one in keys.masters
+        replace(master, sealed=SealedBox(PublicKey(z85.decode(master.public))).encrypt(plain).hex().encode())
+        for master in keys.masters
     )
     replace_file(key_dir / "cluster.pub", published_text(replace(keys, masters=masters)), 0o644)

@@ -73,12 +73,14 @@ class KeyRing:
     def is_cluster(self, public_key: bytes) -> bool:
         """Whether this is a valid key of the cluster or of a master."""
         keys = self.keys
-        return public_key in (keys.server_public, keys.previous_public, *(one.public for one in keys.masters))
+        return public_key in (keys.server_public, keys.previous_public, *(master.public for master in keys.masters))
 
     def handshakes(self, node: Node, may_be_agent: bool) -> list[Handshake]:
         """The ways to connect to `node`, in the order in which they are tried."""
         keys = self.keys
-        masters = [(one.host, Handshake(one.public, CLUSTER, keys.public, keys.secret)) for one in keys.masters]
+        masters = [
+            (master.host, Handshake(master.public, CLUSTER, keys.public, keys.secret)) for master in keys.masters
+        ]
         host = host_of(Address(f"{node}/"))
         found = [way for listed, way in masters if listed == host]
         found.append(Handshake(keys.server_public, CLUSTER, keys.public, keys.secret))

@@ -105,7 +105,9 @@ def _look_up(host: str) -> Future[None]:
     def run() -> None:
         found = _answers.get(host, (0.0, []))[1]
         with contextlib.suppress(OSError, UnicodeError):
-            places = sorted(socket.getaddrinfo(host, 1, type=socket.SOCK_STREAM), key=lambda one: one[0])  # IPv4 first
+            places = sorted(
+                socket.getaddrinfo(host, 1, type=socket.SOCK_STREAM), key=lambda address_info: address_info[0]
+            )  # IPv4 first
             ips = dict.fromkeys(str(place[4][0]) for place in places)
             found = [f"[{ip}]" if ":" in ip else ip for ip in ips]
         _remember(_answers, host, (time.monotonic(), found))
@@ -217,8 +219,8 @@ async def join(inner: socket.socket, outer: socket.socket) -> None:
     try:
         await asyncio.wait(copies, return_when=asyncio.FIRST_COMPLETED)  # ZeroMQ never closes one direction
     finally:
-        for one in copies:
-            one.cancel()
+        for copy in copies:
+            copy.cancel()
         await asyncio.wait(copies)
 
 
@@ -286,11 +288,16 @@ class Routes:
     async def find_other(self, node: str, tried: Route | None) -> Route | None:
         """Probe the routes other than `tried`, and return the first that works; None if none does."""
         host, port = split(node)
-        relays = [one for one in map(node_of, self.masters) if one != node and len(host) <= socks.MAX_HOST_CHARS]
+        relays = [
+            master for master in map(node_of, self.masters) if master != node and len(host) <= socks.MAX_HOST_CHARS
+        ]
         request = socks.Request(socks.CONNECT, self.word, host, port)
         # If a relay was tried, or nothing yet, the direct route has its head start now.
         wait_s = 0.0 if tried is not None and tried.request is None else HEAD_START_S
-        probes = [_probe_at(Node(node), None, tried, 0), *(_probe_at(one, request, tried, wait_s) for one in relays)]
+        probes = [
+            _probe_at(Node(node), None, tried, 0),
+            *(_probe_at(relay, request, tried, wait_s) for relay in relays),
+        ]
         if (route := await _first(probes)) is not None:
             _remember(_detours, f"{self.word} {node}", (time.monotonic(), route))
         return route
@@ -323,12 +330,12 @@ async def probe(route: Route) -> Route | None:
 
 
 async def _first(attempts: Sequence[Awaitable[Route | None]]) -> Route | None:
-    running = [asyncio.ensure_future(one) for one in attempts]
+    running = [asyncio.ensure_future(attempt) for attempt in attempts]
     try:
         for ended in asyncio.as_completed(running):
             if (route := await ended) is not None:
                 return route
         return None
     finally:
-        for one in running:
-            one.cancel()
+        for attempt in running:
+            attempt.cancel()

@@ -128,12 +128,12 @@ class Keys(msgspec.Struct, frozen=True):
         """The valid keys that encrypt tasks' secrets, the current one first. They do not reveal the cluster's key, so a
         master with its own key may have them. Raises SecurityError."""
         if self.master_secret is None:
-            digests = (hashlib.blake2b(key=one, digest_size=_SEALING_KEY_BYTES) for one in self.cluster_secrets)
-            return tuple(one.digest() for one in digests)
+            digests = (hashlib.blake2b(key=secret, digest_size=_SEALING_KEY_BYTES) for secret in self.cluster_secrets)
+            return tuple(entry.digest() for entry in digests)
         from nacl.exceptions import CryptoError
         from nacl.public import PrivateKey, SealedBox
 
-        sealed = next((one.sealed for one in self.masters if one.public == self.public), b"")
+        sealed = next((master.sealed for master in self.masters if master.public == self.public), b"")
         try:
             data = SealedBox(PrivateKey(z85.decode(self.secret))).decrypt(bytes.fromhex(sealed.decode()))
         except (CryptoError, ValueError) as error:
@@ -285,7 +285,7 @@ def published_text(keys: Keys) -> bytes:
         (b"first", keys.first_public),
     )
     lines = [keys.server_public, *(b"%b %b" % (name, key) for name, key in others if key is not None)]
-    lines += (b"master %b %b %b" % (one.public, one.host.encode(), one.sealed) for one in keys.masters)
+    lines += (b"master %b %b %b" % (master.public, master.host.encode(), master.sealed) for master in keys.masters)
     return b"\n".join(lines)
 
 

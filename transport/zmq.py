@@ -482,7 +482,8 @@ class ZmqTransport:
             return node
         host = f"{node.rpartition(':')[0]}:"
         return next(
-            (one for one, link in self._links.items() if one.startswith(host) and link.path and one not in but), None
+            (peer for peer, link in self._links.items() if peer.startswith(host) and link.path and peer not in but),
+            None,
         )
 
     def _on_dialled_event(self, dialled: Dialled, event: int) -> None:

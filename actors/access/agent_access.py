@@ -38,7 +38,7 @@ def with_team_defaults(resources: Resources, owner: str, access: Access, setting
 
 def ports_of(tasks: Iterable[Task]) -> Ranges:
     """Return the ports in the resources of `tasks`."""
-    return canonical(one for task in tasks for one in task.resources.ranges("ports"))
+    return canonical(port_range for task in tasks for port_range in task.resources.ranges("ports"))
 
 
 class AgentAccess:

@@ -23,7 +23,7 @@ class AuditLog:
         own = self.unwritten.setdefault(line.principal, {})
         own[line.position] = line
         if len(own) > 2 * MAX_OWN_LINES:
-            self.unwritten[line.principal] = {one.position: one for one in merged((), own.values())}
+            self.unwritten[line.principal] = {line.position: line for line in merged((), own.values())}
 
     def written(self, principal: str, lines: Iterable[AuditLine]) -> None:
         """Note that the registry has these lines. One that has got its answer meanwhile stays unwritten."""

@@ -93,10 +93,12 @@ class Auditor(TermPart):
     @handles(ContainersEntered, sender=Sender.AGENT)
     def on_entered(self, ctx: Context, agent: AgentEntry, message: ContainersEntered) -> None:
         """Add an agent's lines. It can write no other kind, so a stolen agent key cannot forge or evict orders."""
-        for one in message.requests:
-            if one.order.startswith(ROUTINE_VERBS[1]) and (one.principal in TRUSTED or self._is_named(one.principal)):
-                verb, _, rest = one.order.partition(" ")
-                self.record(ctx, replace(one, order=f"{verb} host={agent.info.hostname} {rest}"))
+        for request in message.requests:
+            if request.order.startswith(ROUTINE_VERBS[1]) and (
+                request.principal in TRUSTED or self._is_named(request.principal)
+            ):
+                verb, _, rest = request.order.partition(" ")
+                self.record(ctx, replace(request, order=f"{verb} host={agent.info.hostname} {rest}"))
 
     def _is_named(self, principal: str) -> bool:
         return self._access.grant(principal) != NOTHING
@@ -119,7 +121,9 @@ class Auditor(TermPart):
     @timer("audit-answers")
     def give_up(self, ctx: Context, _rest: str) -> None:
         """Stop looking for answers that are overdue."""
-        self.open = {key: one for key, one in self.open.items() if ctx.now_us - one[1].time_us < ANSWER_WAIT_US}
+        self.open = {
+            key: pending for key, pending in self.open.items() if ctx.now_us - pending[1].time_us < ANSWER_WAIT_US
+        }
         if self.open:
             self.timers.arm(ctx, "audit-answers", ANSWER_WAIT_US)
 

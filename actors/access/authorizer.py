@@ -185,7 +185,7 @@ class Authorizer(TermPart):
 
     @after_commit(SetAccess)
     def access_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        record = next(one for one in committed.records if isinstance(one, AccessRecord))
+        record = next(record for record in committed.records if isinstance(record, AccessRecord))
         self.use_table(ctx, record)
         self.on_change(ctx)
         connected = [agent for agent in self.cluster.agents.values() if agent.connected]

@@ -42,7 +42,7 @@ class ExecAudit:
             return
         text = f"{type(request).__name__} container_id={request.container_id[:100]}"
         if isinstance(request, StartExec):
-            text += f" command={' '.join(one[:MAX_CHARS] for one in request.command.argv[:MAX_ITEMS])}"
+            text += f" command={' '.join(argument[:MAX_CHARS] for argument in request.command.argv[:MAX_ITEMS])}"
         elif isinstance(request, SignalContainer):
             text += f" signal={request.signal}"
         if not self._held:

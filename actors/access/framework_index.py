@@ -37,7 +37,9 @@ class FrameworkIndex:
 
     def find(self, principal: str, roles: Iterable[str]) -> list[FrameworkId]:
         """Return the frameworks that `principal` owns, or that have the same top-level role as one of `roles`."""
-        return list(dict.fromkeys(one for key in _keys(principal, roles) for one in self._ids.get(key, ())))
+        return list(
+            dict.fromkeys(framework_id for key in _keys(principal, roles) for framework_id in self._ids.get(key, ()))
+        )
 
     def named(self, name: str) -> Collection[FrameworkId]:
         """Return the frameworks whose `dns_name` is `name`."""

@@ -125,7 +125,7 @@ class Invitations(TermPart):
     @after_commit(RedeemInvitation)
     def joined(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         self._take(committed)
-        key = next((one for one in committed.records if isinstance(one, KeyRecord)), None)
+        key = next((record for record in committed.records if isinstance(record, KeyRecord)), None)
         if key is None:  # a repeated request, whose key has been revoked since
             self.registry.answer_refused(ctx, operation, "invalid", UNKNOWN_INVITATION)
             return

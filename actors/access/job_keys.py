@@ -66,11 +66,13 @@ class JobKeys(TermPart):
             return framework is not None and framework.info.principal in admitted
 
         self._wanted = {
-            name: one for name, one in self._wanted.items() if name not in keys and is_valid(one.framework_id)
+            name: request
+            for name, request in self._wanted.items()
+            if name not in keys and is_valid(request.framework_id)
         }
-        held = [one for one in keys.values() if one.framework_id]
+        held = [key for key in keys.values() if key.framework_id]
         writes: list[AddJobKey | RemoveKeys] = [
-            RemoveKeys(one.key_id) for one in held if not is_valid(one.framework_id)
+            RemoveKeys(key.key_id) for key in held if not is_valid(key.framework_id)
         ]
         writes += self._wanted.values()
         for command in writes[:MAX_WRITES]:

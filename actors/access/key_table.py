@@ -56,7 +56,7 @@ class KeyTable:
     @cached_property
     def for_agents(self) -> UpdateKeys:
         """What agents must know, without a term. Agents do not admit each other."""
-        clients = {one.public: Principal(one.user) for one in self.keys.values() if one.user}
+        clients = {key.public: Principal(key.user) for key in self.keys.values() if key.user}
         files = self.files.authorized.items()
         clients |= {public.decode(): name for public, name in files if not name.startswith(AGENT_PRINCIPAL)}
         content = tuple(sorted(clients.items())), self.files.published
@@ -67,14 +67,14 @@ class KeyTable:
     def rows(self, now_us: int) -> Iterator[dict[str, Any]]:
         """The rows of the query `keys`. Invitations that admit nobody any more are left out."""
         records: list[KeyRecord | InvitationRecord] = [*self.keys.values(), *self.invitations.values()]
-        for one in records:
-            row = {"key_id": one.key_id, "kind": "user" if one.user else "agent", "invited_by": one.invited_by}
-            if isinstance(one, KeyRecord):
-                source = "job" if one.framework_id else "joined"
-                yield row | {"name": one.user or one.hostname, "source": source, "since_us": one.since_us}
-            elif one.used < one.uses and now_us < one.expires_us:
-                left = {"uses_left": one.uses - one.used, "expires_us": one.expires_us}
-                yield row | {"name": one.user, "source": "invitation", **left}
+        for record in records:
+            row = {"key_id": record.key_id, "kind": "user" if record.user else "agent", "invited_by": record.invited_by}
+            if isinstance(record, KeyRecord):
+                source = "job" if record.framework_id else "joined"
+                yield row | {"name": record.user or record.hostname, "source": source, "since_us": record.since_us}
+            elif record.used < record.uses and now_us < record.expires_us:
+                left = {"uses_left": record.uses - record.used, "expires_us": record.expires_us}
+                yield row | {"name": record.user, "source": "invitation", **left}
         for public, principal in self.files.authorized.items():
             name = principal.removeprefix(AGENT_PRINCIPAL)
             kind = "user" if name == principal else "agent"

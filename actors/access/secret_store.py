@@ -77,7 +77,7 @@ class SecretStore:
                 return f"Role {role!r} has no secret {name!r}; create it: mesos-actor secret set {name} --role {role!r}"
             if (data := self.unseal(record)) is None:
                 return f"Secret {record.path!r} was encrypted with a key that this master does not have; set it again"
-            if len(data) + sum(len(one.data) for one in found.values()) > MAX_LAUNCH_BYTES:
+            if len(data) + sum(len(secret.data) for secret in found.values()) > MAX_LAUNCH_BYTES:
                 return f"The tasks of this launch have over {MAX_LAUNCH_BYTES} bytes of secrets; launch fewer at once"
             found[name] = SecretValue(name, data)
         return None

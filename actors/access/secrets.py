@@ -73,7 +73,8 @@ class Secrets(TermPart):
 
     def _pending_of(self, principal: str) -> int:
         return sum(
-            one.principal == principal and isinstance(one.command, SetSecret) for one in self.registry.pending.all()
+            operation.principal == principal and isinstance(operation.command, SetSecret)
+            for operation in self.registry.pending.all()
         )
 
     @after_commit(SetSecret)
@@ -111,11 +112,11 @@ class Secrets(TermPart):
     @timer("passed-variables")
     def sweep(self, ctx: Context, _rest: str) -> None:
         """Delete the passed variables whose job has ended or never came. A failed write is repeated next time."""
-        records = [one for one in self.store.records.values() if _name(one).startswith(PREFIX)]
+        records = [record for record in self.store.records.values() if _name(record).startswith(PREFIX)]
         if not records:
             return
-        used = _claims(one.info for one in self.cluster.frameworks.values())
-        ended = _claims(one.info for one in self.cluster.removed.values())
+        used = _claims(framework.info for framework in self.cluster.frameworks.values())
+        ended = _claims(framework.info for framework in self.cluster.removed.values())
         for record in records:
             claim = (record.principal, _name(record))
             subject = ("sweep", record.path)

@@ -60,14 +60,16 @@ class Viewer:
 
     def completed(self) -> list[FrameworkEntry]:
         """The visible ones of the few removed frameworks whose tasks are still known."""
-        return [one for one in self._cluster.completed if self.sees_all or one.framework_id in self._ids]
+        return [
+            framework for framework in self._cluster.completed if self.sees_all or framework.framework_id in self._ids
+        ]
 
     def events(self, events: Iterable[ClusterEvent]) -> Iterable[ClusterEvent]:
         """`events` without those of hidden frameworks, which is much faster than `visible` for their rows."""
         if self.sees_all:
             return events
         ids = self._ids
-        return [one for one in events if not one.framework_id or one.framework_id in ids]
+        return [event for event in events if not event.framework_id or event.framework_id in ids]
 
     def sees(self, framework_id: str) -> bool:
         """Whether the framework is visible. One whose record is gone is visible only to those who see everything."""
@@ -110,23 +112,23 @@ def for_client(changes: Changes, cluster: ClusterState, principal: str, shown: s
     own = replace(
         changes,
         master=changes.master and replace(changes.master, access=_own_table(access, principal)),
-        roles=tuple(one for one in changes.roles if access.may_see_role(principal, one.role)),
-        agents=tuple(restricted_agent(access, replace(one, answers=()), principal) for one in changes.agents),
-        frameworks=tuple(one for one in changes.frameworks if viewer.sees(one.framework_id)),
-        executors=tuple(replace(one, command="") for one in changes.executors if viewer.sees(one.framework_id)),
-        tasks=tuple(one for one in changes.tasks if viewer.sees(one.framework_id)),
+        roles=tuple(row for row in changes.roles if access.may_see_role(principal, row.role)),
+        agents=tuple(restricted_agent(access, replace(row, answers=()), principal) for row in changes.agents),
+        frameworks=tuple(row for row in changes.frameworks if viewer.sees(row.framework_id)),
+        executors=tuple(replace(row, command="") for row in changes.executors if viewer.sees(row.framework_id)),
+        tasks=tuple(row for row in changes.tasks if viewer.sees(row.framework_id)),
     )
     if viewer.sees_all:
         return own
-    shown.update((one.framework_id for one in own.frameworks), (one.framework_id for one in own.executors))
-    hosts = {one.agent_id for one in changes.agents} | {one.agent_id for one in changes.tasks}
-    hosts |= {one.agent_id for one in changes.executors} | {key[0] for key in changes.no_executors}
+    shown.update((row.framework_id for row in own.frameworks), (row.framework_id for row in own.executors))
+    hosts = {row.agent_id for row in changes.agents} | {row.agent_id for row in changes.tasks}
+    hosts |= {row.agent_id for row in changes.executors} | {key[0] for key in changes.no_executors}
     cluster.flush()  # until then, the usage includes what has ended in this turn
     return replace(
         own,
         offers=(),  # the id of an ended offer does not say whose it was, and the page shows none
         no_offers=(),
-        no_frameworks=tuple(one for one in changes.no_frameworks if one in shown),
+        no_frameworks=tuple(framework_id for framework_id in changes.no_frameworks if framework_id in shown),
         no_executors=tuple(key for key in changes.no_executors if key[1] in shown),
         usage=tuple(_usage(cluster, agent_id) for agent_id in sorted(hosts)),
     )
@@ -137,7 +139,7 @@ def restricted_agent(access: Access, row: AgentRow, principal: str) -> AgentRow:
     if row.resource_state is None:
         return row
     total = redacted(row.total, partial(access.may_see_role, principal))
-    own = tuple(one for one in row.resource_state.finished if one.principal == principal)
+    own = tuple(status for status in row.resource_state.finished if status.principal == principal)
     return replace(row, resource_state=replace(row.resource_state, total=total, finished=own))
 
 

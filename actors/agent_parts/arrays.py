@@ -116,6 +116,6 @@ def with_stand_ins(records: Mapping[str, Record], agent_id: AgentId) -> tuple[di
     implied: dict[str, Record] = {}
     for array in found:
         tasks = map(array.task_record, sorted(array.open))
-        implied |= {task_key(one.framework_id, one.task.task_id): one for one in tasks}
-        implied |= {stream_key(one.framework_id, one.run_id): one for one in array.stream_records(agent_id)}
+        implied |= {task_key(record.framework_id, record.task.task_id): record for record in tasks}
+        implied |= {stream_key(stream.framework_id, stream.run_id): stream for stream in array.stream_records(agent_id)}
     return {**implied, **records}, found

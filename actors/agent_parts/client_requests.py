@@ -115,9 +115,11 @@ class ClientRequests:
         alike = list(self._waiting.values())
         limit = MAX_WAITING
         if isinstance(request, ListFiles):
-            alike = [one for one in alike if isinstance(one.request, ListFiles)]
+            alike = [pending for pending in alike if isinstance(pending.request, ListFiles)]
             limit = MAX_LISTINGS
-        if self._workload.access.is_full_for(ctx.principal, len(alike), limit, (one.principal for one in alike)):
+        if self._workload.access.is_full_for(
+            ctx.principal, len(alike), limit, (pending.principal for pending in alike)
+        ):
             self._refuse(ctx, sender, request, "full", f"the agent answers {len(alike)} questions already")
             return None
         self._number += 1
@@ -197,7 +199,7 @@ class ClientRequests:
     def measure(self, ctx: Context, then: OnUsage, reader: Principal = LOCAL) -> bool:
         """Call `then` with the next measurement of all containers. Returns False if too many callers wait."""
         if self._workload.access.is_full_for(
-            reader, len(self._on_usage), MAX_WAITING, (one for one, _ in self._on_usage)
+            reader, len(self._on_usage), MAX_WAITING, (requester for requester, _ in self._on_usage)
         ):
             return False
         if not self._on_usage:

@@ -102,7 +102,7 @@ class Configuration:
 
     def hold(self, ctx: Context, run: TaskRun, launch: LaunchContainer, group: Sequence[Task]) -> None:
         """Send `launch` when all is ready for it. `group` are the tasks that were ordered with it."""
-        steps = [one.task_id for one in group if one.init and one.group == run.task.group]
+        steps = [member.task_id for member in group if member.init and member.group == run.task.group]
         after = set(steps[: steps.index(run.task.task_id)] if run.task.task_id in steps else steps)
         services = variables.services_in_templates(launch.command) | dict.fromkeys(_in_variables(run.task), True)
         self._entries[run.container_id] = entry = _Entry(run, launch, after, services, ctx.now_us)
@@ -153,12 +153,14 @@ class Configuration:
         """Replace the task's variables. Returns why that is impossible."""
         facts = self._facts(ctx, entry)
         chosen = {name: lists[name][facts["copy"] % len(lists[name])] for name in _in_variables(entry.run.task)}
-        facts["service"] = {name: one.facts() for name, one in chosen.items()}
+        facts["service"] = {name: endpoint.facts() for name, endpoint in chosen.items()}
         try:
             entry.run.task = variables.with_texts(entry.run.task, partial(variables.expand, facts=facts))
         except InvalidInput as error:
             return str(error)
-        _change(entry, expands=False, given_endpoints=tuple((name, one.place) for name, one in chosen.items()))
+        _change(
+            entry, expands=False, given_endpoints=tuple((name, endpoint.place) for name, endpoint in chosen.items())
+        )
         return command_error(entry.command, "With its variables replaced, the task")
 
     def _release(self, ctx: Context, entry: _Entry, texts: Sequence[str]) -> None:
@@ -167,9 +169,9 @@ class Configuration:
         run = entry.run
         assert launch is not None
         pairs = list(zip(entry.command.templates, texts, strict=True))
-        _change(entry, templates=tuple(one.with_digest_of(text) for one, text in pairs))
+        _change(entry, templates=tuple(template.with_digest_of(text) for template, text in pairs))
         run.save(ctx)
-        files = (Uri(one.path.rpartition("/")[2], one.path, data=text.encode()) for one, text in pairs)
+        files = (Uri(template.path.rpartition("/")[2], template.path, data=text.encode()) for template, text in pairs)
         uris = (*launch.command.uris, *files)
         command = replace(launch.command, argv=entry.command.argv, env=entry.command.env, uris=uris, templates=())
         ctx.send(CONTAINERIZER, replace(launch, command=command))
@@ -203,7 +205,7 @@ class Configuration:
         """Ask for the lists that are due, and forget those that no task needs."""
         intervals_us: dict[tuple[FrameworkId, str], int] = {}
         for entry in self._entries.values():
-            is_urgent = entry.launch is not None or not all(one.restarts for one in entry.command.templates)
+            is_urgent = entry.launch is not None or not all(template.restarts for template in entry.command.templates)
             for key in ((entry.run.framework_id, name) for name in entry.services):
                 intervals_us[key] = 0 if is_urgent else intervals_us.get(key, SLOW_POLL_US)
         self._lists = {key: known for key, known in self._lists.items() if key in intervals_us}
@@ -228,8 +230,8 @@ class Configuration:
         if before is None and known.recovering_agents and not known.endpoints:
             return  # a new leader may not have heard of the copies yet
         self._lists[key] = known, ctx.now_us
-        if known != before or any(one.launch is not None for one in self._entries.values()):
-            self._advance(ctx, [one for one in self._entries.values() if one.run.framework_id == key[0]])
+        if known != before or any(entry.launch is not None for entry in self._entries.values()):
+            self._advance(ctx, [entry for entry in self._entries.values() if entry.run.framework_id == key[0]])
 
     def _advance(self, ctx: Context, entries: list[_Entry]) -> None:
         for entry in entries:
@@ -249,7 +251,7 @@ class Configuration:
             entry.seen = lists
             self._render(ctx, entry, lists)
         given = (pair for pair in entry.command.given_endpoints if pair[0] in lists)
-        moved = [name for name, place in given if all(one.place != place for one in lists[name])]
+        moved = [name for name, place in given if all(endpoint.place != place for endpoint in lists[name])]
         if (moved or entry.has_old_file) and ctx.now_us >= entry.remind_at_us and self._may_report(run):
             entry.remind_at_us = ctx.now_us + REMIND_US
             self._reports.send_outdated(ctx, run, f"{moved[0]} has moved" if moved else "A template has changed")
@@ -263,7 +265,7 @@ class Configuration:
         return variables.facts_of(entry.command.env, host_of(Address(f"{ctx.node}/agent")), self._hostname)
 
     def _render(self, ctx: Context, entry: _Entry, lists: dict[str, tuple[Endpoint, ...]]) -> None:
-        services = {name: [one.facts() for one in endpoints] for name, endpoints in lists.items()}
+        services = {name: [endpoint.facts() for endpoint in endpoints] for name, endpoints in lists.items()}
         facts = self._facts(ctx, entry) | {"service": services, "env": entry.command.env}
         owner = self._workload.frameworks[entry.run.framework_id].info.principal
         team = self._workload.access.team_in_role(owner, entry.run.role)
@@ -294,10 +296,10 @@ class Configuration:
             if is_new:
                 self._complain(ctx, run, f"Its files stay as they are: {message.error}")
             return
-        rendered = [one.with_digest_of(text) for one, text in zip(before, message.texts, strict=True)]
+        rendered = [choice.with_digest_of(text) for choice, text in zip(before, message.texts, strict=True)]
         changed = [new for new in rendered if new not in before]
-        entry.has_old_file = any(one.restarts for one in changed)
-        if not all(one.restarts for one in changed):
+        entry.has_old_file = any(template.restarts for template in changed)
+        if not all(template.restarts for template in changed):
             kept = (old if old.restarts else new for old, new in zip(before, rendered, strict=True))
             _change(entry, templates=tuple(kept))
             run.save(ctx)
@@ -306,7 +308,7 @@ class Configuration:
             if result.error and run.container_id in self._entries:
                 self._complain(ctx, run, f"It could not be told of its new files: {result.error}")
 
-        for number in sorted({one.signal for one in changed} - {0}):
+        for number in sorted({template.signal for template in changed} - {0}):
             self._sessions.send_signal(ctx, run, number, on_signalled)
         self._follow(ctx, entry)
 

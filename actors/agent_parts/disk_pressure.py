@@ -103,7 +103,7 @@ class DiskPressure:
         if not self.full:
             return
         asked = {name: self._requested_bytes(name) for name in self._workload.containers}
-        sizes = [one for one in message.sizes if one.container_id in asked]
+        sizes = [size for size in message.sizes if size.container_id in asked]
         missing = self.space.missing_inodes or self.space.missing_bytes
         found = biggest_writer(sizes, asked, self.space.lacking, missing)
         if found is None:
@@ -128,8 +128,8 @@ def biggest_writer(
     """Return the sandbox that exceeds its disk request the most, or that has the most files if `what` is `inodes`. None
     if terminating its container would not help."""
 
-    def excess(one: SandboxSize) -> int:
-        return one.inodes if what == "inodes" else one.used_bytes - requested_bytes.get(one.container_id, 0)
+    def excess(size: SandboxSize) -> int:
+        return size.inodes if what == "inodes" else size.used_bytes - requested_bytes.get(size.container_id, 0)
 
     found = max(sizes, key=excess, default=None)
     return found if found is not None and excess(found) > 0 and excess(found) * MIN_FREED_SHARE >= missing else None

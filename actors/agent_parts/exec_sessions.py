@@ -229,7 +229,7 @@ class ExecSessions:
         """Signal a container's command, and call `then` with the outcome. Raises ExecRefused."""
         entry = self._entered(ctx, principal, source, request)
         _check_signal(request.signal)
-        senders = (one for one, _ in self.signals.values())
+        senders = (pending for pending, _ in self.signals.values())
         if self._workload.access.is_full_for(principal, len(self.signals), MAX_PENDING_SIGNALS, senders):
             raise ExecRefused("full", f"{len(self.signals)} signals are being sent already; try again")
         self.audit.note(ctx, principal, source, request)
@@ -386,7 +386,7 @@ class ExecSessions:
         session.end = result
         self._ended[result.session] = session
         if len(self._ended) > MAX_ENDED:
-            (at,) = evicted([self._workload.access.team_of(one.account) for one in self._ended.values()], 1)
+            (at,) = evicted([self._workload.access.team_of(session.account) for session in self._ended.values()], 1)
             del self._ended[list(self._ended)[at]]
         waiting, session.waiting = session.waiting, {}
         for _, then in waiting.values():

@@ -118,11 +118,11 @@ def with_access(
 ) -> LaunchContainer:
     """Add the launch's privacy and network, and those of `secrets` that its command names. Without an enforced table,
     only the tasks of an `owner` that holds the cluster's key may read that key."""
-    named = tuple(one for one in secrets if one.name in launch.command.secrets)
+    named = tuple(secret for secret in secrets if secret.name in launch.command.secrets)
     if launch.command.credential:
-        files = (one for one in secrets if one.name.startswith(SECRET_PREFIX))
-        named += tuple(SecretValue(one.name.removeprefix(SECRET_PREFIX), one.data) for one in files)
-    if login := next((one for one in secrets if one.name == launch.command.pull_secret), None):
+        files = (secret for secret in secrets if secret.name.startswith(SECRET_PREFIX))
+        named += tuple(SecretValue(file.name.removeprefix(SECRET_PREFIX), file.data) for file in files)
+    if login := next((secret for secret in secrets if secret.name == launch.command.pull_secret), None):
         launch = replace(launch, pull_secret=login)
     if access.enforced:
         if access.is_kept_off_host_network(owner):

@@ -84,7 +84,9 @@ class Recovery:
             elif isinstance(record, StreamRecord) and key not in ended:
                 self._reports.streams.restore(record)
         executors = [record for record in records.values() if isinstance(record, ExecutorRecord)]
-        self._before_reboot = frozenset(one.container_id for one in executors if one.boot_id != self._settings.boot_id)
+        self._before_reboot = frozenset(
+            executor.container_id for executor in executors if executor.boot_id != self._settings.boot_id
+        )
         for executor in executors:
             self._load_executor(ctx, executor)
         for record in records.values():
@@ -92,7 +94,7 @@ class Recovery:
                 self._load_task(ctx, record)
         for framework in list(self._workload.frameworks.values()):
             self._reports.forget_if_empty(ctx, framework)
-        known: list[tuple[Keeper, TaskReport]] = [(key, one.ended) for key, one in ended.items() if one.ended]
+        known: list[tuple[Keeper, TaskReport]] = [(key, stream.ended) for key, stream in ended.items() if stream.ended]
         for array in arrays:
             self._join_array(array)
             known += [(array, array.report(index)) for index in sorted(array.ends.keys() - array.open)]

@@ -22,8 +22,10 @@ def choose_gpus(wanted: Resources, workload: Workload, settings: AgentSettings) 
     declared = -(-settings.resources.scalar("gpus") // 1_000)
     names = settings.visible_gpus[:declared] or tuple(map(str, range(declared)))
     # An executor can outlive the task that brought its GPUs.
-    holders = (one for one in workload.containers.values() if one.gpus and _held_by(one).scalar("gpus"))
-    users = Counter(name for one in holders for name in one.gpus)
+    holders = (
+        container for container in workload.containers.values() if container.gpus and _held_by(container).scalar("gpus")
+    )
+    users = Counter(name for holder in holders for name in holder.gpus)
     return tuple(sorted(names, key=users.__getitem__)[:count])
 
 
@@ -45,7 +47,7 @@ def with_share(
     defaults = {
         environment.THREADS: str(max(1, cpus_milli // 1_000)),
         environment.HOST_IP: host_of(address(registration.node, "agent")),
-        environment.MASTERS: ",".join(node_of(one).removeprefix("tcp://") for one in registration.masters),
+        environment.MASTERS: ",".join(node_of(master).removeprefix("tcp://") for master in registration.masters),
     }
     if settings.resources.scalar("gpus"):
         visible = dict.fromkeys(environment.VISIBLE_GPUS, ",".join(entry.gpus))

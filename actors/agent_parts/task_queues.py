@@ -58,13 +58,13 @@ class Queue(msgspec.Struct, eq=False):
     def save_array(self, ctx: Context) -> None:
         """Persist the instances that were appended."""
         if self.array is not None:
-            self.array.open.update(one for one in self.tasks.values() if isinstance(one, int))
+            self.array.open.update(task for task in self.tasks.values() if isinstance(task, int))
             self.array.save(ctx)
 
     def delete(self, ctx: Context, tasks: Mapping[TaskId, TaskRecord | int]) -> None:
         """Delete the records of tasks that will not start."""
         if self.array is not None:
-            self.array.close(ctx, (one for one in tasks.values() if isinstance(one, int)))
+            self.array.close(ctx, (task for task in tasks.values() if isinstance(task, int)))
         else:
             for task_id in tasks:
                 ctx.persist(task_key(self.order.framework_id, task_id), None)
@@ -204,7 +204,7 @@ class TaskQueues:
 
     def forget_framework(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Discard the queues of a removed framework, which gets no updates."""
-        for queue in [one for one in self._named.values() if one.order.framework_id == framework_id]:
+        for queue in [queue for queue in self._named.values() if queue.order.framework_id == framework_id]:
             self._remove(ctx, queue)
 
     def _drop(self, ctx: Context, queue: Queue, why: str) -> None:

@@ -125,7 +125,9 @@ class Tasks:
         version = message.resource_version
         has_operations = bool(version or self._resources.record.version)
         first: TaskId | None = None
-        slots = [one.task_id for one in message.tasks if message.queued_indexes and one.task_id not in framework.runs]
+        slots = [
+            task.task_id for task in message.tasks if message.queued_indexes and task.task_id not in framework.runs
+        ]
         for task in message.tasks:
             first = first if task.queued and first is not None else task.task_id
             key = (framework_id, task.task_id)
@@ -203,7 +205,7 @@ class Tasks:
         """Why the task cannot have its ports outside its resources, which no offer has promised; empty if it can."""
         if not (wanted := set(task.unlisted_ports)):
             return ""
-        runs = (one for one in self._workload.containers.values() if isinstance(one, TaskRun))
+        runs = (container for container in self._workload.containers.values() if isinstance(container, TaskRun))
         taken = {port for run in runs for port in run.task.unlisted_ports}
         listed = self._settings.resources.ranges("ports")
         refused = [port for port in wanted if port in taken or contains(listed, ((port, port),))]
@@ -259,7 +261,7 @@ class Tasks:
             launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
             launch = replace(launch, principal=owner)
             launch = with_access(launch, self._workload.access, owner, order.secrets)
-        if command.expands or command.templates or (task.group and any(one.init for one in order.tasks)):
+        if command.expands or command.templates or (task.group and any(task.init for task in order.tasks)):
             self.configuration.hold(ctx, run, launch, order.tasks if task.group else ())
         else:
             (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)

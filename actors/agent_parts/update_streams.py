@@ -180,7 +180,7 @@ class UpdateStreams:
         if state not in TRANSITIONS[stream.state]:
             return UpdateVerdict.TOO_LATE
         pending = stream.pending
-        is_full = len(pending) >= MAX_PENDING or sum(len(one.data) for one in pending) >= MAX_PENDING_BYTES
+        is_full = len(pending) >= MAX_PENDING or sum(len(status.data) for status in pending) >= MAX_PENDING_BYTES
         return UpdateVerdict.FULL if is_full and state not in TERMINAL else UpdateVerdict.NEW
 
     def has_room_for(self, status: Status) -> bool:

@@ -153,7 +153,7 @@ class SandboxOwners:
         self._owners[framework_id] = kept
         ctx.persist(OWNER_PREFIX + framework_id, AgentFrameworkRecord(framework_id, kept))
         if len(self._owners) > MAX_OWNERS:
-            (at,) = evicted([self._home_of(one.principal) for one in self._owners.values()], 1)
+            (at,) = evicted([self._home_of(owner.principal) for owner in self._owners.values()], 1)
             oldest = list(self._owners)[at]
             del self._owners[oldest]
             ctx.persist(OWNER_PREFIX + oldest, None)
@@ -161,12 +161,12 @@ class SandboxOwners:
     def restore(self, records: Mapping[str, Record]) -> None:
         """Load the owners from an agent's records."""
         mine = [
-            one
-            for key, one in records.items()
-            if isinstance(one, AgentFrameworkRecord) and key.startswith(OWNER_PREFIX)
+            record
+            for key, record in records.items()
+            if isinstance(record, AgentFrameworkRecord) and key.startswith(OWNER_PREFIX)
         ]
-        mine.sort(key=lambda one: id_number(one.framework_id))
-        self._owners = {one.framework_id: one.info for one in mine}
+        mine.sort(key=lambda record: id_number(record.framework_id))
+        self._owners = {record.framework_id: record.info for record in mine}
 
 
 class Counters(msgspec.Struct):
@@ -461,7 +461,7 @@ class Workload:
     def executor_pids(self) -> Mapping[ContainerId, int]:
         """The `pid` of each executor. Returns the same object until an executor is added, started or removed."""
         if self._executor_pids is None:
-            self._executor_pids = {one.container_id: one.pid for one in self.executors()}
+            self._executor_pids = {executor.container_id: executor.pid for executor in self.executors()}
         return self._executor_pids
 
     def set_pid(self, entry: TaskRun | Executor, pid: int) -> None:
@@ -486,7 +486,7 @@ class Workload:
             return self.access.is_full_for(principal, len(self._sizes_bytes), limit, owners)
         if not self.access.enforced:
             return self.executor_count >= limit
-        owners = (one.info.principal for one in self.frameworks.values() for _ in one.executors)
+        owners = (framework.info.principal for framework in self.frameworks.values() for _ in framework.executors)
         return self.access.is_full_for(principal, self.executor_count, limit, owners)
 
     def size_bytes(self, task: Task) -> int:
@@ -552,7 +552,7 @@ def size_of(
         (resources, limits) = owner.total.now()
         if team or owner.has_published_ports:
             members = (owner.info.resources, *(run.task.resources for run in owner.runs.values()))
-            if ports := canonical(one for member in members for one in member.ranges("ports")):
+            if ports := canonical(port_range for member in members for port_range in member.ranges("ports")):
                 resources += Resources((Resource("ports", ranges=ports),))
     else:
         assert owner.task.command is not None
@@ -576,6 +576,8 @@ def with_size(launch: LaunchContainer, size: UpdateContainer) -> LaunchContainer
 def _closed_ports(settings: AgentSettings, node: Node) -> Ranges:
     """The ports that a team's container may not take from others: those that the agent offers, and those on which it
     and the masters listen."""
-    numbers = (one.rpartition(":")[2] for one in (node, settings.http_endpoint, *map(node_of, settings.masters)))
+    numbers = (
+        endpoint.rpartition(":")[2] for endpoint in (node, settings.http_endpoint, *map(node_of, settings.masters))
+    )
     listening = ((int(number), int(number)) for number in numbers if number.isdecimal() and int(number) < 1 << 16)
     return canonical((*settings.resources.ranges("ports"), *listening))

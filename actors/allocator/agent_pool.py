@@ -250,7 +250,9 @@ class Claim(msgspec.Struct, eq=False):
         """Whether the claimed resources are kept from `client`."""
         if client is self.client:
             return False
-        return not (self.is_weak and client.account is not None and any(one.is_owed() for one in client.account.chain))
+        return not (
+            self.is_weak and client.account is not None and any(account.is_owed() for account in client.account.chain)
+        )
 
     def beside(self, pool: AgentPool, bundle: Bundle, kinds: Kinds) -> Bundle:
         """The part of `bundle` that leaves the claim's client its part of the free resources that it may use. Other
@@ -287,6 +289,6 @@ def _amounts(entries: Sequence[Resource], most: Sequence[int], kinds: Kinds) -> 
 
 def with_amounts(resources: Resources, amounts: dict[Resource, int], kinds: Kinds) -> Bundle:
     """`resources` with these entries reduced to these amounts."""
-    entries = (replace(one, scalar=amounts[one]) if one in amounts else one for one in resources.entries)
-    cut = Resources(tuple(one for one in entries if one.scalar or one.ranges or one.items))
+    entries = (replace(entry, scalar=amounts[entry]) if entry in amounts else entry for entry in resources.entries)
+    cut = Resources(tuple(entry for entry in entries if entry.scalar or entry.ranges or entry.items))
     return cut, kinds.vector(cut)

@@ -76,8 +76,8 @@ def _why(
     if obstacle == "filtered":
         filters = client.filters[pool.agent_id]
         until_us = max(
-            [one.until_us for one in filters if one.blocks(bundle[0], pool.version)]
-            or [one.until_us for one in filters]  # a quota cut the offer
+            [offer_filter.until_us for offer_filter in filters if offer_filter.blocks(bundle[0], pool.version)]
+            or [offer_filter.until_us for offer_filter in filters]  # a quota cut the offer
         )
         if until_us > now_us:
             return (
@@ -134,8 +134,8 @@ def _check_book(state: AllocatorState, book: QuotaBook) -> None:
         fresh.set_idle(pool.agent_id, idle_charges(fresh, pool, state.kinds))
     for role in ("", *book.accounts):
         kept, true = (
-            [(meter.consumed, meter.headroom, meter.limit) for meter in one.account_of(role).meters]
-            for one in (book, fresh)
+            [(meter.consumed, meter.headroom, meter.limit) for meter in quota_book.account_of(role).meters]
+            for quota_book in (book, fresh)
         )
         assert kept == true, f"the consumption, headroom and limits of '{role}' are {true}, kept {kept}"
 

@@ -62,23 +62,23 @@ class FilterBook:
     def drop_client(self, client: RoleMember) -> None:
         """Drop all filters of a client that has revived or was removed."""
         for filters in list(client.filters.values()):
-            for one in list(filters):
-                self._drop(one)
+            for offer_filter in list(filters):
+                self._drop(offer_filter)
 
     def drop_agent(self, clients: Iterable[RoleMember], agent: AgentId) -> None:
         """Drop all filters for an agent that has changed or was removed."""
         for client in clients:
-            for one in list(client.filters.get(agent, ())):
-                self._drop(one)
+            for offer_filter in list(client.filters.get(agent, ())):
+                self._drop(offer_filter)
 
     def expire(self, now_us: int) -> Iterator[AgentId]:
         """Drop the filters that expire at or before `now_us`, and yield their agents."""
         heap = self._expiries
         while heap and heap[0][0] <= now_us:
-            one = heapq.heappop(heap)[2]
-            if not one.is_dropped:
-                self._drop(one)
-                yield one.agent
+            offer_filter = heapq.heappop(heap)[2]
+            if not offer_filter.is_dropped:
+                self._drop(offer_filter)
+                yield offer_filter.agent
 
     def next_expiry_us(self) -> int | None:
         """When the next live filter expires; None if there is none."""
@@ -106,14 +106,14 @@ class FilterBook:
             assert sum(not f.is_dropped for f in ages) == self._alive.get(name, 0)
         assert self._ages.keys() == self._alive.keys()
 
-    def _drop(self, one: Filter) -> None:
-        client = one.client
-        assert not one.is_dropped, "a filter is dropped once"
-        one.is_dropped = True
-        filters = client.filters[one.agent]
-        filters.remove(one)
+    def _drop(self, offer_filter: Filter) -> None:
+        client = offer_filter.client
+        assert not offer_filter.is_dropped, "a filter is dropped once"
+        offer_filter.is_dropped = True
+        filters = client.filters[offer_filter.agent]
+        filters.remove(offer_filter)
         if not filters:
-            del client.filters[one.agent]
+            del client.filters[offer_filter.agent]
         client.all_filtered_at = -1
         name = client.framework_id
         self._all_alive -= 1

@@ -147,7 +147,11 @@ class Account:
         """The room for each kind. Resources that are reserved for a role count as consumed by it and its ancestors
         already, so only the accounts below that role bound them."""
         room = [UNLIMITED] * len(zero)
-        depth = 0 if reserved_for in ("*", REVOCABLE) else sum(len(one.role) <= len(reserved_for) for one in self.chain)
+        depth = (
+            0
+            if reserved_for in ("*", REVOCABLE)
+            else sum(len(account.role) <= len(reserved_for) for account in self.chain)
+        )
         for meter in self.meters:
             room[meter.place] = meter.room(depth)
         return room
@@ -183,7 +187,9 @@ class QuotaBook:
     def account_of(self, role: str) -> Account:
         """The account of the role, of its nearest ancestor that has one, or of the cluster."""
         accounts = self.accounts
-        return accounts.get(role) or next((accounts[one] for one in lineage(role)[::-1] if one in accounts), self.root)
+        return accounts.get(role) or next(
+            (accounts[ancestor] for ancestor in lineage(role)[::-1] if ancestor in accounts), self.root
+        )
 
     def set_totals(self, totals: Vector) -> None:
         for meter in self.root.meters:

@@ -83,8 +83,8 @@ def quota_text(book: QuotaBook, account: Account, wanted: Vector) -> str:
             if book.is_paused:
                 return f"role '{holder.role}' has a limit, and not all agents have told the new leader what it consumes"
             return f"role '{holder.role}' consumes {name}:{scalar_text(consumed)} of its limit of {scalar_text(limit)}"
-    others = [one for one in book.guaranteed if one not in account.chain and one.meters[at].headroom]
-    kept = ", ".join(f"'{one.role}' ({name}:{scalar_text(one.meters[at].headroom)})" for one in others[:3])
+    others = [other for other in book.guaranteed if other not in account.chain and other.meters[at].headroom]
+    kept = ", ".join(f"'{other.role}' ({name}:{scalar_text(other.meters[at].headroom)})" for other in others[:3])
     if not kept:
         return f"the cluster has only {name}:{scalar_text(room)} left"
     return f"free {name} {KEPT_FOR} {kept}" + (" and others" if len(others) > 3 else "")

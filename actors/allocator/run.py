@@ -46,7 +46,7 @@ _UNRESERVED = frozenset("*")
 def end_pauses(state: AllocatorState) -> None:
     """After a batch run, let the paused gangs search again if all other gangs could."""
     state.paused_gangs = {
-        one for one in state.paused_gangs if state.gang_visits >= VISITS_PER_BATCH and one in state.waiting
+        gang for gang in state.paused_gangs if state.gang_visits >= VISITS_PER_BATCH and gang in state.waiting
     }
 
 
@@ -85,7 +85,9 @@ def _part(
     ]
     counts = wanted.packed(bundle[1], limits)
     bundle = bundle if wanted.is_exclusive else trimmed(bundle, wanted.size_of(counts), state.kinds)
-    if not any(counts) or any(one.resources.contains(bundle[0]) for one in client.filters.get(pool.agent_id, ())):
+    if not any(counts) or any(
+        offer_filter.resources.contains(bundle[0]) for offer_filter in client.filters.get(pool.agent_id, ())
+    ):
         return None
     return pool, bundle, counts
 
@@ -302,7 +304,7 @@ def _all_filtered(state: AllocatorState, client: RoleMember, candidates: list[Ag
             return False
         if there[0].seen != pool.version:
             resources, _ = pool.offerable(client)
-            if not any(one.blocks(resources, pool.version) for one in there):
+            if not any(offer_filter.blocks(resources, pool.version) for offer_filter in there):
                 return False
     if len(candidates) == len(state.open):
         client.all_filtered_at = state.growth

@@ -170,7 +170,9 @@ class AllocatorState:
         resources, vector = bundle
         wants = client.wanted is None or client.wanted.fits(vector)
         wants = wants and not self.suitability.exclusion(client.wanted, agent)
-        return wants and not any(one.resources.contains(resources) for one in client.filters.get(agent, ()))
+        return wants and not any(
+            offer_filter.resources.contains(resources) for offer_filter in client.filters.get(agent, ())
+        )
 
     def room(self, client: RoleMember) -> list[int]:
         """How much more of each unreserved kind the quotas allow `client`."""
@@ -209,9 +211,13 @@ class AllocatorState:
             if self.offer_limit.forbids(state, vector, self.totals):
                 state.held_back = True
                 return "hoarding"
-        for one in client.filters.get(pool.agent_id, ()):
+        for offer_filter in client.filters.get(pool.agent_id, ()):
             # The size of a cut offer changes without the agent's version.
-            if one.blocks(resources, pool.version) if bundle is whole else one.resources.contains(resources):
+            if (
+                offer_filter.blocks(resources, pool.version)
+                if bundle is whole
+                else offer_filter.resources.contains(resources)
+            ):
                 return "filtered"
         return bundle
 

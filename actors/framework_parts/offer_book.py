@@ -40,7 +40,7 @@ class OfferBook:
 
     def accept(self, offers: Sequence[Offer | OfferId], operations: Sequence[Launch], refuse_ms: int) -> None:
         self.link.check_running()
-        if not any(one.tasks or one.preceded_by or one.queued_indexes for one in operations):
+        if not any(operation.tasks or operation.preceded_by or operation.queued_indexes for operation in operations):
             return self.decline(offers, refuse_ms, "")
         ids = tuple(_offer_id(offer) for offer in offers)
         if not ids:

@@ -199,7 +199,7 @@ class TrackedTasks:
     def reconcile_silent(self, ctx: Context) -> None:
         """Reconcile the tasks that have had no update for SILENCE_US since their launch."""
         asked = {}
-        for task_id in list(takewhile(lambda one: self.silent[one] + SILENCE_US <= ctx.now_us, self.silent)):
+        for task_id in list(takewhile(lambda task_id: self.silent[task_id] + SILENCE_US <= ctx.now_us, self.silent)):
             del self.silent[task_id]
             if (known := self.tasks.get(task_id)) is not None and known.state is TaskState.STAGING:
                 asked[task_id] = known.agent_id
@@ -289,7 +289,9 @@ class TrackedTasks:
 
     def check_launch(self, operations: Sequence[Launch]) -> list[TaskId]:
         """Return the tasks of the operations. Raises LocalError if they cannot be tracked."""
-        if problem := next(filter(None, (array_error(one) for one in operations if one.queued_indexes)), None):
+        if problem := next(
+            filter(None, (array_error(operation) for operation in operations if operation.queued_indexes)), None
+        ):
             raise LocalError(f"accept: {problem}")
         tasks = [task_id for operation in operations for task_id in arrays.task_ids(operation)]
         wanted = set(tasks)
@@ -304,7 +306,11 @@ class TrackedTasks:
 
     def remember_launch(self, agent: AgentId, operations: Sequence[Launch]) -> None:
         tasks = self.check_launch(operations)
-        changes = (OperationId(one.preceded_by.operation_id) for one in operations if one.preceded_by is not None)
+        changes = (
+            OperationId(operation.preceded_by.operation_id)
+            for operation in operations
+            if operation.preceded_by is not None
+        )
         self.requests.expect(*(operation.operation_id for operation in operations), *changes)
         self.tasks.update(dict.fromkeys(tasks, KnownTask(agent, TaskState.STAGING)))
         self.silent.update(dict.fromkeys(tasks, self.link.ctx.now_us))

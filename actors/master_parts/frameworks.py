@@ -165,7 +165,7 @@ class Frameworks(TermPart):
 
     def _is_admitted(self, owner: Principal, operation_id: str) -> bool:
         own = self.cluster.frameworks_of.get(owner, ())
-        return bool(operation_id) and any(one.operation_id == operation_id for one in own)
+        return bool(operation_id) and any(status.operation_id == operation_id for status in own)
 
     def room_error(self, subject: Hashable, owner: Principal, operation_id: str) -> str | None:
         """Why `max_frameworks` forbids a new framework, or None. Admissions that are being written count. The retry

@@ -72,7 +72,7 @@ class KillOrders:
         """Add an order. A retry does not extend its timeout. Returns False if too many are pending."""
         key = (order.asker, order.message.operation_id)
         known = self._waiting.get(key)
-        owners = (one.principal for one in self._waiting.values())
+        owners = (order.principal for order in self._waiting.values())
         if known is None and self._access.is_full_for(order.principal, len(self._waiting), MAX_ORDERS, owners):
             return False
         order.since_us = order.since_us if known is None else known.since_us

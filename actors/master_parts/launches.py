@@ -98,7 +98,9 @@ class Launches(TermPart):
     def on_accept(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> None:
         room = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN
         team_of = self.cluster.access.team_of
-        if problem := next(filter(None, (array_error(one) for one in message.operations if one.queued_indexes)), None):
+        if problem := next(
+            filter(None, (array_error(operation) for operation in message.operations if operation.queued_indexes)), None
+        ):
             self.offers.release(ctx, framework, message.offer_ids)
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
@@ -148,7 +150,7 @@ class Launches(TermPart):
     def dry_run_error(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> str:
         """The first error that launching on these validated offers would meet; empty if none. Changes nothing."""
         offers = [found.offer for found in map(self.outstanding.get, message.offer_ids) if found is not None]
-        offered = total(one.resources for one in offers)
+        offered = total(offer.resources for offer in offers)
         grant = _Grant(self.cluster.agents[offers[0].agent_id], offers[0].role, offered, offered)
         executors = self._executors(framework, grant.agent)
         for launch in message.operations:
@@ -170,7 +172,7 @@ class Launches(TermPart):
 
     def _take_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
         """Remove the accepted offers. Returns their sum."""
-        taken = [one for one in map(self.outstanding.take, message.offer_ids) if one is not None]
+        taken = [taken for taken in map(self.outstanding.take, message.offer_ids) if taken is not None]
         offers = [outstanding.offer for outstanding in taken]
         first = offers[0]
         resources = first.resources if len(offers) == 1 else total(offer.resources for offer in offers)
@@ -251,7 +253,9 @@ class Launches(TermPart):
     def _queue_array(self, framework: FrameworkEntry, grant: _Grant, launch: Launch) -> ranges.Ranges:
         """Enter as many of the launch's queued tasks as the limits allow, behind its others. Returns their indexes."""
         task_ids = queued_ids(launch)
-        if id_error(task_ids[-1]) or any(one in framework.tasks or one in framework.unreachable for one in task_ids):
+        if id_error(task_ids[-1]) or any(
+            task_id in framework.tasks or task_id in framework.unreachable for task_id in task_ids
+        ):
             return ()
         room = min(len(task_ids), self.settings.max_tasks_per_framework - len(framework.tasks))
         if framework.usage is not None or self.cluster.access.enforced:
@@ -418,7 +422,7 @@ class Launches(TermPart):
 
     def _authorization_error(self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch `tasks`, which are one task or one group."""
-        errors = (self.cluster.access.launch_error(framework.info, grant.role, one) for one in tasks)
+        errors = (self.cluster.access.launch_error(framework.info, grant.role, task) for task in tasks)
         return next(filter(None, errors), None)
 
     def _secrets_error(

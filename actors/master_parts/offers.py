@@ -115,7 +115,11 @@ class Offers(TermPart):
             self.schedule_preemption(ctx)
         if framework.lost_roles:
             offers = filter(None, map(self.outstanding.get, self.outstanding.of_framework(name)))
-            self.rescind(ctx, [one.offer.offer_id for one in offers if one.offer.role not in roles], "quota")
+            self.rescind(
+                ctx,
+                [outstanding.offer.offer_id for outstanding in offers if outstanding.offer.role not in roles],
+                "quota",
+            )
 
     def apply_access(self, ctx: Context) -> None:
         """Apply a new access table to the roles of the connected frameworks."""
@@ -147,7 +151,11 @@ class Offers(TermPart):
         self.cluster.changes.note(("agent", agent.agent_id))
         if self.allocator_state is not None:
             standing = self.outstanding.on_agent(agent.agent_id)
-            lent = {one.offer.offer_id: part for one in standing if (part := one.offer.resources.revocable())}
+            lent = {
+                outstanding.offer.offer_id: part
+                for outstanding in standing
+                if (part := outstanding.offer.resources.revocable())
+            }
             if not estimate.contains(total((*lent.values(), self.cluster.in_use(agent).revocable()))):
                 self.rescind(ctx, lent, "quota")
             self.allocator_state.set_revocable(agent.agent_id, estimate)
@@ -188,8 +196,8 @@ class Offers(TermPart):
             allocations = self._limit_backed_off(ctx, allocations)
         if self.cluster.usages:
             allocations, withheld = self.limits.divide(allocations)
-            for one in withheld:
-                self._defer(ctx, one)
+            for unsent in withheld:
+                self._defer(ctx, unsent)
         for allocation in allocations:
             framework = self.cluster.frameworks.get(allocation.framework_id)
             agent = self.cluster.agents.get(allocation.agent_id)
@@ -248,33 +256,39 @@ class Offers(TermPart):
     def _without_withheld(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Give back the allocations of agents that fail their framework's tasks (problems/quarantine.py)."""
         kept = []
-        for one in allocations:
-            if one.framework_id not in self.cluster.withheld.get(one.agent_id, ()):
-                kept.append(one)
+        for allocation in allocations:
+            if allocation.framework_id not in self.cluster.withheld.get(allocation.agent_id, ()):
+                kept.append(allocation)
                 continue
-            if framework := self.cluster.frameworks.get(one.framework_id):
-                framework.declined(one.agent_id, "withheld by the master, because its tasks fail on this host")
-            self._defer(ctx, one)
+            if framework := self.cluster.frameworks.get(allocation.framework_id):
+                framework.declined(allocation.agent_id, "withheld by the master, because its tasks fail on this host")
+            self._defer(ctx, allocation)
         return kept
 
     def _limit_backed_off(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
         """Filter the allocations so that a framework in doubt has only one offer at a time, or one gang's."""
         kept: list[Allocation] = []
         served: set[FrameworkId] = set()
-        for one in allocations:
-            framework = self.cluster.frameworks.get(one.framework_id)
-            if framework is not None and self.backoff.is_backed_off(one.framework_id, framework.info.principal):
-                is_served = one.framework_id in served and not framework.wants_gang
-                if is_served or self.outstanding.count_of(one.framework_id):
-                    self._defer(ctx, one)
+        for allocation in allocations:
+            framework = self.cluster.frameworks.get(allocation.framework_id)
+            if framework is not None and self.backoff.is_backed_off(allocation.framework_id, framework.info.principal):
+                is_served = allocation.framework_id in served and not framework.wants_gang
+                if is_served or self.outstanding.count_of(allocation.framework_id):
+                    self._defer(ctx, allocation)
                     continue
-                served.add(one.framework_id)
-            kept.append(one)
+                served.add(allocation.framework_id)
+            kept.append(allocation)
         return kept
 
-    def _defer(self, ctx: Context, one: Allocation) -> None:
+    def _defer(self, ctx: Context, allocation: Allocation) -> None:
         """Give an allocation back instead of offering it."""
-        self.allocator.recover(one.framework_id, one.agent_id, one.role, one.resources, ctx.now_us + WITHHELD_US)
+        self.allocator.recover(
+            allocation.framework_id,
+            allocation.agent_id,
+            allocation.role,
+            allocation.resources,
+            ctx.now_us + WITHHELD_US,
+        )
         self.schedule_allocation(ctx)
 
     @timer("filters")

@@ -110,7 +110,9 @@ class Operators(TermPart):
         if not FEW_INSTRUCTIONS <= count < MAX_INSTRUCTIONS:
             return count >= MAX_INSTRUCTIONS
         own = frameworks_of_team(self.cluster, framework.info.principal)
-        return sum(len(self.instructions.get(one.framework_id, ())) for one in own) >= MAX_OWNER_INSTRUCTIONS
+        return (
+            sum(len(self.instructions.get(framework.framework_id, ())) for framework in own) >= MAX_OWNER_INSTRUCTIONS
+        )
 
     def _may_instruct(self, principal: str, framework: FrameworkEntry, message: Instruct) -> bool:
         access = self.cluster.access

@@ -135,7 +135,9 @@ class Pending:
         kept = [r for r in operation.requests if r.sender != request.sender or type(r.message) is not kind]
         operation.requests = [*kept, request]
         if len(operation.requests) > MAX_REQUESTS:
-            operation.requests.remove(min(operation.requests, key=lambda one: isinstance(one.message, Teardown)))
+            operation.requests.remove(
+                min(operation.requests, key=lambda request: isinstance(request.message, Teardown))
+            )
         self._by_node.setdefault(node_of(request.sender), {})[operation] = None
 
     def all(self) -> list[Operation]:

@@ -95,7 +95,7 @@ OF_AGENTS = {
 FAMILIES = OF_PROCESSES | OF_MASTERS | OF_LEADER | OF_AGENTS
 
 
-_FAMILY_OF = {PREFIX + name + suffix: name for name, one in FAMILIES.items() for suffix in SUFFIXES[one.kind]}
+_FAMILY_OF = {PREFIX + name + suffix: name for name, family in FAMILIES.items() for suffix in SUFFIXES[family.kind]}
 
 
 def series(family: str, *values: str) -> str:
@@ -114,10 +114,10 @@ def scalar_sums(bundles: Iterable[tuple[tuple[str, ...], Resources]]) -> dict[tu
     """Return the thousandths of each scalar resource by the pairs' label values and the resource's name."""
     milli: dict[tuple[str, ...], int] = {}
     for values, bundle in bundles:
-        for one in bundle.entries:
-            if one.scalar:
-                key = (*values, one.kind_name)
-                milli[key] = milli.get(key, 0) + one.scalar
+        for entry in bundle.entries:
+            if entry.scalar:
+                key = (*values, entry.kind_name)
+                milli[key] = milli.get(key, 0) + entry.scalar
     return milli
 
 

@@ -24,7 +24,7 @@ def of_addresses(view: View) -> Iterator[Problem]:
     """Yield the problems of all agents' addresses and links."""
     agents = view.cluster.agents.values()
     since_us = view.now_us - SHOWN_US
-    if not is_loopback(host_of(view.leader)) and (found := [one for one in agents if one.is_on_loopback]):
+    if not is_loopback(host_of(view.leader)) and (found := [agent for agent in agents if agent.is_on_loopback]):
         yield _problem(
             found,
             "agent-loopback",
@@ -40,7 +40,9 @@ def of_addresses(view: View) -> Iterator[Problem]:
             f"They are different hosts, but each announces {host_of(found[0].info.address)}, as containers do.",
             f"Start each agent {_ADVERTISE}; behind NAT, any name of its own will do.",
         )
-    breaking = [one for one in agents if len(one.breaks) >= MIN_BREAKS and one.breaks[-MIN_BREAKS][0] > since_us]
+    breaking = [
+        agent for agent in agents if len(agent.breaks) >= MIN_BREAKS and agent.breaks[-MIN_BREAKS][0] > since_us
+    ]
     if breaking:
         yield _of_breaks(breaking, since_us)
 
@@ -48,15 +50,15 @@ def of_addresses(view: View) -> Iterator[Problem]:
 def _sharing(view: View, since_us: int) -> list[list[AgentEntry]]:
     """Return the groups of agents that announce one host, but have displaced each other or come from different ones."""
     agents = view.cluster.agents.values()
-    doubtful = {host_of(one.info.address) for one in agents if one.origin or one.clashed_us > since_us}
+    doubtful = {host_of(agent.info.address) for agent in agents if agent.origin or agent.clashed_us > since_us}
     groups: dict[str, list[AgentEntry]] = {}
     for agent in agents if doubtful else ():
         if (agent.connected or agent.clashed_us > since_us) and not agent.is_on_loopback:
             groups.setdefault(host_of(agent.info.address), []).append(agent)
 
     def is_shared(group: Sequence[AgentEntry]) -> bool:
-        clashed = [one.info.address for one in group if one.clashed_us > since_us]
-        are_apart = len({one.origin for one in group}) > 1 and len({one.info.hostname for one in group}) > 1
+        clashed = [agent.info.address for agent in group if agent.clashed_us > since_us]
+        are_apart = len({agent.origin for agent in group}) > 1 and len({agent.info.hostname for agent in group}) > 1
         return are_apart or len(set(clashed)) < len(clashed)
 
     return [group for host, group in groups.items() if host in doubtful and is_shared(group)]
@@ -79,7 +81,7 @@ def _of_breaks(agents: Sequence[AgentEntry], since_us: int) -> Problem:
 
 
 def _problem(agents: Sequence[AgentEntry], kind: str, title: str, text: str, remedy: str) -> Problem:
-    names = [one.info.hostname for one in agents]
+    names = [agent.info.hostname for agent in agents]
     return Problem(
         kind=kind,
         severity="warning",

@@ -46,7 +46,7 @@ class Fit:
 
     def __init__(self, view: View) -> None:
         self._cluster = cluster = view.cluster
-        lost = (one for one in cluster.inactive_agents.values() if one.state == "unreachable")
+        lost = (agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable")
         self._hosts: list[Host] = [*cluster.agents.values(), *lost]
         self._work_left = MAX_WORK
         self._has_unlisted_ports = not cluster.access.enforced or cluster.access.has(view.viewer.principal, "all")
@@ -67,7 +67,7 @@ class Fit:
             if self._work_left < 0:
                 return None
             offer = _offer(host, needs.role)
-            if failed := next((one for one in constraints if one.matches(offer)), None):
+            if failed := next((constraint for constraint in constraints if constraint.matches(offer)), None):
                 unmet[failed] = None
                 continue
             ports = offer.resources.ranges("ports")

@@ -75,20 +75,21 @@ def of_suspects(view: View) -> Iterator[Problem]:
         if agent and not agent.cordon and is_current:
             found = _of_suspect(view, agent, suspect, is_alone)
             yield from islice(
-                (one for one in found if not one.framework_id or view.viewer.sees(one.framework_id)), MAX_NAMED
+                (problem for problem in found if not problem.framework_id or view.viewer.sees(problem.framework_id)),
+                MAX_NAMED,
             )
 
 
 def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool) -> Iterator[Problem]:
     """Only a problem with a `framework_id` names tasks, so that the others may be shown to everybody."""
     host = agent.info.hostname
-    frameworks = len({one.task.framework_id for one in suspect.streak})
+    frameworks = len({failure.task.framework_id for failure in suspect.streak})
     problem = partial(
         Problem,
         title=f"{host} fails every task quickly",
         remedy="Cordon it, and repair it. An uncordon then returns it to service at once.",
         command=command("cordon", host),
-        since_us=min((suspect.streak[0].task.history[0][0], *(one.since_us for one in suspect.blames.values()))),
+        since_us=min((suspect.streak[0].task.history[0][0], *(blame.since_us for blame in suspect.blames.values()))),
         agent_id=agent.agent_id,
     )
     if suspect.until_us:
@@ -111,20 +112,20 @@ def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool)
 
 def of_masters(view: View) -> Iterator[Problem]:
     """Yield a problem for each condition that the leader's registry reports."""
-    for one in view.conditions:
-        what, _, name = one.kind.partition(" of ")
+    for condition in view.conditions:
+        what, _, name = condition.kind.partition(" of ")
         if what == DISK_CONDITION:
-            yield _of_disk(name, one, leads=node_of(view.leader) == f"tcp://{name}")
+            yield _of_disk(name, condition, leads=node_of(view.leader) == f"tcp://{name}")
             continue
         is_silent = what == SILENT_CONDITION
         yield Problem(
             kind="master-silent" if is_silent else f"master-{what}",
             severity="warning",
             title=f"Master {name} does not answer" if is_silent else f"The {what} of master {name} needs attention",
-            text=sentence(one.text.partition(" is silent: ")[2] or one.text),
+            text=sentence(condition.text.partition(" is silent: ")[2] or condition.text),
             remedy="Start it again on its work directory, or repair the network." if is_silent else "Check that host.",
             command=command("masters"),
-            since_us=one.since_us,
+            since_us=condition.since_us,
         )
 
 
@@ -146,7 +147,7 @@ def of_agents(view: View) -> Iterator[Problem]:
     cluster = view.cluster
     away: list[AgentEntry] = []
     conditions: dict[str, list[tuple[AgentEntry, Condition]]] = {}
-    for agent in [one for one in cluster.agents.values() if one.conditions or not one.connected]:
+    for agent in [agent for agent in cluster.agents.values() if agent.conditions or not agent.connected]:
         if agent.connected:
             for condition in agent.conditions:
                 conditions.setdefault(condition.kind, []).append((agent, condition))
@@ -172,8 +173,8 @@ def _away_us(view: View, agent: AgentEntry) -> int:
     return agent.disconnected_us or view.elected_us
 
 
-def _subject(names: Sequence[str], one: str, many: str) -> str:
-    return f"{names[0]} {one}" if len(names) == 1 else f"{len(names):,} hosts {many}"
+def _subject(names: Sequence[str], singular: str, many: str) -> str:
+    return f"{names[0]} {singular}" if len(names) == 1 else f"{len(names):,} hosts {many}"
 
 
 def _listed(names: Sequence[str]) -> str:
@@ -182,9 +183,9 @@ def _listed(names: Sequence[str]) -> str:
 
 def _of_condition(found: Sequence[tuple[AgentEntry, Condition]]) -> Problem:
     (agent, condition) = found[0]
-    names = [one.info.hostname for one, _ in found]
+    names = [agent.info.hostname for agent, _ in found]
     has, remedy = _CONDITIONS.get(condition.kind, (f"the condition {condition.kind}", "Check the host."))
-    blocks = any(one.blocks_launches for _, one in found)
+    blocks = any(condition.blocks_launches for _, condition in found)
     return Problem(
         kind=f"agent-{condition.kind}",
         severity="critical" if blocks else "warning",
@@ -192,7 +193,7 @@ def _of_condition(found: Sequence[tuple[AgentEntry, Condition]]) -> Problem:
         text=_listed(names) + sentence(condition.text) + (" No new task starts there." if blocks else ""),
         remedy=remedy,
         command=command("why", names[0]),
-        since_us=min(one.since_us + entry.shift_us for entry, one in found),
+        since_us=min(condition.since_us + entry.shift_us for entry, condition in found),
         count=len(found),
         agent_id=agent.agent_id,
     )
@@ -219,10 +220,10 @@ def _disconnected(view: View, away: Sequence[AgentEntry]) -> Problem:
 
 def _unreachable(view: View) -> Iterator[Problem]:
     cluster = view.cluster
-    lost = [one for one in cluster.inactive_agents.values() if one.state == "unreachable"]
-    lost = [one for one in lost if not (one.cordon and one.cordon.drain) and not cluster.is_down(one.info)]
+    lost = [agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
+    lost = [agent for agent in lost if not (agent.cordon and agent.cordon.drain) and not cluster.is_down(agent.info)]
     if lost:
-        names = [one.info.hostname for one in lost]
+        names = [agent.info.hostname for agent in lost]
         yield Problem(
             kind="agent-unreachable",
             severity="warning",
@@ -230,17 +231,19 @@ def _unreachable(view: View) -> Iterator[Problem]:
             text=_listed(names) + "Its jobs may run their tasks elsewhere.",
             remedy="Start the agent again. If it will never return, mark it gone.",
             command=command("gone", lost[0].agent_id),
-            since_us=min(one.since_us for one in lost),
+            since_us=min(agent.since_us for agent in lost),
             count=len(lost),
             agent_id=lost[0].agent_id,
         )
 
 
 def _slow_drains(view: View) -> Iterator[Problem]:
-    draining = (one for one in view.cluster.vacating.values() if one.deadline_us and one.connected and not one.drained)
-    if slow := [one for one in draining if view.now_us > one.deadline_us + DRAIN_GRACE_US]:
-        names = [one.info.hostname for one in slow]
-        tasks = sum(len(one.tasks) for one in slow)
+    draining = (
+        agent for agent in view.cluster.vacating.values() if agent.deadline_us and agent.connected and not agent.drained
+    )
+    if slow := [agent for agent in draining if view.now_us > agent.deadline_us + DRAIN_GRACE_US]:
+        names = [agent.info.hostname for agent in slow]
+        tasks = sum(len(agent.tasks) for agent in slow)
         yield Problem(
             kind="drain-overdue",
             severity="warning",
@@ -248,7 +251,7 @@ def _slow_drains(view: View) -> Iterator[Problem]:
             text=f"{_listed(names)}The deadline has passed with {counted(tasks, 'task')} left.",
             remedy="Make room for the replacements, or repeat the drain with --force.",
             command=command("why", names[0]),
-            since_us=min(one.deadline_us for one in slow),
+            since_us=min(agent.deadline_us for agent in slow),
             count=len(slow),
             agent_id=slow[0].agent_id,
         )
@@ -279,7 +282,7 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
 
 def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
     """What keeps one of the tasks that the framework has declared from every host."""
-    written = {text for one in (framework.progress or Progress()).pending for text in one.constraints}
+    written = {text for pending in (framework.progress or Progress()).pending for text in pending.constraints}
     is_service = framework.job is not None and framework.job.kind == "service"
     for demand in framework.demands[:MAX_DEMANDS]:
         if demand.count > demand.spare and demand.role not in framework.suppressed and not demand.shape.revocable():
@@ -290,7 +293,7 @@ def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
 
 
 def _of_quota(view: View, framework: FrameworkEntry, progress: Progress) -> Obstacle | None:
-    text = limit_in_the_way(view, framework.info.roles, (one.resources for one in progress.pending))
+    text = limit_in_the_way(view, framework.info.roles, (pending.resources for pending in progress.pending))
     remedy = "wait for the role's other tasks to end, or raise the quota"
     return Obstacle(f"a quota holds it back: {text}", remedy, command("quota", "list")) if text else None
 
@@ -436,7 +439,7 @@ def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
     live = view.viewer.frameworks()
-    names = Counter(one.info.name for one in (*live, *view.viewer.completed()))
+    names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     fit = Fit(view)
     for framework in live:
         if framework.faults_since_us or framework.demands or not framework.connected:
@@ -464,7 +467,7 @@ def _of_limits(view: View) -> Iterator[Problem]:
 
 
 def _problems(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candidate]:
-    return [(str(place), asdict(one).copy, 1) for place, one in enumerate(problems(view)) if place > after]
+    return [(str(place), asdict(problem).copy, 1) for place, problem in enumerate(problems(view)) if place > after]
 
 
 def _status(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candidate]:

@@ -84,13 +84,13 @@ class Quarantine(TermPart):
     def succeeded(self, ctx: Context, task: TaskEntry) -> None:
         """A task has worked: the failures that were launched before it on its agent say nothing about the host."""
         suspect = self.suspects.get(task.agent_id)
-        if suspect is not None and any(one.task.number < task.number for one in suspect.streak):
-            later = [one for one in suspect.streak if one.task.number > task.number]
+        if suspect is not None and any(failure.task.number < task.number for failure in suspect.streak):
+            later = [failure for failure in suspect.streak if failure.task.number > task.number]
             self.release(ctx, task.agent_id, "a task has worked there")
             if later:
                 self.suspects[task.agent_id] = Suspect(deque(later), suspect.last_us)
-            for one in later:
-                self._tallies.setdefault(one.task.framework_id, _Tally()).streaks[task.agent_id] += 1
+            for failure in later:
+                self._tallies.setdefault(failure.task.framework_id, _Tally()).streaks[task.agent_id] += 1
 
     def _uncount(self, failure: Failure) -> _Tally | None:
         tally = self._tallies.get(failure.task.framework_id)
@@ -153,7 +153,7 @@ class Quarantine(TermPart):
         suspect = self.suspects[agent_id]
         framework_id = framework.framework_id
         before = suspect.blames.get(framework_id)
-        failure = next(one for one in reversed(suspect.streak) if one.framework is framework)
+        failure = next(failure for failure in reversed(suspect.streak) if failure.framework is framework)
         if before is not None and failure.task.history[0][0] < before.until_us:
             return  # no task was tried since the last measure ended
         if before is None and len(suspect.blames) >= MAX_BLAMES:
@@ -165,7 +165,7 @@ class Quarantine(TermPart):
         cause = f"{count} tasks in a row failed there quickly, while the same work succeeds on other hosts"
         self.journal.add(ctx, "agent-withheld", cause, agent_id, framework_id)
         ctx.warn("agent_withheld", agent=agent_id, framework=framework_id, text=cause)
-        quarantined = sum(1 for one in self.suspects.values() if one.until_us)
+        quarantined = sum(1 for suspect in self.suspects.values() if suspect.until_us)
         is_independent = suspect.has_independent_blames(self.cluster.access.team_of)
         if is_independent and (quarantined + 1) * MAX_SHARE <= len(self.cluster.agents):
             suspect.until_us = until_us
@@ -177,7 +177,7 @@ class Quarantine(TermPart):
         """Make the withheld offers and the agent's condition agree with its record, and set the timer of their end."""
         suspect = self.suspects.get(agent_id, Suspect())
         agent = self.cluster.agents.get(agent_id)
-        ends_us = {name: one.until_us for name, one in suspect.blames.items() if one.until_us > ctx.now_us}
+        ends_us = {name: blame.until_us for name, blame in suspect.blames.items() if blame.until_us > ctx.now_us}
         if suspect.until_us <= ctx.now_us or not suspect.has_independent_blames(self.cluster.access.team_of):
             suspect.until_us = 0
         if ends_us:
@@ -191,7 +191,7 @@ class Quarantine(TermPart):
         if bool(suspect.until_us) != (agent.quarantine is not None):
             self._set_condition(ctx, agent, suspect, why_ended)
         outstanding = self.outstanding.on_agent(agent_id)
-        void = [one.offer.offer_id for one in outstanding if suspect.until_us or one.framework_id in ends_us]
+        void = [held.offer.offer_id for held in outstanding if suspect.until_us or held.framework_id in ends_us]
         self.offers.rescind(ctx, void, "agent-not-ready")
         self.offers.schedule_allocation(ctx)
 

@@ -25,7 +25,7 @@ class ProgressReports(TermPart):
             framework.first_report = (ctx.now_us, new.done + new.failed + new.skipped)
         before = framework.faults_since_us
         framework.progress = new
-        framework.faults_since_us = {one.kind: before.get(one.kind, ctx.now_us) for one in new.faults}
+        framework.faults_since_us = {fault.kind: before.get(fault.kind, ctx.now_us) for fault in new.faults}
         self.cluster.changes.note(("framework", framework.framework_id))
 
 

@@ -69,7 +69,7 @@ class Suspect:
 
     def outlive_us(self) -> int:
         """A task that runs for longer than this does not fail as the streak's tasks do."""
-        return min(QUICK_US, SECOND_US + 3 * max((one.duration_us for one in self.streak), default=0))
+        return min(QUICK_US, SECOND_US + 3 * max((failure.duration_us for failure in self.streak), default=0))
 
     def has_independent_blames(self, team_of: Callable[[str], str]) -> bool:
         """Whether two frameworks blame the host that are not both of one team's keys (`Access.team_of`), or of clients

@@ -117,9 +117,9 @@ class VolumeSizes:
     def report(self) -> tuple[tuple[str, str, int], ...]:
         """The value of `Pong.volumes`."""
         return tuple(
-            (one.directory.role, one.directory.volume_id, used)
-            for one in self._gauges.values()
-            if (used := UNMEASURED if one.is_stale or one.asked_us is not None else one.used_bytes)
+            (gauge.directory.role, gauge.directory.volume_id, used)
+            for gauge in self._gauges.values()
+            if (used := UNMEASURED if gauge.is_stale or gauge.asked_us is not None else gauge.used_bytes)
         )
 
     # -- measuring
@@ -218,7 +218,7 @@ def _problem(gauge: Gauge, command: Command) -> str:
     """Why `command` may not write to the volume; empty if it may."""
     if not gauge.is_overfull:
         return ""
-    if gauge.admits_cleaner and any(one.kind == "fsize" and one.hard == 0 for one in command.rlimits):
+    if gauge.admits_cleaner and any(rlimit.kind == "fsize" and rlimit.hard == 0 for rlimit in command.rlimits):
         return ""
     text = f"holds {-(-gauge.used_bytes // MIB)} MB, and its size is {gauge.size_bytes // MIB} MB"
     if gauge.incomplete:
@@ -256,7 +256,7 @@ class AgentResources:
             self.sizes.follow(ctx, self._by_directory(), is_restart=True)
 
     def _by_directory(self) -> dict[VolumeDirectory, Resource]:
-        return {one: self.volumes[one.role, one.volume_id] for one in self.record.directories}
+        return {directory: self.volumes[directory.role, directory.volume_id] for directory in self.record.directories}
 
     def state(self) -> ResourceState | None:
         """What the agent reports when it registers; None before its first operation."""
@@ -308,7 +308,7 @@ class AgentResources:
             raise InvalidInput("it was sent before the latest registration")
         if message.base_version != record.version:
             raise InvalidInput(f"the master expects version {message.base_version!r}, not {record.version!r}")
-        directories = {(one.role, one.volume_id): one for one in record.directories}
+        directories = {(directory.role, directory.volume_id): directory for directory in record.directories}
         created = list(record.to_create)
         deleted = list(record.to_delete)
         for number, operation in enumerate(message.operations):
@@ -324,14 +324,14 @@ class AgentResources:
                 elif operation.kind == "DESTROY":
                     deleted.append(directories.pop(key))
         finished = tuple(remembered([*record.finished, replace(message.status, state="FINISHED")]))
-        to_create = tuple(one for one in created if one not in deleted)
+        to_create = tuple(volume for volume in created if volume not in deleted)
         return ResourcesRecord(
             checkpointed(total), version, finished, (*directories.values(),), to_create, (*deleted,), record.count + 1
         )
 
     @handles(AcknowledgeOperation, sender=Sender.LEADER)
     def on_acknowledge(self, ctx: Context, _sender: Address, message: AcknowledgeOperation) -> None:
-        rest = tuple(one for one in self.record.finished if one.version != message.version)
+        rest = tuple(status for status in self.record.finished if status.version != message.version)
         if len(rest) < len(self.record.finished):
             self._keep(ctx, replace(self.record, finished=rest))
 
@@ -360,7 +360,9 @@ class AgentResources:
         elif message.error:
             self._conditions.report(ctx, "volumes", f"cannot {action} '{directory.volume_id}': {message.error}")
         elif directory in (waiting := getattr(record, f"to_{action}")):
-            self._keep(ctx, replace(record, **{f"to_{action}": tuple(one for one in waiting if one != directory)}))
+            self._keep(
+                ctx, replace(record, **{f"to_{action}": tuple(request for request in waiting if request != directory)})
+            )
             if not (self.record.to_create or self.record.to_delete):
                 self._conditions.clear(ctx, "volumes")
 
@@ -391,7 +393,7 @@ class AgentResources:
 
     def bind(self, launch: LaunchContainer) -> LaunchContainer:
         """Add the directories of the launch's volumes. Their sizes do not count for its sandbox."""
-        directories = {(one.role, one.volume_id): one for one in self.record.directories}
+        directories = {(directory.role, directory.volume_id): directory for directory in self.record.directories}
         volumes = []
         for mount in mounts_of(launch.command, launch.resources):
             key = (mount.role, mount.volume_id)

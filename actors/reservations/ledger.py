@@ -41,7 +41,7 @@ class Ledger:
         self.shared = Resources(tuple(entry for entry in total if entry.is_shared))
 
     def statuses(self) -> tuple[OperationStatus, ...]:
-        return (*self.finished.values(), *(one.status for one in self.pending.values()))
+        return (*self.finished.values(), *(operation.status for operation in self.pending.values()))
 
 
 MAX_RECORDED_VOLUMES = 100
@@ -54,5 +54,7 @@ MAX_STATUSES = 2_000
 
 def remembered(statuses: list[OperationStatus]) -> list[OperationStatus]:
     """Those of the finished operations, oldest first, that master and agent keep."""
-    surplus = {one.version for one in [one for one in statuses if not one.framework_id][:-MAX_OPERATOR_STATUSES]}
-    return [one for one in statuses if one.operation_id and one.version not in surplus][-MAX_STATUSES:]
+    surplus = {
+        status.version for status in [status for status in statuses if not status.framework_id][:-MAX_OPERATOR_STATUSES]
+    }
+    return [status for status in statuses if status.operation_id and status.version not in surplus][-MAX_STATUSES:]

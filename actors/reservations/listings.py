@@ -28,7 +28,9 @@ def position(after: str) -> Position:
 
 def _agents(view: View, match: Mapping[str, str], after: Position) -> list[tuple[int, AgentEntry | AgentRecord]]:
     everyone: list[AgentEntry | AgentRecord] = [*view.cluster.agents.values(), *view.cluster.inactive_agents.values()]
-    chosen = [(id_number(one.agent_id), one) for one in everyone if match.get("agent_id") in (None, one.agent_id)]
+    chosen = [
+        (id_number(agent.agent_id), agent) for agent in everyone if match.get("agent_id") in (None, agent.agent_id)
+    ]
     return sorted((pair for pair in chosen if pair[0] >= after[0]), key=lambda pair: pair[0])
 
 
@@ -73,8 +75,8 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
         else:
             # Any other field of `match`, such as the asker's `framework_id`, could pass the access filter.
             row = {key: row[key] for key in ("agent_id", "hostname", "state", "prefix") if key in row}
-            rows = [row | {"role": one[0], "volume_id": one[1]} for one in agent.volumes if is_wanted(*one)]
-        yield from ((f"{number}:{index}", one.copy, 1) for index, one in enumerate(rows) if (number, index) > after)
+            rows = [row | {"role": volume[0], "volume_id": volume[1]} for volume in agent.volumes if is_wanted(*volume)]
+        yield from ((f"{number}:{index}", row.copy, 1) for index, row in enumerate(rows) if (number, index) > after)
 
 
 def _row(agent: AgentEntry, entry: Resource, free: Resources) -> Row:
@@ -96,14 +98,14 @@ def _row(agent: AgentEntry, entry: Resource, free: Resources) -> Row:
         "disk": details.root,
         "volume_id": entry.volume_id,
         "resource": json_of(entry, "new"),
-        "unused": [json_of(one, "new") for one in unused],
+        "unused": [json_of(entry, "new") for entry in unused],
     }
 
 
 def _volume_row(agent: AgentEntry, entry: Resource, prefix: str) -> Row:
     row = _row(agent, entry, Resources())
     del row["free"], row["unused"], row["reserved"], row["name"]
-    users = [{"framework_id": one, "task_id": name} for one, name in users_of(agent, entry)]
+    users = [{"framework_id": framework_id, "task_id": name} for framework_id, name in users_of(agent, entry)]
     state = "disconnected" if not agent.connected else "in-use" if users else "unused"
     row |= {"state": state, "shared": entry.is_shared, "used_by": users[:MAX_USERS]}
     return row | ({"prefix": prefix} if prefix else {})

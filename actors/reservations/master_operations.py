@@ -92,15 +92,17 @@ def users_of(agent: AgentEntry, volume: Resource) -> Iterator[tuple[str, str]]:
     """The tasks and executors that use `volume`, each as (its framework, its id)."""
 
     def uses(resources: Resources, mounts: Sequence[VolumeMount]) -> bool:
-        own = any(one.volume_id == volume.volume_id and one.role == volume.role for one in resources)
-        return own or any(one.volume_id == volume.volume_id and one.role == volume.role for one in mounts)
+        own = any(entry.volume_id == volume.volume_id and entry.role == volume.role for entry in resources)
+        return own or any(mount.volume_id == volume.volume_id and mount.role == volume.role for mount in mounts)
 
     for task in agent.tasks:
         if task.held and uses(task.resources, task.summary.mounts):
             yield task.framework_id, task.task_id
     for framework_id, executors in agent.executors.items():
         yield from (
-            (framework_id, name) for name, one in executors.items() if uses(one.info.resources, one.info.command.mounts)
+            (framework_id, name)
+            for name, executor in executors.items()
+            if uses(executor.info.resources, executor.info.command.mounts)
         )
 
 
@@ -128,7 +130,7 @@ def shrink_error(agent: AgentEntry, operation: ResourceOperation) -> str | None:
 def shared_volumes_error(task: Task, agent: AgentEntry, role: Role) -> str | None:
     """Why a valid task in `role` cannot mount the volumes that are not among its resources."""
     owner = task if task.executor is None else task.executor
-    usable = {(one.role, one.volume_id) for one in agent.ledger.shared.for_role(role)} if agent.ledger else set()
+    usable = {(entry.role, entry.volume_id) for entry in agent.ledger.shared.for_role(role)} if agent.ledger else set()
     for mount in shared_mounts(owner.command, owner.resources) if owner.command is not None else ():
         if (mount.role, mount.volume_id) not in usable:
             return (
@@ -195,8 +197,8 @@ class ResourceOperations(TermPart):
 
     def _rescind(self, ctx: Context, agent: AgentEntry, gone: Resources) -> None:
         """Rescind the agent's offers that have any of these resources."""
-        offers = (one.offer for one in self.outstanding.on_agent(agent.agent_id))
-        stale = [one.offer_id for one in offers if gone.without(one.resources + one.shared_volumes) != gone]
+        offers = (held.offer for held in self.outstanding.on_agent(agent.agent_id))
+        stale = [offer.offer_id for offer in offers if gone.without(offer.resources + offer.shared_volumes) != gone]
         self.offers.rescind(ctx, stale, "operation")
 
     @handles(AcknowledgeOperation, sender=Sender.FRAMEWORK)
@@ -215,9 +217,9 @@ class ResourceOperations(TermPart):
 
     @handles(ReconcileOperations, sender=Sender.FRAMEWORK)
     def on_reconcile(self, ctx: Context, framework: FrameworkEntry, message: ReconcileOperations) -> None:
-        statuses = (one for ledger in self._open.values() for one in ledger.statuses())
-        known = {one.operation_id: one for one in statuses if one.framework_id == framework.framework_id}
-        for operation_id, agent_id in message.operations or [(one, AgentId("")) for one in known]:
+        statuses = (status for ledger in self._open.values() for status in ledger.statuses())
+        known = {status.operation_id: status for status in statuses if status.framework_id == framework.framework_id}
+        for operation_id, agent_id in message.operations or [(status, AgentId("")) for status in known]:
             if operation_id in known:
                 status = replace(known[operation_id], version="")
             else:
@@ -274,9 +276,11 @@ class ResourceOperations(TermPart):
     def give_up(self, ctx: Context, refused: Refused) -> None:
         """Leadership is lost: tell the waiting operators, whose retries the next leader recognises."""
         for ledger in self._open.values():
-            for one in ledger.pending.values():
-                if one.asker:
-                    ctx.send(one.asker, replace(refused, reason="deposed", operation_id=one.status.operation_id))
+            for pending in ledger.pending.values():
+                if pending.asker:
+                    ctx.send(
+                        pending.asker, replace(refused, reason="deposed", operation_id=pending.status.operation_id)
+                    )
 
     # -- both
 
@@ -290,14 +294,21 @@ class ResourceOperations(TermPart):
             if problem := operation.error() or principal_error(operation, principal):
                 raise InvalidInput(problem)
         statuses = agent.ledger.statuses() if agent.ledger else ()
-        mine = [one for one in statuses if one.principal == principal and (one.framework_id or one.state == "PENDING")]
+        mine = [
+            status
+            for status in statuses
+            if status.principal == principal and (status.framework_id or status.state == "PENDING")
+        ]
         if len(mine) >= MAX_OPEN_OPERATIONS:
             raise InvalidInput(f"{len(mine)} operations are not confirmed or acknowledged yet; try again later")
 
     def _known(self, agent: AgentEntry, framework_id: str, principal: str, operation_id: str) -> OperationStatus | None:
         wanted = (framework_id, principal, operation_id)
         statuses = agent.ledger.statuses() if agent.ledger and operation_id else ()
-        return next((one for one in statuses if (one.framework_id, one.principal, one.operation_id) == wanted), None)
+        return next(
+            (status for status in statuses if (status.framework_id, status.principal, status.operation_id) == wanted),
+            None,
+        )
 
     def _converted(
         self, agent: AgentEntry, principal: Principal, operation: ResourceOperation, total: Resources, free: Resources
@@ -338,7 +349,10 @@ class ResourceOperations(TermPart):
         self.allocator.update_agent(agent.agent_id, total, agent.info.attributes)
         self.cluster.changes.note(("agent", agent.agent_id))
         # Every team sees the events that name no framework.
-        shown = (f"{one.kind} {one.resources.brief()}" if status.framework_id else one.kind for one in operations)
+        shown = (
+            f"{operation.kind} {operation.resources.brief()}" if status.framework_id else operation.kind
+            for operation in operations
+        )
         cause = f"ordered by '{status.principal}': {', '.join(shown)}"
         self.journal.add(ctx, "resources-changed", cause, agent.agent_id, status.framework_id)
         self.offers.schedule_allocation(ctx)
@@ -358,11 +372,11 @@ class ResourceOperations(TermPart):
 
     def _confirm(self, ctx: Context, ledger: Ledger, version: str) -> None:
         while version in ledger.pending:
-            one = ledger.pending.pop(next(iter(ledger.pending)))
-            status = ledger.finished[one.status.version] = replace(one.status, state="FINISHED")
+            pending = ledger.pending.pop(next(iter(ledger.pending)))
+            status = ledger.finished[pending.status.version] = replace(pending.status, state="FINISHED")
             ledger.count += 1
-            self._tell(ctx, status, one.asker)
-        ledger.finished = {one.version: one for one in remembered([*ledger.finished.values()])}
+            self._tell(ctx, status, pending.asker)
+        ledger.finished = {status.version: status for status in remembered([*ledger.finished.values()])}
 
     def on_registration(self, ctx: Context, agent: AgentEntry, sender: Address, message: RegisterAgent) -> None:
         """Adopt the resources that an agent reports. The caller then tells the allocator the agent's total."""
@@ -385,7 +399,7 @@ class ResourceOperations(TermPart):
         self._abandon(ctx, ledger, "DROPPED", "The operation did not reach the agent")
         told = ledger.finished
         ledger.set(state.total, state.version)
-        ledger.finished = {one.version: one for one in state.finished}
+        ledger.finished = {status.version: status for status in state.finished}
         for status in state.finished:
             if status.version not in told:
                 self._tell(ctx, status)
@@ -394,8 +408,8 @@ class ResourceOperations(TermPart):
         self.timers.arm(ctx, "operations", REPEAT_US)
 
     def _abandon(self, ctx: Context, ledger: Ledger, state: str, text: str) -> None:
-        for one in ledger.pending.values():
-            self._tell(ctx, replace(one.status, state=state, text=text, version=""), one.asker)
+        for pending in ledger.pending.values():
+            self._tell(ctx, replace(pending.status, state=state, text=text, version=""), pending.asker)
         ledger.pending.clear()
 
     @timer("operations")
@@ -405,9 +419,11 @@ class ResourceOperations(TermPart):
             if self.cluster.agents.get(agent.agent_id) is not agent:
                 self._abandon(ctx, self._open.pop(agent), *self._unknown(agent.agent_id))
                 continue
-            if agent.connected and any(one.since_us + REPEAT_US <= ctx.now_us for one in ledger.pending.values()):
+            if agent.connected and any(
+                pending.since_us + REPEAT_US <= ctx.now_us for pending in ledger.pending.values()
+            ):
                 ctx.send(agent.address, Ping(self.term.number, connected=False))
-            unacknowledged = [one for one in ledger.finished.values() if one.framework_id]
+            unacknowledged = [status for status in ledger.finished.values() if status.framework_id]
             for status in unacknowledged:
                 if status.framework_id in self.cluster.frameworks:
                     self._tell(ctx, status)

@@ -44,14 +44,14 @@ def creation(
 ) -> Plan:
     """Create a volume on the `free` disk at `root`: on the role's own if that suffices, else on a new reservation. A
     mount disk is taken whole. Raises InvalidInput if there is too little."""
-    disks = [one for one in free.for_role(role) if one.name == "disk" and not one.volume_id]
-    disks = [one for one in disks if (one.details or NO_DETAILS).root == root and _owner(one) in ("", volume_id)]
-    for disk in sorted(disks, key=lambda one: (one.role != role, not _owner(one), one.role == "*")):
+    disks = [entry for entry in free.for_role(role) if entry.name == "disk" and not entry.volume_id]
+    disks = [disk for disk in disks if (disk.details or NO_DETAILS).root == root and _owner(disk) in ("", volume_id)]
+    for disk in sorted(disks, key=lambda disk: (disk.role != role, not _owner(disk), disk.role == "*")):
         if disk.scalar >= size_milli:
             part = Resources((disk if (disk.details or NO_DETAILS).is_mount else replace(disk, scalar=size_milli),))
             plan = [] if disk.role == role else [reserve(part, role, labels={LABEL: volume_id})]
             return [*plan, create_volume(plan[0].result if plan else part, volume_id, path, shared=shared)]
-    most = scalar_text(max((one.scalar for one in disks), default=0))
+    most = scalar_text(max((disk.scalar for disk in disks), default=0))
     where = f" on {root}" if root else ""
     raise InvalidInput(f"size: {scalar_text(size_milli)} MB is more than the {most} MB of disk free{where} for {role}")
 

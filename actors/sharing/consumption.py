@@ -52,9 +52,11 @@ def consumed(cluster: ClusterState, roles: Collection[str]) -> dict[str, Counter
 def in_offers(book: QuotaBook, offers: OfferTable) -> dict[Meter, int]:
     """Each meter with a guarantee -> the thousandths that it consumes only because they are offered."""
     names = {place: name for name, place in book.places.items()}
-    roles = {one.role for one in book.guaranteed}
-    found = consumption(roles, ((one.offer.role, one.offer.resources) for one in offers.all()))
-    return {meter: found[one.role][names[meter.place]] for one in book.guaranteed for meter in one.guaranteed}
+    roles = {account.role for account in book.guaranteed}
+    found = consumption(roles, ((outstanding.offer.role, outstanding.offer.resources) for outstanding in offers.all()))
+    return {
+        meter: found[account.role][names[meter.place]] for account in book.guaranteed for meter in account.guaranteed
+    }
 
 
 def capacity(totals: Iterable[Resources]) -> Counter[str]:
@@ -70,7 +72,9 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
     quotas = view.cluster.quotas
     roles = {role for role in quotas if view.cluster.access.may_see_role(view.viewer.principal, role)}
     in_use = consumed(view.cluster, roles)
-    offered = consumption(roles, ((one.offer.role, one.offer.resources) for one in view.offers.all()))
+    offered = consumption(
+        roles, ((outstanding.offer.role, outstanding.offer.resources) for outstanding in view.offers.all())
+    )
     for role in sorted(role for role in roles if role > after):
         quota = quotas[role]
         parts = {"guarantees": quota.guarantees, "limits": quota.limits}

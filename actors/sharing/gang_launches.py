@@ -33,7 +33,7 @@ def with_ranks(accepts: Sequence[Accept], hosts: Sequence[str]) -> list[Accept] 
     shared = {
         environment.GANG_SIZE: str(len(ports)),
         environment.GANG_HOSTS: ",".join(host for host, local in zip(hosts, members, strict=True) for _ in local),
-        **({environment.GANG_PORTS: ",".join(str(one[0][0]) for one in ports)} if all(ports) else {}),
+        **({environment.GANG_PORTS: ",".join(str(port[0][0]) for port in ports)} if all(ports) else {}),
     }
     shared_bytes = sum(map(len, shared.values()))
     ranked = []

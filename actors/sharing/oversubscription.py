@@ -99,7 +99,7 @@ class Oversubscription:
     def _preempt(self, ctx: Context, regular: list[int], revocable: list[tuple[TaskRun, Load]]) -> None:
         """Kill revocable tasks, youngest first, until the usage is within the budget."""
         excess = [used + sum(load[at] for _, load in revocable) - self._budget[at] for at, used in enumerate(regular)]
-        for run, load in sorted(revocable, key=lambda one: -one[0].stream.running_since_us):
+        for run, load in sorted(revocable, key=lambda candidate: -candidate[0].stream.running_since_us):
             if any(over > 0 and amount for over, amount in zip(excess, load, strict=True)):
                 excess = [over - amount for over, amount in zip(excess, load, strict=True)]
                 ctx.log("revocable_task_preempted", task=run.task.task_id, framework=run.framework_id)

@@ -97,7 +97,7 @@ class Evictions:
         effort.unasked.append((agent_id, victim))
         effort.victims.append((agent_id, victim))
         # A sidecar should end with its main task. One that only has a sidecar's name is killed at the limit.
-        effort.victims += ((agent_id, Holding(victim.client, one, (), ())) for one in victim.sidecars)
+        effort.victims += ((agent_id, Holding(victim.client, sidecar, (), ())) for sidecar in victim.sidecars)
 
     def ask(self, ctx: Context, effort: Effort) -> None:
         """Ask the next `VICTIMS_PER_PASS` victims to end, each executor with its tasks."""
@@ -129,7 +129,7 @@ class Evictions:
             ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, framework_id, subject.info.executor_id))
             return
         # The victim may have finished already, and any task of its queue may have the resources by now.
-        for task in (one for first in (subject, *victim.sidecars) for one in first.queue if one.is_live):
+        for task in (queued for first in (subject, *victim.sidecars) for queued in first.queue if queued.is_live):
             effort.victims.append((agent_id, Holding(victim.client, task, (), ())))
             if not is_ending(agent, task):
                 task.killed_by = PREEMPTION
@@ -138,7 +138,7 @@ class Evictions:
     def follow(self, ctx: Context, effort: Effort) -> None:
         """Forget the victims that have ended. When the longest grace period is over, end the others at once, whatever
         delays they have asked for. A custom executor that keeps its task is killed."""
-        effort.victims = [one for one in effort.victims if has_not_ended(one[1].subject)]
+        effort.victims = [victim for victim in effort.victims if has_not_ended(victim[1].subject)]
         limit_us = effort.began_us + self.tables.settings.preemption_max_grace_ms * 1_000
         if effort.is_forced or effort.unasked or ctx.now_us < limit_us:
             return
@@ -216,7 +216,7 @@ class Preemption(TermPart):
         self._in_offers = None
         busy = {effort.owner for effort in self.efforts.values()}
         self.pauses = {
-            key: one for key, one in self.pauses.items() if key in busy or ctx.now_us < one[1] + MAX_PAUSE_US
+            key: pause for key, pause in self.pauses.items() if key in busy or ctx.now_us < pause[1] + MAX_PAUSE_US
         }
         # Early in a term, agents that have not reported yet may have room.
         recovered_us = self.term.since_us + self.settings.quota_recovery_timeout_ms * 1_000
@@ -252,7 +252,7 @@ class Preemption(TermPart):
 
     def _due(self, ctx: Context, times_us: Mapping[RoleMember, int]) -> Iterator[RoleMember]:
         """Yield the clients whose time for a plan has come, earliest first, while the pass has work left."""
-        due = sorted((one for one in times_us.items() if one[1] <= ctx.now_us), key=itemgetter(1))
+        due = sorted((item for item in times_us.items() if item[1] <= ctx.now_us), key=itemgetter(1))
         return (client for client, _ in due if self._work > 0)
 
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
@@ -262,10 +262,10 @@ class Preemption(TermPart):
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
         group_of = self.state.priority_group
-        is_guaranteed = any(planner.is_guaranteed(one.shape) for one in justified)
-        holds = (one for one in self.efforts.values() if one.is_hold and justified)
+        is_guaranteed = any(planner.is_guaranteed(need.shape) for need in justified)
+        holds = (effort for effort in self.efforts.values() if effort.is_hold and justified)
         yielding = {
-            pool for one in holds if is_guaranteed or group_of(one.client) == group_of(client) for pool in one.claims
+            pool for hold in holds if is_guaranteed or group_of(hold.client) == group_of(client) for pool in hold.claims
         }
         sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
         if not sites:
@@ -280,7 +280,7 @@ class Preemption(TermPart):
 
     def _hold(self, ctx: Context, ranges: PriorityRanges, starving: Container[RoleMember]) -> None:
         """Start a hold for the first client that can have one, for each owner that has none."""
-        busy = {one.owner for one in self.efforts.values() if one.is_hold}
+        busy = {effort.owner for effort in self.efforts.values() if effort.is_hold}
         for client in self._due(ctx, self._starving):
             if (owner := self._owner(client, is_hold=True)) in busy:
                 continue
@@ -303,7 +303,7 @@ class Preemption(TermPart):
         from_us = ctx.now_us + self.settings.demand_patience_ms * 1_000
         starving = dict.fromkeys(starving_clients(state))
         if ctx.now_us >= self._behind_until_us:
-            self._behind = [one for one in state.waiting if self._is_behind(one)]
+            self._behind = [client for client in state.waiting if self._is_behind(client)]
             self._behind_until_us = ctx.now_us + RETRY_US
         behind = (client for client in self._behind if client in state.waiting)
         self._starving = {client: self._starving.get(client, from_us) for client in (*starving, *behind)}
@@ -371,7 +371,7 @@ class Preemption(TermPart):
             if not pool.active or (claim is not None and pool not in yielding):
                 continue
             possible = [need for need in needs if _contains(pool.total_vector, need.shape)]
-            holders = {one for need in possible for one in planner.evictable(need.shape, pool.taken)}
+            holders = {holding for need in possible for holding in planner.evictable(need.shape, pool.taken)}
             if holders or any(_contains(pool.free_vector, need.shape) for need in possible):
                 self._work -= 0 if client.wanted is None else client.wanted.constraint_work
                 if not all(self.sites.unmet(need.demand, pool.agent_id) for need in possible):
@@ -395,7 +395,7 @@ class Preemption(TermPart):
 
     def _claim(self, ctx: Context, effort: Effort, sites: list[Site]) -> None:
         """Claim the sites for the effort, and end the holds that are in its way."""
-        for hold in [one for one in self.efforts.values() if one.is_hold]:
+        for hold in [effort for effort in self.efforts.values() if effort.is_hold]:
             if hold.client is effort.client or any(site.pool in hold.claims for site in sites):
                 self._end(ctx, hold)
         for site in sites:

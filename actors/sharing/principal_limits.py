@@ -27,7 +27,11 @@ MAX_EXTRA_DEMAND_BYTES = 4 << 20
 
 def frameworks_of_team(cluster: ClusterState, principal: Principal) -> Iterator[FrameworkEntry]:
     """The frameworks of the principal and its teammates."""
-    return (one for name in cluster.access.teammates(principal) for one in cluster.frameworks_of.get(name, ()))
+    return (
+        framework_id
+        for name in cluster.access.teammates(principal)
+        for framework_id in cluster.frameworks_of.get(name, ())
+    )
 
 
 class PrincipalLimits:
@@ -67,7 +71,7 @@ class PrincipalLimits:
         if not (most := self._cluster.settings.max_offers_per_principal) or principal in TRUSTED:
             return NO_LIMIT
         own = frameworks_of_team(self._cluster, principal)
-        return max(0, most - sum(self._outstanding.count_of(one.framework_id) for one in own))
+        return max(0, most - sum(self._outstanding.count_of(framework.framework_id) for framework in own))
 
     def divide(self, allocations: list[Allocation]) -> tuple[list[Allocation], list[Allocation]]:
         """Return (the allocations that may become offers, the others). A gang gets all of its offers or none."""
@@ -75,19 +79,19 @@ class PrincipalLimits:
         gangs: dict[str, bool] = {}
         kept = list[Allocation]()
         withheld = list[Allocation]()
-        for one in allocations:
-            framework = self._cluster.frameworks.get(one.framework_id)
+        for allocation in allocations:
+            framework = self._cluster.frameworks.get(allocation.framework_id)
             allowed = True
             if framework is not None and framework.usage is not None:
                 principal = framework.info.principal
                 if self._has_too_many_bytes(principal):
-                    withheld.append(one)
+                    withheld.append(allocation)
                     continue
                 team = self._cluster.access.team_of(principal)
                 room = rooms[team] if team in rooms else self.offer_room(principal)
-                allowed = gangs.setdefault(one.framework_id, room > 0) if framework.wants_gang else room > 0
+                allowed = gangs.setdefault(allocation.framework_id, room > 0) if framework.wants_gang else room > 0
                 rooms[team] = room - allowed
-            (kept if allowed else withheld).append(one)
+            (kept if allowed else withheld).append(allocation)
         return kept, withheld
 
     def text(self, principal: Principal) -> str:
@@ -107,8 +111,8 @@ def items_error(
     team = cluster.access.teammates(info.principal)
     if info.principal in TRUSTED or extra <= (0 if old is None else _extra_items(old.info)):
         return None
-    others = [one.info for one in frameworks_of_team(cluster, info.principal) if one is not old]
-    others += (one for one in pending if one.principal in team)
+    others = [framework.info for framework in frameworks_of_team(cluster, info.principal) if framework is not old]
+    others += (operation for operation in pending if operation.principal in team)
     if extra + sum(map(_extra_items, others)) <= MAX_EXTRA_ITEMS:
         return None
     return (
@@ -128,7 +132,7 @@ def take_demand_room(cluster: ClusterState, framework: FrameworkEntry, demands: 
     owner = framework.info.principal
     if owner in TRUSTED or (size_bytes := len(msgspec.msgpack.encode(demands))) <= FREE_DEMAND_BYTES:
         return None
-    used_bytes = sum(one.extra_demand_bytes for one in frameworks_of_team(cluster, owner))
+    used_bytes = sum(member.extra_demand_bytes for member in frameworks_of_team(cluster, owner))
     if size_bytes > (left_bytes := FREE_DEMAND_BYTES + MAX_EXTRA_DEMAND_BYTES - used_bytes):
         return f"Demands have {size_bytes} bytes, and your team has {left_bytes} left; declare fewer"
     framework.extra_demand_bytes = size_bytes - FREE_DEMAND_BYTES

@@ -116,8 +116,8 @@ class Quotas(TermPart):
             self.cluster.quotas = updated(self.cluster.quotas, changes)
             roles = {quota.role for quota in changes}
             everybody = any(quota.guarantees for quota in changes)
-            offers = (one.offer for one in self.outstanding.all())
-            stale = [one.offer_id for one in offers if everybody or not roles.isdisjoint(lineage(one.role))]
+            offers = (held.offer for held in self.outstanding.all())
+            stale = [offer.offer_id for offer in offers if everybody or not roles.isdisjoint(lineage(offer.role))]
             self.offers.rescind(ctx, stale, "quota")
             self._apply(ctx)
         self.registry.answer_done(ctx, operation)

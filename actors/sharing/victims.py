@@ -166,10 +166,12 @@ class Planner:
     def _cost(self, victims: list[Holding]) -> tuple[int, int, int]:
         """Lower is better: a low priority in the client's own group, few kills, and young tasks."""
         state = self._state
-        killed = [one for one in victims if not (one.is_ending or isinstance(one.subject, str))]
-        tasks = [(one.client, one.subject.number if isinstance(one.subject, TaskEntry) else 0) for one in killed]
+        killed = [victim for victim in victims if not (victim.is_ending or isinstance(victim.subject, str))]
+        tasks = [
+            (victim.client, victim.subject.number if isinstance(victim.subject, TaskEntry) else 0) for victim in killed
+        ]
         group = state.priority_group(self._client)
-        own = [state.priority_of(one) for one, _ in tasks if state.priority_group(one) == group]
+        own = [state.priority_of(task) for task, _ in tasks if state.priority_group(task) == group]
         oldest = min((number for _, number in tasks), default=0)
         return max(own, default=-(1 << 30)), len(tasks), -oldest
 
@@ -180,7 +182,7 @@ class Planner:
             return False
         site.victims += victims
         if gone := {victim.subject for victim in victims}:
-            site.holdings = [one for one in site.holdings if one.subject not in gone]
+            site.holdings = [holding for holding in site.holdings if holding.subject not in gone]
         reserved = tuple(map(min, shape, site.reserved))
         self._charge(self._client, tuple(map(sub, shape, reserved)))
         self._planned = tuple(map(add, self._planned, shape))
@@ -219,12 +221,12 @@ class Planner:
         may_end: dict[Holder, bool] = {}
         amounts_of = itemgetter(*lacking, lacking[0])  # always a tuple
         for index in range(start, len(holdings)):
-            if not any(amounts_of((one := holdings[index]).usable)):
+            if not any(amounts_of((holding := holdings[index]).usable)):
                 continue
-            if (holder := _holder_of(one)) not in may_end:
+            if (holder := _holder_of(holding)) not in may_end:
                 may_end[holder] = self._may_end(holder)
             if may_end[holder]:
-                victims.append(one)
+                victims.append(holding)
                 end = index + 1
                 if len(victims) == at_most:
                     break
@@ -238,14 +240,14 @@ class Planner:
         """Take back the victims that later ones have made unnecessary, and return the others, the last first."""
         needed = chosen[-1:]
         spare = tuple(map(sub, site.free, shape))
-        for one in chosen[-2::-1]:
-            if any(map(gt, one.usable, spare)):
-                needed.append(one)
+        for holding in chosen[-2::-1]:
+            if any(map(gt, holding.usable, spare)):
+                needed.append(holding)
                 continue
-            self._free(site, (one,), -1)
+            self._free(site, (holding,), -1)
             if self._lacking(site, shape):
-                self._free(site, (one,), 1)
-                needed.append(one)
+                self._free(site, (holding,), 1)
+                needed.append(holding)
             spare = tuple(map(sub, site.free, shape))
         return needed
 
@@ -261,11 +263,13 @@ class Planner:
     def _free(self, site: Site, holdings: Sequence[Holding], sign: int) -> None:
         """Count the holdings as ended, or with `sign` -1 as running again."""
         by_holder: dict[Holder, list[Holding]] = {}
-        for one in holdings:
-            by_holder.setdefault(_holder_of(one), []).append(one)
+        for holding in holdings:
+            by_holder.setdefault(_holder_of(holding), []).append(holding)
         for (client, is_offer), own in by_holder.items():
-            usable = [sign * sum(amounts) for amounts in zip(*[one.usable for one in own], strict=True)]
-            change = tuple([-sign * sum(amounts) for amounts in zip(*[one.unreserved for one in own], strict=True)])
+            usable = [sign * sum(amounts) for amounts in zip(*[holding.usable for holding in own], strict=True)]
+            change = tuple(
+                [-sign * sum(amounts) for amounts in zip(*[holding.unreserved for holding in own], strict=True)]
+            )
             site.free = tuple(map(add, site.free, usable))
             site.reserved = tuple(map(add, site.reserved, map(add, usable, change)))
             self._charge(client, change, is_promise=is_offer)
@@ -281,7 +285,9 @@ class Planner:
     def _count(self, client: RoleMember, vector: Vector, is_promise: bool, sign: int) -> None:
         if client.account is not None:
             client.account.charge(vector, sign)
-            for meter in (meter for one in client.account.chain for meter in one.guaranteed) if is_promise else ():
+            for meter in (
+                (meter for account in client.account.chain for meter in account.guaranteed) if is_promise else ()
+            ):
                 self._promised[meter] += sign * vector[meter.place]
 
     def _guaranteeing(self, shape: Vector) -> Account | None:
@@ -322,8 +328,8 @@ class Planner:
         level = self._level
         if level is None or holder.account is None or level in holder.account.chain:
             return False
-        separate = (one for one in holder.account.chain if one.guaranteed and one not in level.chain)
-        return all(any(self._is_above(meter, by_use) for meter in one.guaranteed) for one in separate)
+        separate = (account for account in holder.account.chain if account.guaranteed and account not in level.chain)
+        return all(any(self._is_above(meter, by_use) for meter in account.guaranteed) for account in separate)
 
     def _is_above(self, meter: Meter, by_use: bool) -> bool:
         return meter.consumed - meter.guarantee > (self._offered(meter) + self._promised[meter] if by_use else 0)
@@ -405,13 +411,13 @@ class Sites:
         kinds = self._state.kinds
         holdings = self._tasks(client, agent, evicts)
         for framework_id, executors in agent.executors.items():  # last: each takes all its tasks with it
-            for one in (one for one in executors.values() if one.held and one.info.resources):
-                holder = self._holder(framework_id, one.role)
-                holdings.append(Holding(holder, one, *self._vectors(client, one.info.resources)))
+            for executor in (executor for executor in executors.values() if executor.held and executor.info.resources):
+                holder = self._holder(framework_id, executor.role)
+                holdings.append(Holding(holder, executor, *self._vectors(client, executor.info.resources)))
         for found in self._outstanding.on_agent(agent.agent_id):
             holder = self._holder(found.framework_id, found.offer.role)
             holdings.insert(0, Holding(holder, found.offer.offer_id, *self._vectors(client, found.offer.resources)))
-        holdings = [one for one in holdings if one.client in holders]
+        holdings = [holding for holding in holdings if holding.client in holders]
         free, vector = pool.offerable(client)
         is_unwanted = agent.agent_id in self._cluster.frameworks[client.framework_id].declines
         reserved = tuple(map(sub, vector, kinds.vector(free.unreserved())))
@@ -423,18 +429,18 @@ class Sites:
         ending = list[Holding]()
         by_age = list[Holding]()
         for task, sidecars in sorted(self._pods(agent, evicts).items(), key=lambda pod: -pod[0].number):
-            resources = sum((one.resources for one in sidecars), task.resources) if sidecars else task.resources
+            resources = sum((sidecar.resources for sidecar in sidecars), task.resources) if sidecars else task.resources
             holder = self._holder(task.framework_id, task.role)
             has_kill = is_ending(agent, task)
             holding = Holding(holder, task, *self._vectors(client, resources), has_kill, sidecars)
             (ending if has_kill else by_age).append(holding)
         if not self._state.prioritized:
             return ending + by_age
-        holders = {one.client for one in by_age}
-        priority = {one: self._state.priority_of(one) for one in holders}
-        group = {one: self._state.priority_group(one) for one in holders}
+        holders = {holding.client for holding in by_age}
+        priority = {holder: self._state.priority_of(holder) for holder in holders}
+        group = {holder: self._state.priority_group(holder) for holder in holders}
         groups: dict[Hashable, list[Holding]] = {}
-        for holding in sorted(by_age, key=lambda one: priority[one.client])[::-1]:
+        for holding in sorted(by_age, key=lambda holding: priority[holding.client])[::-1]:
             groups.setdefault(group[holding.client], []).append(holding)
         return ending + [groups[group[holding.client]].pop() for holding in by_age]
 
@@ -481,9 +487,13 @@ def unplaceable_clients(state: AllocatorState, sites: Sites) -> set[RoleMember]:
         return False
 
     found = set()
-    for client in sorted(state.waiting, key=lambda one: (-state.priority_of(one), one.framework_id, one.role)):
+    for client in sorted(
+        state.waiting, key=lambda client: (-state.priority_of(client), client.framework_id, client.role)
+    ):
         if (wanted := client.wanted) is not None and work_left > 0:
-            rooms = (has_room(client, one, shape, n if wanted.is_gang else 1) for one, shape, n in wanted.missing())
+            rooms = (
+                has_room(client, demand, shape, n if wanted.is_gang else 1) for demand, shape, n in wanted.missing()
+            )
             if not (all if wanted.is_gang else any)(rooms):
                 found.add(client)
     return found

@@ -245,7 +245,7 @@ class Faults:
 
     async def one(self) -> None:
         """Inject one random fault. Raises Trouble if a process has exited unexpectedly."""
-        fault, kind = self.rng.choices(self.chosen, [WEIGHTS[one] for one in self.chosen])[0]
+        fault, kind = self.rng.choices(self.chosen, [WEIGHTS[victim] for victim in self.chosen])[0]
         deadline = time.monotonic() + TRY_LIMIT_S
         while not self._do(fault, kind) and time.monotonic() < deadline:
             await asyncio.sleep(LOOK_AGAIN_S)
@@ -273,9 +273,9 @@ class Faults:
         if fault == "kill-all-masters":
             return self._kill_all_masters()
         part = self._pick(kind)
-        if part is None or (fault == "disk-full" and any(self._is_full(one) for one in self.parts)):
+        if part is None or (fault == "disk-full" and any(self._is_full(part) for part in self.parts)):
             return False
-        if fault == "clone" and any(one.name in (part.name + COPY_SUFFIX, part.name) for one in self.copies):
+        if fault == "clone" and any(copy.name in (part.name + COPY_SUFFIX, part.name) for copy in self.copies):
             return False
         if part.kind == "master" and part.name == self.leads.leader():
             self.hits.append(Hit(fault, time.time()))

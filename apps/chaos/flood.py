@@ -44,10 +44,10 @@ KINDS: dict[str, tuple[int, Message]] = {
 def envelopes_of(kind: str) -> tuple[int, bytes]:
     """Return the number of messages in a frame of this kind, and their encoding."""
     count, message = KINDS[kind]
-    one = Batch()
-    one.add("master", "flood", "", message)
-    most = min(count, (MAX_FRAME_BYTES - 1_000) // len(one))
-    return most, one.envelopes() * most
+    batch = Batch()
+    batch.add("master", "flood", "", message)
+    most = min(count, (MAX_FRAME_BYTES - 1_000) // len(batch))
+    return most, batch.envelopes() * most
 
 
 def flood_once(where: str, keys: Keys | None, kind: str, duration_s: float) -> int:

@@ -77,18 +77,18 @@ def _judge_batch(verdict: RunVerdict, history: History, runs: Runs) -> None:
     verdict.batches += 1
     if history.outcome != "finished":
         verdict.untrue.append(f"batch {history.name} ended as {history.outcome!r}")
-    for one in history.instances:
-        where = f"{history.name}: {one.group}[{one.index}]"
-        if one.state != "done":
-            verdict.lost.append(f"{where} is {one.state}, and the batch is over")
-        for attempt in range(one.last + 1):
-            task_id = f"{one.group}.{one.index}" + (f".{attempt}" if attempt else "")
+    for instance in history.instances:
+        where = f"{history.name}: {instance.group}[{instance.index}]"
+        if instance.state != "done":
+            verdict.lost.append(f"{where} is {instance.state}, and the batch is over")
+        for attempt in range(instance.last + 1):
+            task_id = f"{instance.group}.{instance.index}" + (f".{attempt}" if attempt else "")
             record = history.tasks.get(task_id, TaskRecord(""))
             ran = runs(f"{history.name}-{task_id}")
             name = f"{history.name}-{task_id}"
             _judge_task(verdict, name, record, ran, {0, FLAKY_STATUS}, forgiving=True)
             finished = any(told.state is TaskState.FINISHED for told in record.told)
-            if attempt == one.last and one.state == "done" and not finished:
+            if attempt == instance.last and instance.state == "done" and not finished:
                 verdict.untrue.append(f"{where} is done, and nobody said that {task_id} finished: {_shown(record)}")
 
 
@@ -96,11 +96,11 @@ def _judge_service(verdict: RunVerdict, history: History, runs: Runs) -> None:
     """Check that the service and all its copies were removed, and that the outcome of each task is known."""
     if history.outcome != "removed":
         verdict.untrue.append(f"service {history.name} was not removed")
-    for one in history.instances:
-        if one.state:
-            verdict.lost.append(f"{history.name}: {one.state} is still there, and the service is removed")
-        for generation in range(1, one.last + 1):
-            task_id = f"{history.name}.{one.index}.{generation}"
+    for instance in history.instances:
+        if instance.state:
+            verdict.lost.append(f"{history.name}: {instance.state} is still there, and the service is removed")
+        for generation in range(1, instance.last + 1):
+            task_id = f"{history.name}.{instance.index}.{generation}"
             record = history.tasks.get(task_id, TaskRecord(""))
             _judge_task(verdict, task_id, record, runs(f"{history.name}-{task_id}"), {0}, forgiving=True)
 

@@ -358,18 +358,18 @@ def run_batches(name: str, directory: Path, masters: str, key_dir: str) -> list[
     """Run batches in sequence until the stop file appears, resuming where an earlier process was killed."""
     number = 0
     while True:
-        one = f"{name}-{number}"
-        done = directory / f"{one}.ended"
+        numbered = f"{name}-{number}"
+        done = directory / f"{numbered}.ended"
         if not done.exists():
-            batch = WatchedBatch(batch_spec(batch_of(one, directory)))
+            batch = WatchedBatch(batch_spec(batch_of(numbered, directory)))
             try:
-                run(batch, masters, state_dir=directory / one, key_dir=key_dir)
+                run(batch, masters, state_dir=directory / numbered, key_dir=key_dir)
             except PeerError:
                 # Killed after the batch was over and its framework removed, before this file was written.
                 if OUTCOME not in batch.kept:
                     raise
-            write_histories(directory, one, [batch_history(batch)])
-            (directory / f"{one}.history").rename(done)
+            write_histories(directory, numbered, [batch_history(batch)])
+            (directory / f"{numbered}.history").rename(done)
         number += 1
         if (directory / STOP_FILE).exists() and not (directory / f"{name}-{number}").exists():
             return [read_histories(directory / f"{name}-{n}.ended")[0] for n in range(number)]

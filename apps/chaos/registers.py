@@ -50,7 +50,7 @@ class Weights:
 
     async def __aenter__(self) -> Weights:
         for first in self.addresses:
-            client = Client((first, *(one for one in self.addresses if one != first)), self.keys, TIMEOUT_S)
+            client = Client((first, *(address for address in self.addresses if address != first)), self.keys, TIMEOUT_S)
             self.clients.append(await client.__aenter__())
         self.tasks = [asyncio.create_task(self.write(role)) for role in self.roles]
         self.tasks.append(asyncio.create_task(self.read()))

@@ -43,8 +43,8 @@ async def disagreement(cluster: Connection, master_count: int, agent_count: int)
             standings = await describe(client)
             agents = await client.query("agents")
         texts = []
-        for one in client.masters:
-            async with cluster._replace(masters=(one,)).client() as single:
+        for master in client.masters:
+            async with cluster._replace(masters=(master,)).client() as single:
                 texts.append(await read_registry(single, stale=True))
     except MesosActorError as error:
         return str(error)

@@ -58,7 +58,7 @@ def _actors(cluster: Connection, namespace: str) -> list[Row]:
     rows: list[Row] = []
     for job, shown in zip(found, jobs.describe(cluster, found), strict=True):
         known = {"namespace": name_of(job), "framework_id": job["framework_id"]}
-        rows += [known | one for one in shown.get("actors", ())]
+        rows += [known | actor for actor in shown.get("actors", ())]
         if shown.get("away"):
             note(shown["away"])
     return rows

@@ -124,4 +124,4 @@ def command_of(entry: Entry) -> Command | Group:
 
 def members_of(group: str) -> dict[str, Entry]:
     """Return the entries of one of `GROUPS`, by their names there."""
-    return {"list" if one == "tasks" else one: COMMANDS[one] for one in GROUPS[group].split()}
+    return {"list" if command == "tasks" else command: COMMANDS[command] for command in GROUPS[group].split()}

@@ -61,7 +61,7 @@ SOURCES: dict[str, tuple[Source, ...]] = {
     "wait ids": (FRAMEWORK_NAMES, FRAMEWORK_IDS),
     "cancel names": (FRAMEWORK_NAMES,),
     "why subject": (FRAMEWORK_NAMES, HOSTS, TASKS),
-    **{f"{one} name": (ALL_NAMES, TASKS) for one in ("show", "logs", "signal", "files")},
+    **{f"{command} name": (ALL_NAMES, TASKS) for command in ("show", "logs", "signal", "files")},
 }
 """`COMMAND PARAMETER`, or a parameter of any command -> where its values come from."""
 

@@ -86,7 +86,9 @@ def dns(
 
 
 def _rows(found: Sequence[Endpoint], port_name: str) -> list[Row]:
-    rows: list[Row] = [{**msgspec.to_builtins(one), "address": at} for one in found if (at := one.address(port_name))]
+    rows: list[Row] = [
+        {**msgspec.to_builtins(endpoint), "address": at} for endpoint in found if (at := endpoint.address(port_name))
+    ]
     if found and not rows:
         note(f"mesos-actor: --port {port_name}: no ready copy has such a port; without --port, all ports are shown")
     return rows

@@ -45,7 +45,7 @@ def events(
     """The event journal: changes of masters, hosts and frameworks, and tasks that did not finish, with their causes."""
     from ...protocol.messages.events import TOPIC_OF
 
-    prefix = choice(*sorted({*TOPIC_OF, *(one.partition("-")[0] for one in TOPIC_OF)}))(kind)
+    prefix = choice(*sorted({*TOPIC_OF, *(kind.partition("-")[0] for kind in TOPIC_OF)}))(kind)
     if until and follow:
         raise BadParameter("--follow prints future events; leave --until out")
     since_us, until_us = period_us(since, until, datetime.now())
@@ -65,7 +65,7 @@ def events(
         position = rows[-1]["position"] if rows else position
         return position if follow else None
 
-    poll(cluster, "events", {name: one for name, one in fields.items() if one}, show)
+    poll(cluster, "events", {name: value for name, value in fields.items() if value}, show)
 
 
 def poll(cluster: Connection, what: str, match: dict[str, str], show: Callable[[Sequence[Row]], str | None]) -> None:

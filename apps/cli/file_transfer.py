@@ -34,7 +34,7 @@ async def output_filter(
     terminals = [] if is_raw else list(filter(os.isatty, descriptors))
     if terminals and not await _is_foreign(client, framework_id):
         terminals = []
-    escapers = {one: Escaper(os.device_encoding(one) or "utf-8") for one in terminals}
+    escapers = {terminal: Escaper(os.device_encoding(terminal) or "utf-8") for terminal in terminals}
     try:
         yield lambda descriptor, data: escapers[descriptor].filter(data) if descriptor in escapers else data
     finally:

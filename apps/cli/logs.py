@@ -112,7 +112,7 @@ class _Printer:
         job = self._target.job
         tasks = await tasks_of(client, target)
         is_one_task = target.part != instance_of(target.part)
-        instances = max(len({instance_of(one["task_id"]) for one in tasks}), job.get("progress", {}).get("wanted", 2))
+        instances = max(len({instance_of(task["task_id"]) for task in tasks}), job.get("progress", {}).get("wanted", 2))
         self._has_prefixes = not target.part and (len(tasks) > 1 if has_ended(job) else instances > 1)
         wanted = tasks if self._only_failed else latest_attempts(tasks)
         seen = {task["task_id"] for task in tasks} - {task["task_id"] for task in wanted}
@@ -134,7 +134,7 @@ class _Printer:
                 await asyncio.gather(*following)
                 return
             await asyncio.sleep(LOOK_AGAIN_S)
-            following -= (done := {one for one in following if one.done()})
+            following -= (done := {follower for follower in following if follower.done()})
             await asyncio.gather(*done)
             is_last = has_ended(await find_job(client, job["framework_id"]))
             tasks = await tasks_of(client, target, 0 if is_last else None)

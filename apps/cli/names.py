@@ -202,7 +202,7 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
         if exact or len({task["task_id"] for task in tasks}) != 1:
             raise await _not_found(client, word, "job or task")
         word = tasks[0]["task_id"]
-    task = max(tasks, key=lambda one: one["launched_us"])
+    task = max(tasks, key=lambda task: task["launched_us"])
     return Target(await find_job(client, task["framework_id"]), word)
 
 
@@ -233,7 +233,7 @@ async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list
             held = {"cpus": row["cpus_milli"] / 1e3, "mem": row["mem_bytes"] / 2**20, "gpus": row["gpus_milli"] / 1e3}
             where = {"container_id": row["run_id"], "agent_address": addresses.get(row["agent_id"], "")}
             tasks[row["task_id"]] = row | where | {"resources": held, "updated_us": row["seen_us"], "executor_id": ""}
-    for row in sorted(await client.query("tasks", match), key=lambda one: one["launched_us"]):
+    for row in sorted(await client.query("tasks", match), key=lambda task: task["launched_us"]):
         known = tasks.get(row["task_id"], {})
         where = {field: row[field] or known.get(field, "") for field in ("container_id", "agent_address")}
         tasks[row["task_id"]] = known | row | where
@@ -251,7 +251,7 @@ async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -
     there are none, or with `must_run` if none is live."""
     tasks = await tasks_of(client, target, None if must_run else 0)
     tasks = [task for task in tasks if target.part or not is_sidecar(task["task_id"])]
-    if found := [one for one in tasks if one["state"] not in TERMINAL] if must_run else latest_attempts(tasks):
+    if found := [task for task in tasks if task["state"] not in TERMINAL] if must_run else latest_attempts(tasks):
         return found
     job = target.job
     if target.part and tasks:

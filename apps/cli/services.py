@@ -79,10 +79,10 @@ def apply(
     if wait and dry_run:
         raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
     services = read_services(source := JobFile(file))
-    for one in services:
-        if not _running(cluster, one.spec):
-            with located(source, one.number):
-                one.spec.check_names()
+    for service in services:
+        if not _running(cluster, service.spec):
+            with located(source, service.number):
+                service.spec.check_names()
     awaited: dict[str, int] = {}
     for data, spec, _ in services:
         advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
@@ -128,7 +128,11 @@ def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list
     plan = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "plan", "spec": data})
     print(f"{spec.name}: would run version {plan['version']}" + ("" if plan["changes"] else "; the file is unchanged"))
     for key, *values in plan["changes"]:
-        print(printable(f"  {key}: " + " -> ".join("(not set)" if one is None else json.dumps(one) for one in values)))
+        print(
+            printable(
+                f"  {key}: " + " -> ".join("(not set)" if value is None else json.dumps(value) for value in values)
+            )
+        )
     for verb, tasks in (("replace", plan["replaces"]), ("stop", plan["stops"])):
         if tasks:
             print(printable(f"would {verb} {counted(len(tasks), 'copy', 'copies')}: {named(tasks)}"))
@@ -161,9 +165,12 @@ def _notes(row: Row) -> list[str]:
     reasons = filter(None, (copy.get("given_up") for copy in row["copies"]))
     stranded = row.get("stranded", ())
     return [
-        *(f"{row['name']}: {one} has nowhere to go, and runs until the drain's deadline at least" for one in stranded),
+        *(
+            f"{row['name']}: {copy} has nowhere to go, and runs until the drain's deadline at least"
+            for copy in stranded
+        ),
         *filter(None, [_rolled_back(row)]),
-        *(f"{row['name']}: {one}, and apply the service anew" for one in reasons),
+        *(f"{row['name']}: {reason}, and apply the service anew" for reason in reasons),
         *filter(None, [why_blocked(row)]),
     ]
 

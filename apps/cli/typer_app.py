@@ -80,14 +80,14 @@ def _for_typer(command: Command) -> Command:
     parameters = parameters_of(command)
 
     def call(**values: Any) -> None:
-        for name in (one.name for one in parameters if one.annotation is Typed):
+        for name in (parameter.name for parameter in parameters if parameter.annotation is Typed):
             source_of = values[name].get_parameter_source
-            names = (one for one in values if (source := source_of(one)) and source.name == "COMMANDLINE")
+            names = (value for value in values if (source := source_of(value)) and source.name == "COMMANDLINE")
             values[name] = Typed(frozenset(names), values[name].meta[AFTER_DASHES])
         command(**values)
 
     call.__doc__ = command.__doc__
-    call.__annotations__ = {one.name: _annotation(one.annotation) for one in parameters}
+    call.__annotations__ = {parameter.name: _annotation(parameter.annotation) for parameter in parameters}
     vars(call)["__signature__"] = inspect.Signature(
         [
             inspect.Parameter(

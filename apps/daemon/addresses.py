@@ -28,7 +28,7 @@ _ELSEWHERE = ("192.0.2.1", "2001:db8::1")
 
 def first_address(masters: tuple[str, ...]) -> str:
     """Return `own_address` for masters given as `host:port`. Waits for the name server. Raises ConfigError."""
-    if found := own_address(ip for one in masters for ip in resolved(host_and_port("masters", one)[0])):
+    if found := own_address(ip for master in masters for ip in resolved(host_and_port("masters", master)[0])):
         return found
     raise ConfigError(
         f"advertise: no route to any of {', '.join(masters) or 'no masters'} tells under which address others reach "
@@ -55,9 +55,9 @@ def _outward_addresses() -> Iterator[str]:
     import psutil
 
     running = {name for name, link in psutil.net_if_stats().items() if link.isup}
-    found = [one for name, some in psutil.net_if_addrs().items() if name in running for one in some]
+    found = [address for name, some in psutil.net_if_addrs().items() if name in running for address in some]
     for family in (socket.AF_INET, socket.AF_INET6):
-        for ip in (ipaddress.ip_address(one.address) for one in found if one.family == family):
+        for ip in (ipaddress.ip_address(entry.address) for entry in found if entry.family == family):
             if not (ip.is_loopback or ip.is_link_local):
                 yield bracketed(str(ip))
 
@@ -110,7 +110,7 @@ class AddressWatch:
     def _follow(self, lost: str) -> str:
         """Move to the host's new address, or return why not."""
         masters = self._transport().routes.masters
-        new = "" if self._obstacle else own_address(ip for one in masters for ip in known_addresses(host_of(one)))
+        new = "" if self._obstacle else own_address(ip for master in masters for ip in known_addresses(host_of(master)))
         if not new or is_loopback(new):
             return f"this host no longer has {lost}, and {self._obstacle or 'has no other address yet'}"
         self._outlet.log("address_changed", "warning", before=lost, now=new)

@@ -241,7 +241,7 @@ class AgentAssembly:
 
     def _hidden(self, resources: Resources) -> tuple[Hidden, ...]:
         """The directories that private tasks must not see: keys, state and volumes."""
-        volumes = [Path(one.details.root, "volumes") for one in resources if one.details and one.details.root]
+        volumes = [Path(entry.details.root, "volumes") for entry in resources if entry.details and entry.details.root]
         for directory in volumes:
             with contextlib.suppress(OSError):  # the disk is checked, and its error reported, when its port is made
                 directory.mkdir(mode=0o711)

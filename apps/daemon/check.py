@@ -37,9 +37,9 @@ def check(config: StartConfig, part: ProcessRole) -> list[Finding]:
         checks |= {"agent_http_port": _agent_http_port, "isolation": _isolation, "disk_image": _disk_image}
         checks["resources"] = _resources
     found: list[Finding] = []
-    for subject, one in checks.items():
+    for subject, run_check in checks.items():
         try:
-            found += (Finding(subject, *said) for said in one(config, part))
+            found += (Finding(subject, *said) for said in run_check(config, part))
         except (MesosActorError, OSError) as error:
             found.append(Finding(subject, "error", str(error).removeprefix(f"{subject}: ")))
     return found

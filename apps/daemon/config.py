@@ -66,7 +66,7 @@ def load_config(
         file = _path("config", str(path))
     in_file = {} if file is None else _from_file(file)
     found = in_file | _from_environment(environ) | _from_options(given)
-    overridden = {name: one.value for name, one in in_file.items() if one.value != found[name].value}
+    overridden = {name: setting.value for name, setting in in_file.items() if setting.value != found[name].value}
     if "resources" in overridden:
         overridden["resources"] = resources_text(*overridden["resources"])
     return msgspec.structs.replace(_build(found, environ), overridden=overridden)
@@ -176,9 +176,11 @@ def _ca_file(where: str, value: object) -> Path:
 
 def _registries(where: str, value: object) -> tuple[str, ...]:
     registries = _items(where, value)
-    for one in registries:
-        if not re.fullmatch(r"([\w.-]+|\[[0-9a-f:]+\])(:\d+)?", one):
-            raise refused(where, one, "is not HOST or HOST:PORT", "write it as in an image's name: registry.lan:5000")
+    for registry in registries:
+        if not re.fullmatch(r"([\w.-]+|\[[0-9a-f:]+\])(:\d+)?", registry):
+            raise refused(
+                where, registry, "is not HOST or HOST:PORT", "write it as in an image's name: registry.lan:5000"
+            )
     return registries
 
 

@@ -104,7 +104,9 @@ class KeyTrackingContainerizer:
         for container_id in (executors := set(message.executors)):
             self._keys.authorize_recovered(container_id)
         self._executors |= {
-            one.container_id: one.framework_id for one in message.sandboxes if one.container_id in executors
+            sandbox.container_id: sandbox.framework_id
+            for sandbox in message.sandboxes
+            if sandbox.container_id in executors
         }
         own = self._keys.transport().keys
         if own is not None and (own.first_public or not own.cluster_secret):  # it may have changed since their launch

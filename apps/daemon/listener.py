@@ -45,7 +45,7 @@ class Listener:
         self.transport: ZmqTransport | None = None
         self.shared_port: SharedPort | None = None
         #: Masters for which no explanation of a failed handshake has been logged yet.
-        self._unexplained: set[object] = {node_of(one) for one in master_addresses(config.masters)}
+        self._unexplained: set[object] = {node_of(master) for master in master_addresses(config.masters)}
 
     def open(self, deliver: Deliver, lost: LinkLost) -> ZmqTransport:
         """Open the transport. Raises ConfigError if the address cannot be used."""
@@ -59,7 +59,7 @@ class Listener:
         """Return the ports to try, in this order; 0: any free one."""
         config = self.config
         wanted = [self._remembered_port()]
-        of_masters = {host_and_port("masters", one)[1] for one in config.masters}
+        of_masters = {host_and_port("masters", master)[1] for master in config.masters}
         if config.port is None and self.part.role == "agent" and not config.on_loopback:
             wanted += {DEFAULT_AGENT_PORT} - of_masters  # the one that a firewall can know
         return [*filter(None, wanted), self.part.port]

@@ -127,11 +127,13 @@ class SettingsPort:
             self._audit(by, node, [], f"invalid: {error}")
             return str(error)
         found = changes(self.config, read, self._role)
-        self._apply({one.setting: read.values(self._role)[one.setting] for one in found if one.result == "applied"})
-        for one in found:
-            level = "info" if one.result == "applied" else "warning"
-            event = f"setting_{one.result.replace(' ', '_')}"
-            self._outlet.log(event, level=level, setting=one.setting, old=one.old, new=one.new)
+        self._apply(
+            {change.setting: read.values(self._role)[change.setting] for change in found if change.result == "applied"}
+        )
+        for change in found:
+            level = "info" if change.result == "applied" else "warning"
+            event = f"setting_{change.result.replace(' ', '_')}"
+            self._outlet.log(event, level=level, setting=change.setting, old=change.old, new=change.new)
         self._outlet.log("reloaded", by=by, differences=len(found))
         self._audit(by, node, found)
         return found
@@ -142,7 +144,7 @@ class SettingsPort:
 
     def _audit(self, by: str, node: str, found: list[Change], refusal: str = "") -> None:
         if self._role != "agent":
-            applied = "".join(f" {one.setting}={one.new}" for one in found if one.result == "applied")
+            applied = "".join(f" {change.setting}={change.new}" for change in found if change.result == "applied")
             text = f"ReloadSettings master={self._outlet.node.removeprefix('tcp://')}{applied}"
             self._outlet.send(local("master"), served(by if node else LOCAL, node or by, text, refusal))
 

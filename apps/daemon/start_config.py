@@ -127,7 +127,7 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         """Whether the process listens on loopback only."""
         if self.bind:
             return is_loopback(self.bind)
-        return all(is_loopback(host_and_port("masters", one)[0]) for one in self.masters)
+        return all(is_loopback(host_and_port("masters", master)[0]) for master in self.masters)
 
     @property
     def registry_start(self) -> Literal["initialize", "replace", "join", "moved", "open"]:
@@ -219,7 +219,7 @@ _BE_A_MASTER = "name this host's own address and --port in --masters"
 
 
 def _derive_role(config: StartConfig, own: Collection[str]) -> ProcessRole:
-    ports = [number for name, number in (host_and_port("masters", one) for one in config.masters) if name in own]
+    ports = [number for name, number in (host_and_port("masters", master) for master in config.masters) if name in own]
     role = "master" if config.join and config.role_as == "auto" else config.role_as
     if role == "agent" and not config.masters:
         raise refused("as", role, "has no master to join", "add --masters HOST:PORT")
@@ -259,8 +259,8 @@ def own_master(config: StartConfig, part: ProcessRole, own: Collection[str]) -> 
         raise refused("as", part.role, "is a cluster of this host alone", "start a master and an agent apart")
     advertised = config.advertise.lower()
     entries = [
-        one
-        for one, (name, port) in zip(masters, (host_and_port("masters", one) for one in masters), strict=True)
+        master
+        for master, (name, port) in zip(masters, (host_and_port("masters", master) for master in masters), strict=True)
         if port == part.port and (name == advertised if advertised else name in own)
     ]
     if known and (not entries or len(masters) == 1):  # it was added, or founded alone, under a name of its own
@@ -306,6 +306,6 @@ def own_hosts(masters: Collection[str]) -> frozenset[str]:
     names = {socket.gethostname().lower(), "localhost"} | addresses
     return frozenset(
         name
-        for name, _ in (host_and_port("masters", one) for one in masters)
+        for name, _ in (host_and_port("masters", master) for master in masters)
         if name in names or any(ip in addresses or (ip != name and is_loopback(ip)) for ip in resolved(name))
     )

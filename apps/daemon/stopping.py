@@ -81,11 +81,11 @@ def end_tasks(directory: Path) -> list[str]:
         if isinstance(identity, AgentIdentityRecord) and (why := copied(identity.location, location_of(directory))):
             raise ConfigError(f"{directory} is a copy ({why}), so its tasks may be another agent's; name the original")
         known: dict[ContainerId, tuple[str, int]] = {}
-        for one in with_stand_ins(records, AgentId(""))[0].values():
-            if isinstance(one, ExecutorRecord):
-                known[one.container_id] = one.executor.executor_id, one.executor.shutdown_grace_ms
-            elif isinstance(one, TaskRecord) and one.task.executor is None:
-                known[one.container_id] = one.task.task_id, one.task.kill_grace_ms
+        for record in with_stand_ins(records, AgentId(""))[0].values():
+            if isinstance(record, ExecutorRecord):
+                known[record.container_id] = record.executor.executor_id, record.executor.shutdown_grace_ms
+            elif isinstance(record, TaskRecord) and record.task.executor is None:
+                known[record.container_id] = record.task.task_id, record.task.kill_grace_ms
         listed = directory / CONTAINERIZERS_FILE
         kinds = ("process", *(listed.read_text().split() if listed.exists() else ()))
         ended = [name for kind in kinds for name in asyncio.run(_end_containers(kind, directory, known))]
@@ -127,10 +127,14 @@ async def _end_containers(kind: str, directory: Path, known: Mapping[ContainerId
     try:
         async with runtime, asyncio.timeout(limit_s):
             agent.send(RecoverContainers(tuple(known)))
-            running = {one.container_id for one in (await agent.next(ContainersRecovered)).containers if one.running}
-            names = sorted(known[one][0] for one in running)
-            for one in running:
-                agent.send(KillContainer(one, max(0, known[one][1])))
+            running = {
+                container.container_id
+                for container in (await agent.next(ContainersRecovered)).containers
+                if container.running
+            }
+            names = sorted(known[container][0] for container in running)
+            for container in running:
+                agent.send(KillContainer(container, max(0, known[container][1])))
             while running:
                 if (exited := (await agent.next(ContainerExited)).container_id) in running:
                     running.remove(exited)

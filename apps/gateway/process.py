@@ -48,7 +48,7 @@ class Gateway:
         self._log = log
         authorized = Path(config.authorized) if config.authorized else None
         self._keys = None if authorized is None else load_keys(authorized.parent)
-        hostnames = (config.hostname, *(host_and_port("masters", one)[0] for one in config.masters))
+        hostnames = (config.hostname, *(host_and_port("masters", master)[0] for master in config.masters))
         self._tls = None
         if authorized is not None and config.tls != "off":
             self._tls = Tls(authorized.parent, required=config.tls == "on", report_bad=self._report_tls)

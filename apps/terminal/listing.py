@@ -50,6 +50,6 @@ def _with_options(command: Callable[..., None], **options: tuple[type, Any]) -> 
             VIEW.reset(token)
 
     parameters = parameters_of(command)
-    at = next((at for at, one in enumerate(parameters) if one.name == "cluster"), len(parameters))
+    at = next((at for at, parameter in enumerate(parameters) if parameter.name == "cluster"), len(parameters))
     parameters[at:at] = (Parameter(name, Annotated[kind, how], kind()) for name, (kind, how) in options.items())
     return declare(run, parameters)

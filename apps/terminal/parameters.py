@@ -77,15 +77,17 @@ def declare(command: Command, parameters: Iterable[Parameter]) -> Command:
 def read_words(parameters: Sequence[Parameter], words: Sequence[str], options_first: bool) -> dict[str, Any] | None:
     """Return the value of each parameter, as Typer would. None leaves the line to Typer: it is wrong, asks for help, or
     has a rare form. With `options_first`, all words from the first argument on are arguments."""
-    declared = [one for one in parameters if one.annotation is not Typed]
-    if not all(hasattr(one.annotation, "__metadata__") for one in declared):
+    declared = [parameter for parameter in parameters if parameter.annotation is not Typed]
+    if not all(hasattr(parameter.annotation, "__metadata__") for parameter in declared):
         return None
     try:
         texts = _texts(declared, list(words), options_first)
-        values = {one.name: _value(one, texts.get(one.name, [])) for one in declared}
+        values = {parameter.name: _value(parameter, texts.get(parameter.name, [])) for parameter in declared}
     except (BadParameter, LookupError, ValueError):
         return None
-    return {one.name: values.get(one.name, Typed(frozenset(texts), "--" in words)) for one in parameters}
+    return {
+        parameter.name: values.get(parameter.name, Typed(frozenset(texts), "--" in words)) for parameter in parameters
+    }
 
 
 def _kind(parameter: Parameter) -> Any:
@@ -96,9 +98,9 @@ def _kind(parameter: Parameter) -> Any:
 def _texts(parameters: Sequence[Parameter], words: list[str], options_first: bool) -> dict[str, list[str]]:
     """Return the words of each parameter that has any. Raises LookupError, ValueError."""
     options: dict[str, Parameter] = {}
-    for one in parameters:
-        if isinstance(how := one.annotation.__metadata__[-1], Option):
-            options |= dict.fromkeys(how.names or [f"--{one.name.replace('_', '-')}"], one)
+    for parameter in parameters:
+        if isinstance(how := parameter.annotation.__metadata__[-1], Option):
+            options |= dict.fromkeys(how.names or [f"--{parameter.name.replace('_', '-')}"], parameter)
     texts: dict[str, list[str]] = {}
     arguments: list[str] = []
     while words:
@@ -116,14 +118,14 @@ def _texts(parameters: Sequence[Parameter], words: list[str], options_first: boo
             texts.setdefault(options[word].name, []).append(words.pop(0))
         else:
             switches = [options[word]] if word in options else [options[f"-{letter}"] for letter in word[1:]]
-            if any(_kind(one) is not bool for one in switches):
+            if any(_kind(switch) is not bool for switch in switches):
                 raise ValueError(word)
-            texts |= {one.name: ["1"] for one in switches}
+            texts |= {switch.name: ["1"] for switch in switches}
     arguments += words
-    for one in parameters:
-        if arguments and not isinstance(one.annotation.__metadata__[-1], Option):
-            count = len(arguments) if _kind(one) == list[str] else 1
-            texts[one.name] = arguments[:count]
+    for parameter in parameters:
+        if arguments and not isinstance(parameter.annotation.__metadata__[-1], Option):
+            count = len(arguments) if _kind(parameter) == list[str] else 1
+            texts[parameter.name] = arguments[:count]
             arguments = arguments[count:]
     if arguments:
         raise ValueError(arguments[0])

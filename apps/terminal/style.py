@@ -77,5 +77,5 @@ def text_width(text: str) -> int:
         return len(text)
     import unicodedata
 
-    spacing = (one for one in text if unicodedata.category(one) not in ("Mn", "Me", "Cf"))
-    return sum(2 if unicodedata.east_asian_width(one) in ("W", "F") else 1 for one in spacing)
+    spacing = (character for character in text if unicodedata.category(character) not in ("Mn", "Me", "Cf"))
+    return sum(2 if unicodedata.east_asian_width(character) in ("W", "F") else 1 for character in spacing)

@@ -11,7 +11,7 @@ from ...protocol.resources.bundle import MILLI, Resources
 def host_sizes(result: QueryResult) -> list[Resources]:
     """Return the distinct resources of the hosts in an answer to the query `agents`."""
     amounts = (json.loads(row)["resources"] for row in result.rows)
-    texts = dict.fromkeys(";".join(f"{name}:{amount}" for name, amount in one.items()) for one in amounts)
+    texts = dict.fromkeys(";".join(f"{name}:{amount}" for name, amount in request.items()) for request in amounts)
     return [Resources.parse(text) for text in texts]
 
 

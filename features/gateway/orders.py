@@ -86,7 +86,7 @@ class Orders:
                 encoded(kind, message)  # the leader's refusal of an unreadable message names no operation
         except LocalError as error:
             raise CallError(400, str(error)) from None
-        owners = (one.request.principal for one in self._orders.values())
+        owners = (order.request.principal for order in self._orders.values())
         if access.is_full_for(request.principal, len(self._orders) + len(messages) - 1, MAX_ORDERS, owners):
             raise CallError(503, f"{len(self._orders)} orders wait for the leading master; try again later")
         if not self._orders:  # restarting a running timer would postpone the retries of earlier orders

@@ -74,7 +74,7 @@ class Reads:
         query = routes.query_of(request)
         if not (self._feed.mirror.whole and self._feed.leader):
             raise CallError(503, "No leading master answers")
-        readers = (one.principal for one, _ in self._open.values())
+        readers = (pending.principal for pending, _ in self._open.values())
         is_full = state.access.is_full_for(principal, len(self._open), MAX_READS, readers)
         if is_full or not self._budget.allows(principal, ctx.now_us):
             raise CallError(503, "Your pages ask for too much at once; try again")

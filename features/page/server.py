@@ -263,7 +263,9 @@ class Page:
         self._built = {key: self._built.get(key) or _Built() for key in readers}
         kept_bytes = sum(built.size_bytes for built in self._built.values())
         for key, built in sorted(self._built.items(), key=lambda pair: pair[1].due_us):
-            payers = (one for one in readers[key] if not key[1] or self._budget.allows(one.principal, ctx.now_us))
+            payers = (
+                reader for reader in readers[key] if not key[1] or self._budget.allows(reader.principal, ctx.now_us)
+            )
             if built.due_us > ctx.now_us or (payer := next(payers, None)) is None:
                 continue
             kept_bytes -= built.size_bytes

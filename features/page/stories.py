@@ -70,7 +70,7 @@ class Story(Struct):
     @property
     def is_routine(self) -> bool:
         """Whether it is only work that began, or ended as it should."""
-        return _ROUTINE.issuperset(self.steps) and not any(one["cause"].startswith("failed") for one in self.events)
+        return _ROUTINE.issuperset(self.steps) and not any(event["cause"].startswith("failed") for event in self.events)
 
 
 class _Teller:
@@ -100,15 +100,15 @@ class _Teller:
         time_us = event["time_us"]
         framework_id = event["framework_id"]
         affecting = self._of_agent.get(event["agent_id"], {})
-        if story := next((affecting[one] for one in _FOLLOWS.get(kind, ()) if one in affecting), None):
+        if story := next((affecting[cause] for cause in _FOLLOWS.get(kind, ()) if cause in affecting), None):
             return story
         election = self._latest.get(("", "leader-elected"))
         is_return = kind == "agent-reconnected" or (kind == "framework-subscribed" and election is not self._first())
         if is_return and election and time_us - election.events[0]["time_us"] < ELECTION_US:
             return election
-        causes = (self._latest.get((framework_id, one)) for one in _OF_FRAMEWORK.get(kind, ()))
-        if recent := [one for one in causes if one is not None and time_us - one.last_us < QUIET_US]:
-            return max(recent, key=lambda one: one.events[0]["time_us"])
+        causes = (self._latest.get((framework_id, cause)) for cause in _OF_FRAMEWORK.get(kind, ()))
+        if recent := [story for story in causes if story is not None and time_us - story.last_us < QUIET_US]:
+            return max(recent, key=lambda story: story.events[0]["time_us"])
         same = self._latest.get(("", kind)) if event["agent_id"] and not framework_id else None
         return same if same and time_us - same.steps[kind][-1]["time_us"] < TOGETHER_US else None
 

@@ -66,7 +66,7 @@ def add(sums: dict[str, Load], key: str, load: Load, sign: int = 1) -> None:
 
 def amounts(load: Load) -> list[float]:
     """Return the KINDS of a load in whole units (mem in MiB)."""
-    return [one // MILLI if one % MILLI == 0 else one / MILLI for one in load[:3]]
+    return [part // MILLI if part % MILLI == 0 else part / MILLI for part in load[:3]]
 
 
 def by_role(loads: Iterable[tuple[str, Load]], visibility: Visibility) -> dict[str, Load]:
@@ -118,7 +118,7 @@ class Tiles:
             self._update(agent, version, now_us)
         if "page" not in state.census:  # the mirror clears it when an agent is added, changed or dropped
             state.census["page"] = True
-            for agent_id in [one for one in self.tiles if one not in state.agents]:
+            for agent_id in [tile for tile in self.tiles if tile not in state.agents]:
                 self._count(self.tiles.pop(agent_id), -1)
                 self._epoch = now_us
         self._epoch = self._epoch or now_us

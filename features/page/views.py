@@ -95,10 +95,10 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> Row:
     def newest(count: int, some: Iterable[TaskRow]) -> list[TaskRow]:
         return nlargest(count, some, key=lambda task: task.history[-1][0])
 
-    live = [one for one in tasks if not one.place]
-    ended = [one for one in tasks if one.place]
-    wrong = [one for one in live if one.healthy is False] + [one for one in ended if one.place == "unreachable"]
-    failed = newest(MAX_FAILED_FIRST, (one for one in ended if _WORDS[one.state] == "failed"))
+    live = [task for task in tasks if not task.place]
+    ended = [task for task in tasks if task.place]
+    wrong = [task for task in live if task.healthy is False] + [task for task in ended if task.place == "unreachable"]
+    failed = newest(MAX_FAILED_FIRST, (task for task in ended if _WORDS[task.state] == "failed"))
     rest = newest(limit, ended) if len(live) < limit else ()
     shown = {task.number: task for task in chain(wrong[:limit], failed, live[:limit], rest)}
     return {"total": len(tasks), "rows": [task_row(scene.visibility, task) for task in list(shown.values())[:limit]]}
@@ -117,8 +117,8 @@ def matching(scene: Scene, text: str) -> list[TaskRow]:
 
 def _test(visibility: Visibility, word: str) -> Test:
     name, _, value = word.partition(":")
-    names = {one.row.framework_id: one.row.info.name.lower() for one in visibility.frameworks()}
-    hosts = {agent_id: one.row.info.hostname.lower() for agent_id, one in visibility.state.agents.items()}
+    names = {framework.row.framework_id: framework.row.info.name.lower() for framework in visibility.frameworks()}
+    hosts = {agent_id: agent.row.info.hostname.lower() for agent_id, agent in visibility.state.agents.items()}
     if name == "state":
         return lambda task: state_of(task).startswith(value)
     if name == "host":
@@ -146,7 +146,7 @@ def find_task(visibility: Visibility, query: Query) -> TaskRow | None:
     if framework is None or not visibility.sees(framework.row.framework_id):
         return None
     task_id = query.get("task")
-    return max((one for one in tasks_of(framework) if one.task_id == task_id), key=lambda t: t.number, default=None)
+    return max((task for task in tasks_of(framework) if task.task_id == task_id), key=lambda t: t.number, default=None)
 
 
 def task(scene: Scene, query: Query) -> Parts:
@@ -172,10 +172,10 @@ def task(scene: Scene, query: Query) -> Parts:
 def _blame(visibility: Visibility, framework: MirroredFramework, failed: TaskRow) -> str:
     """Say whether the host or the work is the likelier cause, from the framework's other tasks."""
     counts = {(here, state): 0 for here in (True, False) for state in ("failed", "worked")}
-    for one in tasks_of(framework):
-        state = state_of(one)
+    for task in tasks_of(framework):
+        state = state_of(task)
         if state in ("failed", "running", "finished"):
-            counts[one.agent_id == failed.agent_id, "failed" if state == "failed" else "worked"] += 1
+            counts[task.agent_id == failed.agent_id, "failed" if state == "failed" else "worked"] += 1
     here = counts[True, "failed"]
     host = visibility.host_of(failed.agent_id)
     text = (
@@ -357,7 +357,7 @@ def summary(scene: Scene) -> Parts:
         "cluster_id": master and master.cluster_id,
         "leader": master and node_of(master.address).removeprefix("tcp://"),
         "problems": problems[:MAX_PROBLEMS] if polls.is_fresh(scene.now_us) else None,
-        "failing_hosts": [id_number(one["agent_id"]) for one in problems if one["kind"] in _FAILING],
+        "failing_hosts": [id_number(problem["agent_id"]) for problem in problems if problem["kind"] in _FAILING],
         "problem_count": len(problems),
         "capacity": amounts(scene.tiles.connected_capacity()),
         "used": amounts([sum(load[index] for _, load in roles) for index in range(len(KINDS))]),
@@ -380,9 +380,11 @@ def overview(scene: Scene, query: Query) -> Parts:
     view: Row = {"stories": _stories(scene, lambda story: is_small or not story.is_routine, MAX_STORIES)}
     if is_small:
         visibility = scene.visibility
-        found = sorted(visibility.frameworks(), key=lambda one: one.row.unregistered_us or scene.now_us, reverse=True)
+        found = sorted(
+            visibility.frameworks(), key=lambda framework: framework.row.unregistered_us or scene.now_us, reverse=True
+        )
         scene.scanned += len(found) + 10 * sum(len(tile.loads) for tile in scene.tiles.tiles.values())
-        view["jobs"] = [_framework_row(scene, one) for one in found[:MAX_JOBS]]
+        view["jobs"] = [_framework_row(scene, framework) for framework in found[:MAX_JOBS]]
         view["shares"] = [_shares(visibility, tile) for tile in scene.tiles.tiles.values()]
     return {"view": view, "usage": _usage(scene, query)}
 
@@ -410,7 +412,9 @@ def _shares(visibility: Visibility, tile: Tile) -> Row:
 def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id: str = "") -> list[list[Row]]:
     """The steps of the latest wanted stories, by their beginning. With `agent_id`, other hosts' events are left out."""
     scene.scanned += ROWS_PER_EVENT * len(scene.polls.events)
-    known = (one for one in scene.visible(scene.polls.events) if not agent_id or one["agent_id"] in ("", agent_id))
+    known = (
+        event for event in scene.visible(scene.polls.events) if not agent_id or event["agent_id"] in ("", agent_id)
+    )
     chosen = sorted(islice(filter(wanted, stories(known)), limit), key=lambda story: -story.events[0]["time_us"])
     return [[_step(scene, step) for step in story.steps.values()] for story in chosen]
 
@@ -472,7 +476,9 @@ def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
         "ended": bool(row.unregistered_us),
         "connected": row.connected,
         "may_read": scene.visibility.state.access.may_read(scene.visibility.principal, row.info),
-        "waiting": jobs.count_waiting(progress) if progress else sum(one.count for _, one in _pending(framework)),
+        "waiting": jobs.count_waiting(progress)
+        if progress
+        else sum(pending.count for _, pending in _pending(framework)),
         "outcome": row.outcome,
         "since_us": row.unregistered_us or row.registered_us,
         "deadline_us": row.deadline_us,
@@ -486,9 +492,9 @@ def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
 def frameworks(scene: Scene, query: Query) -> Parts:
     """The frameworks whose kind is among the words of `kinds`; without it, all."""
     kinds = query.get("kinds", "").split()
-    found = [one for one in scene.visibility.frameworks() if not kinds or kind_of(one) in kinds]
+    found = [framework for framework in scene.visibility.frameworks() if not kinds or kind_of(framework) in kinds]
     scene.scanned += 10 * len(found)
-    rows = [_framework_row(scene, one) for one in found[-MAX_ROWS:]]
+    rows = [_framework_row(scene, row) for row in found[-MAX_ROWS:]]
     return {"view": {"frameworks": rows, "total": len(found)}}
 
 
@@ -498,11 +504,11 @@ def _find_framework(scene: Scene, name: str) -> MirroredFramework | None:
     if known is not None and scene.visibility.sees(name):
         return known
     named = [
-        one
-        for one in scene.visibility.frameworks()
-        if name in (one.row.info.name, str(id_number(one.row.framework_id)))
+        framework
+        for framework in scene.visibility.frameworks()
+        if name in (framework.row.info.name, str(id_number(framework.row.framework_id)))
     ]
-    return min(reversed(named), key=lambda one: bool(one.row.unregistered_us), default=None)
+    return min(reversed(named), key=lambda framework: bool(framework.row.unregistered_us), default=None)
 
 
 def _pending(framework: MirroredFramework) -> list[tuple[str, Pending]]:
@@ -510,9 +516,9 @@ def _pending(framework: MirroredFramework) -> list[tuple[str, Pending]]:
     if row.unregistered_us or not row.connected or not row.info.roles:
         return []
     if row.progress is not None:
-        return [(row.info.roles[0], one) for one in row.progress.pending]
-    declared = (one for one in row.demands if one.count and one.role not in row.suppressed_roles)
-    return [(one.role, Pending("", one.count, one.shape)) for one in declared]
+        return [(row.info.roles[0], pending) for pending in row.progress.pending]
+    declared = (demand for demand in row.demands if demand.count and demand.role not in row.suppressed_roles)
+    return [(demand.role, Pending("", demand.count, demand.shape)) for demand in declared]
 
 
 def framework(scene: Scene, query: Query) -> Parts:
@@ -523,7 +529,7 @@ def framework(scene: Scene, query: Query) -> Parts:
     framework_id = found.row.framework_id
     where = []
     for agent_id in dict.fromkeys(
-        [*(one.agent_id for one in found.tasks.values()), *(key[0] for key in found.executors)]
+        [*(task.agent_id for task in found.tasks.values()), *(key[0] for key in found.executors)]
     ):
         loads = scene.tiles.tiles[agent_id].loads.items() if agent_id in scene.tiles.tiles else ()
         where += [(id_number(agent_id), *amounts(load)) for (holder, _), load in loads if holder == framework_id]
@@ -548,8 +554,8 @@ def _find_agent(scene: Scene, name: str) -> MirroredAgent | None:
     if name in agents:
         return agents[AgentId(name)]
     scene.scanned += len(agents)
-    named = [one for key, one in agents.items() if name in (one.row.info.hostname, f"#{id_number(key)}")]
-    return min(named, key=lambda one: one.row.state != "active", default=None)
+    named = [agent for key, agent in agents.items() if name in (agent.row.info.hostname, f"#{id_number(key)}")]
+    return min(named, key=lambda agent: agent.row.state != "active", default=None)
 
 
 def host(scene: Scene, query: Query) -> Parts:
@@ -560,11 +566,11 @@ def host(scene: Scene, query: Query) -> Parts:
     row = found.row
     info = found.row.info
     ended = [
-        one for known in scene.visibility.frameworks() for one in (*known.ended.values(), *known.unreachable.values())
+        task for known in scene.visibility.frameworks() for task in (*known.ended.values(), *known.unreachable.values())
     ]
     scene.scanned += len(ended) // 4
-    tasks = [one for one in found.tasks.values() if scene.visibility.sees(one.framework_id)]
-    tasks += [one for one in ended if one.agent_id == row.agent_id]
+    tasks = [task for task in found.tasks.values() if scene.visibility.sees(task.framework_id)]
+    tasks += [task for task in ended if task.agent_id == row.agent_id]
     described = {
         "id": row.agent_id,
         "number": id_number(row.agent_id),
@@ -589,10 +595,13 @@ def roles(scene: Scene, query: Query) -> Parts:
     state = scene.visibility.state
     used: dict[str, Load] = {}
     for role, load in scene.tiles.roles.items():
-        for name in {visibility.role(one) for one in lineage(role)} - {OTHERS} or {OTHERS}:
+        for name in {visibility.role(ancestor) for ancestor in lineage(role)} - {OTHERS} or {OTHERS}:
             add(used, name, load)
     kind = KINDS.index(query["resource"]) if query.get("resource") in KINDS else 0
-    holders = [(scene.tiles.frameworks.get(one.row.framework_id, _NOTHING), one) for one in visibility.frameworks()]
+    holders = [
+        (scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING), framework)
+        for framework in visibility.frameworks()
+    ]
     holders = sorted((pair for pair in holders if pair[0][kind]), key=lambda pair: -pair[0][kind])
     named = {name for role in (*state.weights, *state.quotas) for name in lineage(role) if visibility.role(name)}
     rows = []
@@ -611,7 +620,7 @@ def roles(scene: Scene, query: Query) -> Parts:
             }
         )
     scene.scanned += 10 * (len(holders) + len(used))
-    largest = [_framework_row(scene, one) for _, one in holders[:MAX_STORIES]]
+    largest = [_framework_row(scene, holder) for _, holder in holders[:MAX_STORIES]]
     return {"view": {"roles": rows, "holders": largest, "custom": _custom(scene)}, "usage": _usage(scene, query)}
 
 
@@ -622,7 +631,7 @@ def _custom(scene: Scene) -> list[Row]:
     held = defaultdict[str, Counter[FrameworkId]](Counter)
     scene.scanned += len(visibility.state.agents)
     for agent in visibility.state.agents.values():
-        found = [one for one in agent.row.total.entries if one.scalar and one.name not in _STANDARD]
+        found = [entry for entry in agent.row.total.entries if entry.scalar and entry.name not in _STANDARD]
         if found and agent.row.state == "active":
             scene.scanned += len(found) * len(agent.tasks)
             for entry in found:
@@ -648,21 +657,21 @@ def _custom(scene: Scene) -> list[Row]:
 def masters(scene: Scene, _query: Query) -> Parts:
     """The replicas of the registry as they describe themselves, and the elections. Values that are unknown are null."""
     polls = scene.polls
-    fresh = {name: one for name, (time_us, one) in polls.members.items() if scene.now_us - time_us < STALE_US}
-    leaders = (one for one in fresh.values() if one.state == "leader")
-    leader = max(leaders, key=lambda one: one.origin.term, default=None)
+    fresh = {name: member for name, (time_us, member) in polls.members.items() if scene.now_us - time_us < STALE_US}
+    leaders = (member for member in fresh.values() if member.state == "leader")
+    leader = max(leaders, key=lambda member: member.origin.term, default=None)
     peers = {peer.name: peer for peer in leader.peers} if leader else {}
     rows = []
     for name in sorted(polls.member_names):
-        one = fresh.get(name)
+        member = fresh.get(name)
         peer = peers.get(name)
-        index = one.last_index if one else peer.match_index if peer else None
+        index = member.last_index if member else peer.match_index if peer else None
         row: Row = {"name": name, "state": "no answer", "silent_ms": peer and peer.silent_ms}
         row["lag"] = None if leader is None or index is None else max(0, leader.last_index - index)
-        if one is not None:
-            row["state"] = "old leader" if one.state == "leader" and one is not leader else one.state
-            row |= {"term": one.origin.term, "applied": one.applied_index, "log_bytes": one.log_bytes}
-            row["condition"] = one.condition
+        if member is not None:
+            row["state"] = "old leader" if member.state == "leader" and member is not leader else member.state
+            row |= {"term": member.origin.term, "applied": member.applied_index, "log_bytes": member.log_bytes}
+            row["condition"] = member.condition
         rows.append(row)
     elections = [event for event in polls.events if event["kind"] == "leader-elected"][-MAX_STORIES:]
     return {"view": {"masters": rows if fresh else [], "elections": elections[::-1]}}
@@ -672,15 +681,15 @@ def search(scene: Scene, query: Query) -> Parts:
     """The first frameworks and tasks that match `q`. The browser searches the hosts itself."""
     text = query.get("q", "").strip().lower()
     named = [
-        one
-        for one in scene.visibility.frameworks()
-        if text in one.row.info.name.lower() or text == one.row.framework_id
+        framework
+        for framework in scene.visibility.frameworks()
+        if text in framework.row.info.name.lower() or text == framework.row.framework_id
     ]
-    named.sort(key=lambda one: bool(one.row.unregistered_us))
+    named.sort(key=lambda framework: bool(framework.row.unregistered_us))
     found = matching(scene, text)
     tasks = sorted(found[-MAX_ROWS:], key=lambda task: (task.task_id.lower() != text, bool(task.place), -task.number))
     view = {
-        "frameworks": [_framework_row(scene, one) for one in named[:MAX_FOUND]],
+        "frameworks": [_framework_row(scene, framework) for framework in named[:MAX_FOUND]],
         "tasks": {"total": len(found), "rows": [task_row(scene.visibility, task) for task in tasks[:MAX_FOUND]]},
     }
     return {"view": view}

@@ -31,7 +31,7 @@ class Visibility:
 
     def frameworks(self) -> list[MirroredFramework]:
         """The visible frameworks, oldest first."""
-        return [one for name, one in self.state.frameworks.items() if self.sees(name)]
+        return [framework for name, framework in self.state.frameworks.items() if self.sees(name)]
 
     def may_read_sandbox(self, task: TaskRow) -> bool:
         """Whether the task's output and files may be read, by the rule that agents apply."""

@@ -192,7 +192,9 @@ class Group(Generic[A]):
 
     def member_for(self, key: str) -> Ref[A]:
         """Return the member that is responsible for `key`: the same in every process (rendezvous hashing)."""
-        return max(self.members, key=lambda one: hashlib.blake2b(f"{one.name}/{key}".encode(), digest_size=8).digest())
+        return max(
+            self.members, key=lambda member: hashlib.blake2b(f"{member.name}/{key}".encode(), digest_size=8).digest()
+        )
 
     def options(self, *, retry: bool | None = None, timeout_s: float | None = None) -> Group[A]:
         """Return a group whose members have these options; see `Ref.options`."""

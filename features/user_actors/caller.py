@@ -183,9 +183,9 @@ class Caller:
         """Send what can be sent."""
         if not self._unflushed:
             return
-        channels = [one for one in self._unflushed if one.waiting]
+        channels = [channel for channel in self._unflushed if channel.waiting]
         self._unflushed = {}
-        self._look_up([one for one in channels if one.address is None], now_s)
+        self._look_up([channel for channel in channels if channel.address is None], now_s)
         for channel in channels:
             if channel.address is None:
                 continue

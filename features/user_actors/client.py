@@ -204,7 +204,7 @@ class ClientActor(CallbackActor):
             self._problem = f"no leading master answers at {', '.join(self._search.masters)}; check address and keys"
             self._search.lost()
             self._search.advance()
-        for operation_id in [key for key, one in self._pending.items() if one.deadline_us <= ctx.now_us]:
+        for operation_id in [key for key, pending in self._pending.items() if pending.deadline_us <= ctx.now_us]:
             self._end_order(ctx, operation_id, Unavailable(self._problem or "the supervisor has not answered"))
         self._repeat_us = 0
         self._has_heard = False

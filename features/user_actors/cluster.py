@@ -122,7 +122,11 @@ class BaseCluster(abc.ABC):
 
     def group(self, name: str) -> Group[Any]:
         """Return the current members of the group `name`. Raises NotFound if it has none."""
-        members = [one.info.name for one in self._order(frames.Locate()) if one.info.group == name and not one.is_over]
+        members = [
+            location.info.name
+            for location in self._order(frames.Locate())
+            if location.info.group == name and not location.is_over
+        ]
         if not members:
             raise NotFound(f"name: there is no group {name!r}; spawn it first")
         return Group(Ref[Any](member, self) for member in members)
@@ -139,7 +143,7 @@ class BaseCluster(abc.ABC):
         """End actors, and wait until they have ended. Their state is deleted, unless `keep_state` keeps it for the next
         actors with their names. Calls that have not started end with NotDelivered."""
         locations = self._order(frames.Stop(self._token(), _names(actors), keep_state=keep_state))
-        while names := tuple(one.info.name for one in locations if one.info.state == "stopping"):
+        while names := tuple(location.info.name for location in locations if location.info.state == "stopping"):
             self._pause(0.02)
             locations = self._order(frames.Locate(names, self.identity))
 
@@ -277,7 +281,9 @@ class BaseCluster(abc.ABC):
 
 def new_name(kind: type[Actor], token: str) -> str:
     """Return a name for an actor that was given none."""
-    plain = "".join(one for one in getattr(kind, "__name__", "") if one.isascii() and one.isalnum())[:60]
+    plain = "".join(
+        character for character in getattr(kind, "__name__", "") if character.isascii() and character.isalnum()
+    )[:60]
     return f"{plain or 'actor'}-{token[:12]}"
 
 

@@ -65,7 +65,7 @@ def name_of(handler: Handler) -> str:
 def handlers_of(kind: type[Actor]) -> dict[str, Callable[..., Any]]:
     """Return the handlers of an actor's class by name."""
     names = (name for name in dir(kind) if not name.startswith(("_", "on_")) and name not in vars(Actor))
-    return {name: one for name in names if inspect.isfunction(one := inspect.getattr_static(kind, name))}
+    return {name: attribute for name in names if inspect.isfunction(attribute := inspect.getattr_static(kind, name))}
 
 
 @lru_cache(MAX_CACHED)
@@ -110,8 +110,8 @@ class Codec:
             args, kwargs = _ARGUMENTS.decode(data)
             positional, named = self._plan(function, len(args), tuple(kwargs))
             return (
-                [one.decode(raw) for one, raw in zip(positional, args, strict=True)],
-                {key: one.decode(kwargs[key]) for one, key in zip(named, kwargs, strict=True)} if kwargs else {},
+                [codec.decode(raw) for codec, raw in zip(positional, args, strict=True)],
+                {key: codec.decode(kwargs[key]) for codec, key in zip(named, kwargs, strict=True)} if kwargs else {},
             )
         except (msgspec.DecodeError, ValueError, TypeError, RecursionError) as error:
             raise InvalidInput(f"the arguments of {function.__qualname__}: {error}") from None

@@ -141,13 +141,13 @@ class Directory:
             self._tokens = [*self._tokens, order.token][-MAX_TOKENS:]
             self._put(_TOKENS, encode(self._tokens))
         if isinstance(order, frames.Stop) and order.owner:
-            return self.locate(one.name for one in self.launched.values() if one.program == order.owner)
+            return self.locate(entry.name for entry in self.launched.values() if entry.program == order.owner)
         return self.locate(order.names)
 
     def take_output(self, program: str) -> list[frames.Printed]:
         """Return and forget what the program's actors and their descendants have printed."""
         taken = [printed for reader, printed in self._output if reader == program]
-        self._output = deque(one for one in self._output if one[0] != program)
+        self._output = deque(line for line in self._output if line[0] != program)
         self._output_bytes -= sum(map(_printed_bytes, taken))
         return taken
 
@@ -163,7 +163,7 @@ class Directory:
 
     def expire_owners(self, now_s: float) -> None:
         """Stop the actors of programs that have been silent for their failover timeout."""
-        timeouts_s = {one.spec.owner: one.spec.failover_timeout_s for one in self.entries.values()}
+        timeouts_s = {entry.spec.owner: entry.spec.failover_timeout_s for entry in self.entries.values()}
         for owner, seen_s in list(self._owners_s.items()):
             if (
                 owner not in self.launched
@@ -179,7 +179,7 @@ class Directory:
         for text in spec.constraints:
             if parse_constraint(text).is_relation:
                 raise InvalidInput(f"constraints: {text!r} is a relation, which actors do not have; groups are spread")
-        if other := next((one for one in self._members(spec.group) if _rules(one.spec) != _rules(spec)), None):
+        if other := next((member for member in self._members(spec.group) if _rules(member.spec) != _rules(spec)), None):
             text = f"{other.name} has strategy, max_restarts and period_s {_rules(other.spec)}"
             raise InvalidInput(f"group {spec.group!r}: {text}; give all members the same")
         needed_bytes = len(names) * (len(spec.arguments) + len(encode(spec.env)) + ENTRY_BYTES) + len(order.code)
@@ -232,7 +232,9 @@ class Directory:
         entries = [self.entries[name] for name in order.names if name in self.entries]
         if order.owner:
             self._owners_s.pop(order.owner, None)
-            entries += [one for one in self.entries.values() if one.spec.owner == order.owner and one.keeps_state]
+            entries += [
+                entry for entry in self.entries.values() if entry.spec.owner == order.owner and entry.keeps_state
+            ]
         for entry in entries:
             entry.keeps_state &= order.keep_state
             if entry.is_wanted:
@@ -369,7 +371,7 @@ class Directory:
             return  # a drain, a preemption or an operator moves it
         if state in (TaskState.FAILED, TaskState.ERROR, TaskState.FINISHED):  # a lost host is not the actor's fault
             entry.failures_s = [at_s for at_s in [*entry.failures_s, now_s] if at_s > now_s - spec.period_s]
-            count = sum(at_s > now_s - spec.period_s for one in members for at_s in one.failures_s)
+            count = sum(at_s > now_s - spec.period_s for member in members for at_s in member.failures_s)
             if count > spec.max_restarts:
                 text = f"{entry.name} ended {count} times in {spec.period_s:g} s (max_restarts={spec.max_restarts})"
                 reason = f"{text}; the last time: {entry.reason}"
@@ -395,10 +397,12 @@ class Directory:
     @property
     def is_empty(self) -> bool:
         """Whether nothing would be lost, and no lease forgotten, if the supervisor ended."""
-        return not any(one.is_wanted or one.agent_id or self._state[one.name] for one in self.entries.values())
+        return not any(entry.is_wanted or entry.agent_id or self._state[entry.name] for entry in self.entries.values())
 
     def _members(self, group: str | None) -> list[Entry]:
-        return [one for one in self.entries.values() if one.spec.group == group and one.is_wanted] if group else []
+        return (
+            [entry for entry in self.entries.values() if entry.spec.group == group and entry.is_wanted] if group else []
+        )
 
     def _settle(self, entry: Entry) -> None:
         """Save an entry, and delete the state of an actor that has ended for good."""
@@ -410,8 +414,12 @@ class Directory:
         self._save(entry)
 
     def _forget_ended(self) -> None:
-        ended = [one for one in self.entries.values() if not (one.is_wanted or one.agent_id or self._state[one.name])]
-        self._ended |= dict.fromkeys(one.name for one in ended)
+        ended = [
+            entry
+            for entry in self.entries.values()
+            if not (entry.is_wanted or entry.agent_id or self._state[entry.name])
+        ]
+        self._ended |= dict.fromkeys(entry.name for entry in ended)
         for entry in [self.entries[name] for name in list(self._ended)[:-MAX_REMEMBERED]]:
             del self.entries[entry.name], self._state[entry.name], self._ended[entry.name]
             self.waits_for.pop(entry.name, None)
@@ -421,8 +429,8 @@ class Directory:
         self._drop_unused_code()
 
     def _drop_unused_code(self) -> None:
-        alive = (one for one in self.entries.values() if one.is_wanted or one.agent_id)
-        used = {_CODE + digest for one in alive for digest in (one.code, one.requirements)}
+        alive = (entry for entry in self.entries.values() if entry.is_wanted or entry.agent_id)
+        used = {_CODE + digest for spec in alive for digest in (spec.code, spec.requirements)}
         for key in sorted(self._codes - used):
             self._put(key, None)
         self._codes &= used

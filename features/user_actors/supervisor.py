@@ -91,7 +91,7 @@ class ActorSupervisor(Framework):
         try:
             order = _ORDERS.decode(instruction.data)
             if isinstance(order, frames.Show):
-                actors = [one.info for one in self.directory.locate(self.directory.entries)]
+                actors = [location.info for location in self.directory.locate(self.directory.entries)]
                 self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
                 return
             if isinstance(order, frames.Spawn) and order.role != self.roles[0]:
@@ -199,7 +199,7 @@ class ActorSupervisor(Framework):
 
     def on_rows(self, result: QueryResult) -> None:
         were_too_large = {
-            one.name for one in self.directory.startable(self.now_s) if self._size_error(one.spec.resources)
+            entry.name for entry in self.directory.startable(self.now_s) if self._size_error(entry.spec.resources)
         }
         self._hosts = [] if result.next else host_sizes(result)
         for entry in self.directory.startable(self.now_s):
@@ -249,7 +249,9 @@ class ActorSupervisor(Framework):
 
 def _shapes(entries: list[Entry]) -> list[tuple[tuple[Resources, tuple[str, ...], bool], int]]:
     """Count the actors by their resources, their constraints, and whether they are spread."""
-    shapes = ((one.spec.resources + WORKER_RESOURCES, one.spec.constraints, bool(one.spec.group)) for one in entries)
+    shapes = (
+        (entry.spec.resources + WORKER_RESOURCES, entry.spec.constraints, bool(entry.spec.group)) for entry in entries
+    )
     return Counter(shapes).most_common(MAX_SHAPES)
 
 

@@ -197,16 +197,18 @@ class Mailbox:
 
     def push_output(self) -> bool:
         """Send new output without waiting for a result. Returns False if no program that gets it has a session."""
-        readers = [one for one in self.sessions.values() if one.channel.startswith(self._reader)]
+        readers = [session for session in self.sessions.values() if session.channel.startswith(self._reader)]
         if readers and any(output := self._read_output()):
             # It names no channel, so that it is no sign of life: an incarnation without a lease must seem silent.
-            peer = max(readers, key=lambda one: one.heard_s).peer
+            peer = max(readers, key=lambda session: session.heard_s).peer
             self._reply(peer, encode(Reply(self._task_id, "", 0, output=output)))
         return bool(readers)
 
     def forget_silent(self, now_s: float) -> None:
         """Forget the sessions of callers that have probably ended."""
-        for session in [one for one in self.sessions.values() if now_s - one.heard_s > max(SESSION_S, one.keep_s)]:
+        for session in [
+            session for session in self.sessions.values() if now_s - session.heard_s > max(SESSION_S, session.keep_s)
+        ]:
             self._forget(session)
 
     def _send(self, session: Session, results: list[WireResult], is_last: bool) -> None:
@@ -221,7 +223,7 @@ class Mailbox:
 
     def _open(self, channel: str) -> Session:
         if len(self.sessions) >= MAX_SESSIONS:
-            self._forget(min(self.sessions.values(), key=lambda one: one.heard_s))
+            self._forget(min(self.sessions.values(), key=lambda session: session.heard_s))
         self._numbered += 1
         session = self.sessions[channel] = Session(channel, self._numbered)
         return session
@@ -586,7 +588,9 @@ class Turns:
             raise InvalidInput(f"delay_s: {delay_s!r} is not a number of seconds from 0 to {MAX_DELAY_S:.0f}")
         if len(self._timers) >= 2 * MAX_PENDING:  # replaced and cancelled timers stay in the heap until now
             named = self._named
-            self._timers = sorted(one for one in self._timers if named.get(str(one[2])) == one[1] or _sleeps(one))
+            self._timers = sorted(
+                timer for timer in self._timers if named.get(str(timer[2])) == timer[1] or _sleeps(timer)
+            )
         if len(self._named) >= MAX_PENDING or len(self._timers) + len(self._at_end) >= 3 * MAX_PENDING:
             raise LocalError(f"{self.name} has {MAX_PENDING} timers already; use one timer for many deadlines")
         self._at_end.append(partial(self._push, timer, self.now_s + delay_s))

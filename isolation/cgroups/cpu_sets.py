@@ -191,8 +191,10 @@ class ProcessorsIsolator(BaseIsolator):
         if "cpuset" in self._tree.controllers:
             self._pool = ProcessorPool(self._find(CgroupNode(self._tree.directory).cpuset.cpus_effective))
         kept = list(self._records.read())
-        self._given = {one.container_id: len(one.names) for one in kept}
-        for container_id, lost in self._pool.recover({one.container_id: map(int, one.names) for one in kept}).items():
+        self._given = {record.container_id: len(record.names) for record in kept}
+        for container_id, lost in self._pool.recover(
+            {record.container_id: map(int, record.names) for record in kept}
+        ).items():
             watch.log("processors_lost", level="warning", container=container_id, processors=list_of(lost))
 
     def slow(self, launch: LaunchContainer) -> bool:
@@ -307,4 +309,4 @@ class ProcessorsIsolator(BaseIsolator):
 
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         wanted = set(kept)
-        return [one.container_id for one in self._records.read() if one.container_id not in wanted]
+        return [record.container_id for record in self._records.read() if record.container_id not in wanted]

@@ -202,7 +202,9 @@ class CgroupEvents:
                     # After an overflow of the kernel's queue (fs.inotify.max_queued_events), reread all files.
                     changed.update(self._watches if mask & _IN_Q_OVERFLOW else (number,))
         watches = (self._watches[number] for number in sorted(changed & self._watches.keys()))
-        return [_COUNTERS[one.file][1](one.cgroup.name, count) for one in watches if (count := one.growth()) > 0]
+        return [
+            _COUNTERS[watch.file][1](watch.cgroup.name, count) for watch in watches if (count := watch.growth()) > 0
+        ]
 
 
 def _error(path: str, fix: str) -> CgroupError:

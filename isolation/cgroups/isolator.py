@@ -101,8 +101,8 @@ class TeamWeightsIsolator(BaseIsolator):
         largest_milli = max((WEIGHT_MAX * MILLICPUS_PER_WEIGHT, *self._sums.values()))
         changed = {team} if largest_milli == self._largest_milli else {team, *self._sums}
         self._largest_milli = largest_milli
-        for one in changed:
-            self._write(one)
+        for change in changed:
+            self._write(change)
 
     def _write(self, team: str) -> None:
         weight = weight_of(self._sums[team] * WEIGHT_MAX * MILLICPUS_PER_WEIGHT // self._largest_milli)

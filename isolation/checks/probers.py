@@ -88,7 +88,9 @@ def _follow(session: SessionProcess, results: deque[ExecResult]) -> Probe:
     code = os.waitstatus_to_exitcode(result.wait_status)
     if code < 0:
         return None, f"terminated by signal {-code}"
-    text = "".join(one if one.isprintable() else " " for one in output.decode(errors="replace")).strip()
+    text = "".join(
+        character if character.isprintable() else " " for character in output.decode(errors="replace")
+    ).strip()
     return code, f"exit status {code}: {text}".removesuffix(": ")
 
 

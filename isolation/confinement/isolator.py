@@ -278,9 +278,9 @@ class RootIsolator(BaseIsolator):
         except OSError as error:
             self._watch.log("images_not_removed", level="warning", text=str(error))
             return
-        for one in results:
-            if one.images:
-                self._watch.log("images_removed", images=", ".join(one.images), freed_bytes=one.freed_bytes)
+        for result in results:
+            if result.images:
+                self._watch.log("images_removed", images=", ".join(result.images), freed_bytes=result.freed_bytes)
 
     # -- common settings ----------------------------------------------------------------------------------------------
 

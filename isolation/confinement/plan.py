@@ -235,7 +235,7 @@ def _user(user: User) -> list[Any]:
     for field, number in (
         ("user_id", user.user_id),
         ("group_id", user.group_id),
-        *(("groups", one) for one in user.groups),
+        *(("groups", group) for group in user.groups),
     ):
         if not 0 <= number <= MAX_ID:
             raise InvalidInput(f"user.{field}: {number} is no id: use 0 to {MAX_ID}")

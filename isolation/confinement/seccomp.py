@@ -170,8 +170,8 @@ def _judgement(name: str) -> _Block:
     if name == "socket":
         return [(_LOAD, 0, 0, _ARGUMENTS), (_IF_EQUAL, 0, 1, _AF_VSOCK), deny, allow]
     if name == "ioctl":
-        one, other = _TERMINAL_INJECTION
-        return [(_LOAD, 0, 0, _ARGUMENTS + 8), (_IF_EQUAL, 1, 0, one), (_IF_EQUAL, 0, 1, other), deny, allow]
+        first, other = _TERMINAL_INJECTION
+        return [(_LOAD, 0, 0, _ARGUMENTS + 8), (_IF_EQUAL, 1, 0, first), (_IF_EQUAL, 0, 1, other), deny, allow]
     if name == "personality":
         tests = [(_IF_EQUAL, len(_PERSONALITIES) - i, 0, value) for i, value in enumerate(_PERSONALITIES)]
         return [(_LOAD, 0, 0, _ARGUMENTS), *tests, deny, allow]

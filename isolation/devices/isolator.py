@@ -256,7 +256,7 @@ class DevicesIsolator(BaseIsolator):
     def recover(self, kept: Collection[ContainerId]) -> Collection[ContainerId]:
         """Restore the assignments of existing containers, and log assigned GPUs that the host no longer has."""
         wanted = set(kept)
-        found = {one.container_id: one.names for one in self._records.read()}
+        found = {record.container_id: record.names for record in self._records.read()}
         with self._lock:
             lost = self._pool.recover({name: names for name, names in found.items() if name in wanted})
         for container_id, addresses in lost.items():

@@ -118,7 +118,9 @@ def allocates_ahead(path: Path) -> bool:
         return False
     device = path.stat().st_dev
     mounts = (line.split() for line in Path("/proc/self/mountinfo").read_text(errors="replace").splitlines())
-    return not any(one[2] == f"{os.major(device)}:{os.minor(device)}" and "allocsize=" in one[-1] for one in mounts)
+    return not any(
+        mount[2] == f"{os.major(device)}:{os.minor(device)}" and "allocsize=" in mount[-1] for mount in mounts
+    )
 
 
 def _attributes(descriptor: int) -> tuple[int, ...]:

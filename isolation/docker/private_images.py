@@ -62,5 +62,5 @@ class ImagePermit:
         with _LOCK:
             self._permit.touch()
             self._pull.unlink(missing_ok=True)
-            for old in sorted(self._repository.iterdir(), key=lambda one: one.stat().st_mtime_ns)[:-MAX_PERMITS]:
+            for old in sorted(self._repository.iterdir(), key=lambda path: path.stat().st_mtime_ns)[:-MAX_PERMITS]:
                 old.unlink()

@@ -276,7 +276,9 @@ def persistent_mounts(launch: LaunchContainer, sandbox: str) -> list[dict[str, A
     except (InvalidInput, OSError) as error:
         raise CommandError(str(error)) from None
     pairs = zip(sources, launch.volumes, strict=True)
-    return [_mount(Volume(str(source), str(Path(SANDBOX_INSIDE, one.path)), one.read_only)) for source, one in pairs]
+    return [
+        _mount(Volume(str(source), str(Path(SANDBOX_INSIDE, mount.path)), mount.read_only)) for source, mount in pairs
+    ]
 
 
 def mounted_secrets(launch: LaunchContainer, sandbox: str) -> list[dict[str, Any]]:

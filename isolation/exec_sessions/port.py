@@ -61,7 +61,7 @@ class Attachment(Streams):
         if request.input:
             with targets.open(request.launch, request.pid), contextlib.ExitStack() as undo:
                 undo.callback(self.close)
-                self._input, self._terminal = (self._open_of_relay(request.pid, one) for one in (INPUT, TERMINAL))
+                self._input, self._terminal = (self._open_of_relay(request.pid, name) for name in (INPUT, TERMINAL))
                 undo.pop_all()
         self._on_thread(self._find_ends, lambda error: self._answer(request.operation_id, error))
 

@@ -329,7 +329,8 @@ class ImageStore:
             path.write_text(image_id)
             os.utime(self._image_path(image_id))
             return RootfsPlan(
-                str(self._root), tuple(StoredLayer(f"s/{one.number}", one.unpacked) for one in records if one)
+                str(self._root),
+                tuple(StoredLayer(f"s/{record.number}", record.unpacked) for record in records if record),
             )
 
     def release(self, container_id: str) -> None:

@@ -317,7 +317,7 @@ def running_in(directory: str) -> list[str]:
             containers, boots = replay(records_of(file.read()))
     except OSError:
         return []
-    return [name for name, one in containers.items() if not one.ended and boots[name] == tree.boot_id()]
+    return [name for name, container in containers.items() if not container.ended and boots[name] == tree.boot_id()]
 
 
 def signal_one(container: Container, pid: int, stat: tree.Stat, number: int, say: Callable[[str], None]) -> bool:

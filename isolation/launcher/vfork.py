@@ -110,15 +110,15 @@ def start(
     entry = _entry()
     if entry is None:
         return None
-    strings = _Strings(argv, env, file, [one[0] for one in files if not isinstance(one, int)])
+    strings = _Strings(argv, env, file, [descriptor[0] for descriptor in files if not isinstance(descriptor, int)])
     words = list(_first_words(tuple(reset)))
     paths = iter(strings.paths)
-    for number, one in enumerate(files):
-        if isinstance(one, int):
-            words += (_DUP2, one, number, 0, 0)
+    for number, source in enumerate(files):
+        if isinstance(source, int):
+            words += (_DUP2, source, number, 0, 0)
         else:
             # openat reuses the descriptor just closed, because all our standard streams are open.
-            words += (_CLOSE, number, 0, 0, 0, _OPENAT, _AT_FDCWD, next(paths), one[1], 0o644)
+            words += (_CLOSE, number, 0, 0, 0, _OPENAT, _AT_FDCWD, next(paths), source[1], 0o644)
     pairs = _array([value for pair in limits.values() for value in pair])
     for number, limited in enumerate(limits):
         words += (_PRLIMIT64, 0, limited, ctypes.addressof(pairs) + number * 2 * _WORD_BYTES, 0)

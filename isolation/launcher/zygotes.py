@@ -115,7 +115,9 @@ class Zygotes:
 
     def next_time(self) -> float | None:
         """When `on_time` is due."""
-        times = (time.monotonic() + LOOK_AGAIN_S if one.is_starting else one.due_s for one in self._zygotes.values())
+        times = (
+            time.monotonic() + LOOK_AGAIN_S if zygote.is_starting else zygote.due_s for zygote in self._zygotes.values()
+        )
         return min(times) if self._zygotes else None
 
     def on_time(self, now_s: float, running: Set[int]) -> None:

@@ -244,7 +244,7 @@ class NetworkHost:
         said = self._do(["ip", "-json", "-4", "route", "show", "table", "all"], "", "read this host's routes")
         try:
             routes = json.loads(said or "[]")
-            return [(str(one.get("dst", "")), str(one.get("dev", ""))) for one in routes]
+            return [(str(route.get("dst", "")), str(route.get("dev", ""))) for route in routes]
         except (ValueError, AttributeError, TypeError):
             raise NetworkError("`ip -json route` says nothing that is JSON: install iproute2 4.13 or newer") from None
 

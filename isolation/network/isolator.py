@@ -115,9 +115,9 @@ class NetworkIsolator(BaseIsolator):
         """Raises OSError if the records directory is unusable."""
         self._watch = watch
         self._records.start()
-        self._endpoints = {one.container_id: one for one in self._records.read()}
+        self._endpoints = {record.container_id: record for record in self._records.read()}
         self._has_rules = bool(self._endpoints)
-        self._last = max((one.number for one in self._endpoints.values()), default=FIRST - 1)
+        self._last = max((endpoint.number for endpoint in self._endpoints.values()), default=FIRST - 1)
         if missing := self._host.missing():
             watch.log("no_bridge_network", text=described(missing))
 
@@ -195,16 +195,19 @@ class NetworkIsolator(BaseIsolator):
         assert spec is not None
         if launch.container_id in self._endpoints:  # left by an agent that died after preparing this launch
             self._remove(launch.container_id)
-        others = [one for one in self._endpoints.values() if one.subnet != self._plan.subnet]
+        others = [endpoint for endpoint in self._endpoints.values() if endpoint.subnet != self._plan.subnet]
         if others:
             raise NetworkError(
                 f"container_subnet: {self._plan.subnet} is new, and {len(others)} containers at this agent's bridge "
                 f"are still in {others[0].subnet}: start the agent with that --container-subnet, or wait for them to "
                 "end"
             )
-        taken = {one.number for one in self._endpoints.values()}
+        taken = {endpoint.number for endpoint in self._endpoints.values()}
         group = launch.group_container
-        shared = next((one.number for one in self._endpoints.values() if group and one.group_container == group), None)
+        shared = next(
+            (endpoint.number for endpoint in self._endpoints.values() if group and endpoint.group_container == group),
+            None,
+        )
         number = shared or free_number(self._plan.subnet, taken, self._last)
         if number is None:
             raise NetworkError(
@@ -230,18 +233,22 @@ class NetworkIsolator(BaseIsolator):
         return endpoint
 
     def _later_ns(self) -> int:
-        return max(time.time_ns(), 1 + max((one.made_ns for one in self._endpoints.values()), default=0))
+        return max(time.time_ns(), 1 + max((endpoint.made_ns for endpoint in self._endpoints.values()), default=0))
 
     def _team_number(self, launch: LaunchContainer, shared: int | None) -> int:
         """The number that its group or its team has on this host, or else the lowest free one."""
         if shared:
-            return next(one.team_number for one in self._endpoints.values() if one.number == shared)
-        numbers = {one.team: one.team_number for one in self._endpoints.values() if one.is_routed}
+            return next(endpoint.team_number for endpoint in self._endpoints.values() if endpoint.number == shared)
+        numbers = {endpoint.team: endpoint.team_number for endpoint in self._endpoints.values() if endpoint.is_routed}
         free = (number for number in itertools.count(1) if number not in numbers.values())
         return (numbers.get(launch.team) or next(free)) if launch.team_name else 0
 
     def _executor_port(self, launch: LaunchContainer) -> tuple[PortMapping]:
-        taken = ((mapping.host_port, mapping.host_port) for one in self._endpoints.values() for mapping in one.ports)
+        taken = (
+            (mapping.host_port, mapping.host_port)
+            for endpoint in self._endpoints.values()
+            for mapping in endpoint.ports
+        )
         free = ranges.subtract((EXECUTOR_PORTS,), ranges.canonical((*taken, *launch.closed_ports)))
         if not free:
             raise NetworkError(
@@ -272,18 +279,20 @@ class NetworkIsolator(BaseIsolator):
         self.changes += 1
 
     def _is_shared(self, endpoint: Endpoint) -> bool:
-        return any(one.number == endpoint.number and one is not endpoint for one in self._endpoints.values())
+        return any(
+            existing.number == endpoint.number and existing is not endpoint for existing in self._endpoints.values()
+        )
 
     def _create_bridge(self, plan: Plan, new: Endpoint | None = None) -> None:
         """Create the bridge and connect the veth links that belong to it and still exist."""
         if self._host.make_bridge(plan):
             self._note("forwarding_allowed", text="net.ipv4.ip_forward is 1 now, for containers of network bridge")
-        bridged = (one for one in self._endpoints.values() if one is not new and not one.is_routed)
-        self._host.join(plan, [one.number for one in bridged])
+        bridged = (endpoint for endpoint in self._endpoints.values() if endpoint is not new and not endpoint.is_routed)
+        self._host.join(plan, [endpoint.number for endpoint in bridged])
 
     def _sweep(self, newest: Endpoint) -> None:
         """Remove this agent's namespaces that have no record, which happens if its directory was emptied."""
-        known = {self._plan.link(one.number) for one in self._endpoints.values() if one is not newest}
+        known = {self._plan.link(endpoint.number) for endpoint in self._endpoints.values() if endpoint is not newest}
         for name in self._host.namespaces(self._plan.prefix):
             number = name.removeprefix(self._plan.prefix)
             if name not in known and _NUMBER.fullmatch(number):  # other names are not ours
@@ -315,7 +324,9 @@ class NetworkIsolator(BaseIsolator):
         """Returns the error for each container whose ports could not be changed."""
         with self._lock:
             changed = [
-                one for name, one in self._endpoints.items() if wanted.get(name, one.port_ranges) != one.port_ranges
+                endpoint
+                for name, endpoint in self._endpoints.items()
+                if wanted.get(name, endpoint.port_ranges) != endpoint.port_ranges
             ]
             try:
                 for old in changed:
@@ -325,7 +336,7 @@ class NetworkIsolator(BaseIsolator):
                 if changed:
                     self._apply(self._plan_of(changed[0]))
             except (NetworkError, OSError) as error:
-                return {one.container_id: f"network: {error}" for one in changed}
+                return {endpoint.container_id: f"network: {error}" for endpoint in changed}
         return {}
 
     def _on_published(self, errors: dict[ContainerId, str]) -> None:
@@ -361,7 +372,7 @@ class NetworkIsolator(BaseIsolator):
         """Remove the container's port forwarding, then its namespace, then its record."""
         endpoint = self._endpoints[container_id]
         plan = self._plan_of(endpoint)
-        rest = [one for one in self._endpoints.values() if one is not endpoint]
+        rest = [existing for existing in self._endpoints.values() if existing is not endpoint]
         if rest and (endpoint.ports or endpoint.port_ranges):
             self._host.apply(rules(plan, rest))
         elif not rest and self._has_rules:
@@ -454,8 +465,8 @@ class ConnectionSweeper:
         census = Census(self._network.subnet, self._host.connections())
         self._next_s = (now_s := self._now_s()) + PAUSE_FACTOR * (now_s - started_s)
         stale = census.stale(self._network.endpoints(), self._host.is_local)
-        for one, _ in stale.most_common(MAX_DELETIONS):
-            self._host.forget_connections(one)
+        for key, _ in stale.most_common(MAX_DELETIONS):
+            self._host.forget_connections(key)
         if len(stale) <= MAX_DELETIONS:
             self._swept_changes = changes
         return []
@@ -473,23 +484,25 @@ class Census:
         self._accepted = Counter[str]()
         #: (protocol, port, the address that answers, whether it was translated) of entries that may concern a port
         self._of_ports = Counter[tuple[str, int, str, bool]]()
-        for one in connections:
-            if one.is_closed:
+        for connection in connections:
+            if connection.is_closed:
                 continue
-            if is_opened := self._is_container(one.source):
-                self._opened[one.source] += 1
-            if is_accepted := self._is_container(one.reply_source):
-                self._accepted[one.reply_source] += 1
+            if is_opened := self._is_container(connection.source):
+                self._opened[connection.source] += 1
+            if is_accepted := self._is_container(connection.reply_source):
+                self._accepted[connection.reply_source] += 1
             # A container's own entries are left out unless they lead to a container: a team chooses their number.
-            is_translated = one.reply_source != one.destination
-            if one.udp_port and (is_accepted or not is_opened):
-                self._of_ports["udp", one.udp_port, one.reply_source, is_translated] += 1
-            elif one.tcp_port and is_accepted and is_translated:  # a new connection would take over an abandoned entry
-                self._of_ports["tcp", one.tcp_port, one.reply_source, True] += 1
+            is_translated = connection.reply_source != connection.destination
+            if connection.udp_port and (is_accepted or not is_opened):
+                self._of_ports["udp", connection.udp_port, connection.reply_source, is_translated] += 1
+            elif (
+                connection.tcp_port and is_accepted and is_translated
+            ):  # a new connection would take over an abandoned entry
+                self._of_ports["tcp", connection.tcp_port, connection.reply_source, True] += 1
 
     def stale(self, endpoints: Sequence[Endpoint], is_local: Callable[[str], bool]) -> Counter[Filter]:
         """The filters of entries that belong to no endpoint or miss a port's owner, each with their number."""
-        live = {one.address for one in endpoints}
+        live = {endpoint.address for endpoint in endpoints}
         owners = {protocol: port_owners(endpoints, protocol) for protocol in ("udp", "tcp")}
         stale = Counter[Filter]()
         for option, counts in (("--orig-src", self._opened), ("--reply-src", self._accepted)):

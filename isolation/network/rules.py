@@ -49,7 +49,7 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     ours = f'"{plan.prefix}*"'
     bridge = f'"{plan.bridge}"'
     published, port_ranges = _forwarded(owned := list(_owned_ports(endpoints)))
-    addresses = {f'"{plan.link(one.number)}"': one.address for one in endpoints if one.is_routed}
+    addresses = {f'"{plan.link(endpoint.number)}"': endpoint.address for endpoint in endpoints if endpoint.is_routed}
     sets, within = _team_lines(endpoints)
     lead = (
         "fib daddr type local dnat ip to meta l4proto . th dport map @published\n"
@@ -119,9 +119,9 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
 def _team_lines(endpoints: Iterable[Endpoint]) -> tuple[str, str]:
     """For all teams with routed containers: their sets, and their rules in the chain forward."""
     teams: dict[int, dict[str, None]] = {}
-    for one in endpoints:
-        if one.is_routed:
-            teams.setdefault(one.team_number, {})[one.address] = None
+    for endpoint in endpoints:
+        if endpoint.is_routed:
+            teams.setdefault(endpoint.team_number, {})[endpoint.address] = None
     sets = within = ""
     for number, addresses in sorted(teams.items()):
         name = f"team{number}"
@@ -133,9 +133,9 @@ def _team_lines(endpoints: Iterable[Endpoint]) -> tuple[str, str]:
 def _owners(owned: Iterable[_OwnedPorts]) -> str:
     """The present ports of each team with routed containers, and the chain that drops what comes by other ports."""
     ports: dict[int, list[ranges.Range]] = {}
-    for one, mappings, port_ranges in owned:
-        if one.is_routed:
-            ports.setdefault(one.team_number, []).extend((*_host_ports(mappings), *port_ranges))
+    for endpoint, mappings, port_ranges in owned:
+        if endpoint.is_routed:
+            ports.setdefault(endpoint.team_number, []).extend((*_host_ports(mappings), *port_ranges))
     sets = owners = ""
     for number, own in sorted(ports.items()):
         elements = _elements(map(_range_text, ranges.canonical(own)))
@@ -149,9 +149,9 @@ def _owners(owned: Iterable[_OwnedPorts]) -> str:
 def _segments(endpoints: Iterable[Endpoint]) -> str:
     """The addresses of each segment, the chain that marks what they send, and the one that drops other segments'."""
     segments: dict[int, dict[str, None]] = {}
-    for one in endpoints:
-        if one.is_routed and one.segment:
-            segments.setdefault(one.segment, {})[one.address] = None
+    for endpoint in endpoints:
+        if endpoint.is_routed and endpoint.segment:
+            segments.setdefault(endpoint.segment, {})[endpoint.address] = None
     sets = ""
     marks = f"\n    ip dscp set {MARKS[0]}"
     drops = ""
@@ -175,28 +175,28 @@ def _forwarded(owned: Iterable[_OwnedPorts]) -> tuple[list[str], list[str]]:
     """The elements of the maps `published` and `ranges`."""
     published: dict[str, str] = {}
     elements: list[str] = []
-    for one, mappings, port_ranges in owned:
+    for endpoint, mappings, port_ranges in owned:
         for mapping in mappings:
-            published[f"{mapping.protocol} . {mapping.host_port}"] = f"{one.address} . {mapping.container_port}"
-        elements += (f"{_range_text(own)} : {one.address}" for own in port_ranges)
+            published[f"{mapping.protocol} . {mapping.host_port}"] = f"{endpoint.address} . {mapping.container_port}"
+        elements += (f"{_range_text(own)} : {endpoint.address}" for own in port_ranges)
     return [f"{key} : {target}" for key, target in published.items()], elements
 
 
 def port_owners(endpoints: Iterable[Endpoint], protocol: str) -> dict[int, str]:
     """Each port that the rules forward for `protocol`, with the address that it leads to."""
     owners: dict[int, str] = {}
-    for one, mappings, port_ranges in _owned_ports(endpoints):
+    for endpoint, mappings, port_ranges in _owned_ports(endpoints):
         own = (*_host_ports(mapping for mapping in mappings if mapping.protocol == protocol), *port_ranges)
-        owners |= dict.fromkeys((port for first, last in own for port in range(first, last + 1)), one.address)
+        owners |= dict.fromkeys((port for first, last in own for port in range(first, last + 1)), endpoint.address)
     return owners
 
 
 def _owned_ports(endpoints: Iterable[Endpoint]) -> Iterator[_OwnedPorts]:
     """Yield each endpoint with the ports that lead to it. A port that several have belongs to the newest."""
     taken = bytearray(MAX_PORT + 1)  # a list of ranges would be scanned for each endpoint
-    for one in sorted(endpoints, key=lambda one: -one.made_ns):
-        mappings = [mapping for mapping in one.ports if not taken[mapping.host_port]]
-        yield one, mappings, list(_take(taken, one.port_ranges))
+    for endpoint in sorted(endpoints, key=lambda endpoint: -endpoint.made_ns):
+        mappings = [mapping for mapping in endpoint.ports if not taken[mapping.host_port]]
+        yield endpoint, mappings, list(_take(taken, endpoint.port_ranges))
         for mapping in mappings:
             taken[mapping.host_port] = 1
 

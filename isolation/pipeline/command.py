@@ -144,7 +144,9 @@ def _gloo_interface(ip: str) -> dict[str, str]:
     """Left to itself, PyTorch's gloo tells its peers the address of the host's name, which on Debian is 127.0.1.1."""
     import psutil
 
-    names = (name for name, addresses in psutil.net_if_addrs().items() if any(one.address == ip for one in addresses))
+    names = (
+        name for name, addresses in psutil.net_if_addrs().items() if any(entry.address == ip for entry in addresses)
+    )
     return next(({"GLOO_SOCKET_IFNAME": name} for name in names), {})
 
 
@@ -155,7 +157,7 @@ def _can_be_set(variables: Mapping[str, str]) -> bool:
 
 def _passed_on(launch: LaunchContainer) -> dict[str, str]:
     """The submitter's variables. Raises CommandError if they are not text."""
-    data = b"".join(one.data for one in launch.secrets if one.name.startswith(passed_variables.PREFIX))
+    data = b"".join(secret.data for secret in launch.secrets if secret.name.startswith(passed_variables.PREFIX))
     try:
         return {name: text for name, text in passed_variables.decode(data).items() if name not in environment.RESERVED}
     except UnicodeDecodeError:
@@ -165,7 +167,7 @@ def _passed_on(launch: LaunchContainer) -> dict[str, str]:
 def secret_variables(launch: LaunchContainer) -> dict[str, str]:
     """The variables that hold secrets, without the newline that `echo` and editors add. Raises CommandError for a
     secret that is not text."""
-    values = {one.name: one.data.removesuffix(b"\n") for one in launch.secrets}
+    values = {secret.name: secret.data.removesuffix(b"\n") for secret in launch.secrets}
     try:
         return {use.variable: values[use.name].decode() for use in launch.command.secret_uses if use.variable}
     except KeyError as error:

@@ -258,7 +258,7 @@ class Sources(NamedTuple):
         if self.private and _is_of_a_process(descriptor):
             raise FetchError("while the access table is enforced, nothing is fetched through /proc")
         if self.private and (
-            _is_in_memory(descriptor) or any(one.holds(_real_path(descriptor)) for one in self.hidden)
+            _is_in_memory(descriptor) or any(folder.holds(_real_path(descriptor)) for folder in self.hidden)
         ):
             raise FetchError(UNREADABLE)
         if reader is not None and not reader.may_read(descriptor):
@@ -283,7 +283,7 @@ class PrivateReader(NamedTuple):
     def find(self, path: str) -> int:
         """Return an O_PATH descriptor of the host's `path`. Raises OSError: PermissionError if the way leads through a
         directory that is closed to the launch, whatever that directory holds."""
-        closed = {one[1:] for one in self.hidden}
+        closed = {folder[1:] for folder in self.hidden}
         for directory in OF_OTHER_TASKS:
             with contextlib.suppress(FileNotFoundError):
                 closed.add(Hidden.of(Path(directory))[1:])

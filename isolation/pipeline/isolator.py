@@ -204,7 +204,7 @@ class Isolation:
 
     def outlet(self, launch: LaunchContainer) -> AbstractContextManager[Outlet | None]:
         """The network from which the launch downloads; None for the host's. Blocks. Raises IsolatorError."""
-        return next((one.outlet(launch) for one in self._isolators if one.makes_networks), nullcontext())
+        return next((isolator.outlet(launch) for isolator in self._isolators if isolator.makes_networks), nullcontext())
 
     def slow(self, launch: LaunchContainer) -> bool:
         return bool(self._isolators) and any(isolator.slow(launch) for isolator in self._isolators)
@@ -242,13 +242,13 @@ class Isolation:
             )
 
     def _check_container(self, launch: LaunchContainer) -> None:
-        if launch.replaces_host_network and not any(one.makes_networks for one in self._isolators):
+        if launch.replaces_host_network and not any(isolator.makes_networks for isolator in self._isolators):
             raise IsolatorError(
                 "spawn",
                 "network: the access table keeps this task off the host's network, and this agent has no other; start "
                 "the agent as root, with --isolation cgroups",
             )
-        if launch.command.container is not None and not any(one.makes_containers for one in self._isolators):
+        if launch.command.container is not None and not any(isolator.makes_containers for isolator in self._isolators):
             raise IsolatorError(
                 "spawn",
                 f"container: this host runs no images or containers, {_NO_CGROUPS}; leave that out, start it with "
@@ -283,9 +283,9 @@ class Isolation:
             return Ending()
         endings = [isolator.ended(container_id) for isolator in self._isolators]
         return Ending(
-            next((one.limitation for one in endings if one.limitation is not None), None),
-            "; ".join(one.note for one in endings if one.note),
-            next((one.statistics for one in endings if one.statistics is not None), None),
+            next((ending.limitation for ending in endings if ending.limitation is not None), None),
+            "; ".join(ending.note for ending in endings if ending.note),
+            next((ending.statistics for ending in endings if ending.statistics is not None), None),
         )
 
     def cleanup(self, container_id: ContainerId) -> tuple[str, ...]:

@@ -128,7 +128,9 @@ class Pool(Generic[K]):
         restored because they are no longer usable or are also recorded for another owner."""
         lost: dict[str, tuple[K, ...]] = {}
         for owner, units in assigned.items():
-            if gone := [one for one in units if one not in self._units or self._owners.setdefault(one, owner) != owner]:
+            if gone := [
+                unit for unit in units if unit not in self._units or self._owners.setdefault(unit, owner) != owner
+            ]:
                 lost[owner] = tuple(gone)
         return lost
 

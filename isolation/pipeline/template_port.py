@@ -48,7 +48,7 @@ def _rendered(launch: LaunchContainer, facts: bytes) -> tuple[str, ...]:
     user = None if owner is None else (owner.user_id, owner.group_id, [owner.group_id])
     if user is None and os.geteuid() == 0:  # root could lift its limits, and the host does not know an image's user
         user = (NOBODY, NOBODY, [NOBODY])
-    templates = [(one.path, one.text) for one in launch.command.templates]
+    templates = [(template.path, template.text) for template in launch.command.templates]
     is_late = threading.Event()
     timer = threading.Timer(MAX_WAIT_S, is_late.set)
     timer.daemon = True

@@ -39,7 +39,11 @@ def environment() -> jinja2.Environment:
 def render(templates: Sequence[Sequence[str]], facts: Mapping[str, Any]) -> list[str]:
     """Return the text for each (path, template). Raises FetchError, which names the path and the line."""
     ports = {int(key) if key.isdecimal() else key: _number(value) for key, value in facts["port"].items()}
-    seen = {**facts, "port": ports, "service": {name: _Copies(one) for name, one in facts["service"].items()}}
+    seen = {
+        **facts,
+        "port": ports,
+        "service": {name: _Copies(endpoints) for name, endpoints in facts["service"].items()},
+    }
     texts: list[str] = []
     for path, source in templates:
         try:

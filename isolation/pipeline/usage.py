@@ -24,7 +24,7 @@ class Measurements:
         self,
         threads: Threads,
         send: Callable[[ContainerUsage], None],
-        refine: Callable[[Usage], Usage] = lambda one: one,
+        refine: Callable[[Usage], Usage] = lambda usage: usage,
     ) -> None:
         self._threads = threads
         self._send = send

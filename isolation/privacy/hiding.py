@@ -35,8 +35,8 @@ def hide(hidden: Sequence[Sequence[Any]], kept: Sequence[str], own_memory: str =
     be in its own mount namespace, and must leave a hidden working directory afterwards."""
     path = ""
     try:
-        targets = [_opened(path := one[0], one[1], one[2]) for one in hidden]
-        clones = [linux_calls.clone_mount(os.open(path := one, _DIRECTORY)) for one in kept]
+        targets = [_opened(path := hidden_path[0], hidden_path[1], hidden_path[2]) for hidden_path in hidden]
+        clones = [linux_calls.clone_mount(os.open(path := kept_path, _DIRECTORY)) for kept_path in kept]
         covers = [linux_calls.new_mount("tmpfs", {"mode": "755"}, linux_calls.MOUNT_ATTR_NODEV) for _ in targets]
         for cover, target in zip(covers, targets, strict=True):
             linux_calls.attach_mount(cover, target)
@@ -61,7 +61,10 @@ def replace_temporary(sandbox: str, names: Mapping[str, str], kept: Sequence[str
     mask = os.umask(0)
     try:
         top = os.open(sandbox, _DIRECTORY)
-        clones = {one: linux_calls.clone_mount(os.open(path := one, os.O_PATH | os.O_CLOEXEC)) for one in kept}
+        clones = {
+            kept_path: linux_calls.clone_mount(os.open(path := kept_path, os.O_PATH | os.O_CLOEXEC))
+            for kept_path in kept
+        }
         for directory, name in names.items():
             path = directory
             with contextlib.suppress(FileExistsError):

@@ -116,7 +116,7 @@ def with_privacy(
         directory = directory_of(launch.command, sandbox) or sandbox
         if user_id in (0, os.geteuid()):
             everything = (*hidden, Hidden.of(sandboxes_of(work_dir)), Hidden.of(files.directory()))
-            confine = _namespace(confine) | {"hidden": [list(one) for one in everything], "cwd": directory}
+            confine = _namespace(confine) | {"hidden": [list(other) for other in everything], "cwd": directory}
             confine["kept"] = list(dict.fromkeys(kept))
             if launch.is_of_a_team:
                 confine = _view_of_agents_user(_with_own_memory(confine), sandbox, kept, fields.get("cgroup", ""))

@@ -24,7 +24,11 @@ if TYPE_CHECKING:
 
 def message_class(tag: str) -> type[Message]:
     """Return `MESSAGES[tag]`, without making the index if the class is loaded already. Raises KeyError."""
-    loaded = (one for one in Message.__subclasses__() if one.__name__ == tag and one.__module__.startswith(__name__))
+    loaded = (
+        subclass
+        for subclass in Message.__subclasses__()
+        if subclass.__name__ == tag and subclass.__module__.startswith(__name__)
+    )
     found: type[Message] = next(loaded, None) or (globals().get("MESSAGES") or __getattr__("MESSAGES"))[tag]
     return found
 

@@ -280,7 +280,9 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         if self.contains(gone):
             return self - gone
         here = {key_of(entry): entry for entry in self.entries}
-        return self - Resources(summed(common(here[key], one) for one in gone if (key := key_of(one)) in here))
+        return self - Resources(
+            summed(common(here[key], removed) for removed in gone if (key := key_of(removed)) in here)
+        )
 
     # -- looked at
 
@@ -351,8 +353,8 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     def as_revocable(self, names: tuple[str, ...] = ("cpus", "mem")) -> Resources:
         """The same amounts, with the unreserved ones of `names` as revocable ones."""
-        lent = Resources(tuple(one for one in self.entries if one.role == "*" and one.name in names))
-        return self - lent + Resources(tuple(Resource(one.name, one.scalar, role=REVOCABLE) for one in lent))
+        lent = Resources(tuple(entry for entry in self.entries if entry.role == "*" and entry.name in names))
+        return self - lent + Resources(tuple(Resource(entry.name, entry.scalar, role=REVOCABLE) for entry in lent))
 
     def without_details(self) -> Resources:
         """The amounts by name and role: volumes, disks and dynamic reservations are added to their kind."""

@@ -108,12 +108,14 @@ class Details(msgspec.Struct, frozen=True, order=True, omit_defaults=True, gc=Fa
             return f"has the static role {shown(above)}, which is invalid or not refined"
         if len(self.reservations) > MAX_RESERVATIONS:
             return f"has more than {MAX_RESERVATIONS} reservations"
-        for one in self.reservations:
-            if problem := one.error():
+        for reservation in self.reservations:
+            if problem := reservation.error():
                 return problem
-            if above != "*" and not one.role.startswith(f"{above}/"):
-                return f"has a reservation for {shown(one.role)}, which does not refine the one for {shown(above)}"
-            above = one.role
+            if above != "*" and not reservation.role.startswith(f"{above}/"):
+                return (
+                    f"has a reservation for {shown(reservation.role)}, which does not refine the one for {shown(above)}"
+                )
+            above = reservation.role
         if self.reservations and above != role:
             return f"has the role {shown(role)}, but its last reservation is for {shown(above)}"
         return None

@@ -47,7 +47,7 @@ class _Reservation(_Strict):
 
     def dynamic(self, role: str) -> Reservation:
         labels = () if self.labels is None else self.labels.labels
-        return Reservation(role, self.principal, tuple(sorted((one.key, one.value) for one in labels)))
+        return Reservation(role, self.principal, tuple(sorted((label.key, label.value) for label in labels)))
 
 
 class _Root(_Strict):
@@ -124,9 +124,9 @@ def _stack(field: str, read: _Resource) -> tuple[str | None, str, tuple[Reservat
         return read.role, "*", () if read.reservation is None else (read.reservation.dynamic(read.role or "*"),)
     if read.role not in (None, stack[-1].role):
         raise InvalidInput(f'{field}: role: {read.role!r} contradicts reservations; use "role" alone')
-    if any(one.type == "STATIC" for one in stack[1:]):
+    if any(reservation.type == "STATIC" for reservation in stack[1:]):
         raise InvalidInput(f"{field}: reservations: only the first may be STATIC")
-    dynamic = tuple(one.dynamic(one.role) for one in stack if one.type == "DYNAMIC")
+    dynamic = tuple(reservation.dynamic(reservation.role) for reservation in stack if reservation.type == "DYNAMIC")
     return stack[-1].role, stack[0].role if 0 < len(dynamic) < len(stack) else "*", dynamic
 
 
@@ -149,7 +149,9 @@ def write_details(role: str, details: Details | None, form: Format) -> Json:
     if (form != "old" or refined) and role != "*":
         static = details.static_role if details.reservations else role
         found["reservations"] = [{"type": "STATIC", "role": static}] if static != "*" else []
-        found["reservations"] += ({"type": "DYNAMIC", "role": one.role, **_owner(one)} for one in details.reservations)
+        found["reservations"] += (
+            {"type": "DYNAMIC", "role": reservation.role, **_owner(reservation)} for reservation in details.reservations
+        )
     volume = details.volume
     if volume.volume_id:
         persistence = {"id": volume.volume_id} | ({"principal": volume.principal} if volume.principal else {})

@@ -75,9 +75,11 @@ def _with_machines(before: Maintenance, action: str, machines: Sequence[MachineI
         return Maintenance(before.windows, (*before.down, *machines))
 
     def others(some: Iterable[MachineId]) -> tuple[MachineId, ...]:
-        return tuple(one for one in some if canonical(one) not in named)
+        return tuple(machine for machine in some if canonical(machine) not in named)
 
-    windows = (MaintenanceWindow(rest, one.unavailability) for one in before.windows if (rest := others(one.machines)))
+    windows = (
+        MaintenanceWindow(rest, window.unavailability) for window in before.windows if (rest := others(window.machines))
+    )
     return Maintenance(tuple(windows), others(before.down) if action == "up" else before.down)
 
 

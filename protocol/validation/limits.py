@@ -58,7 +58,7 @@ LIMITS = {
     "pinned_cpus": Limit("pinned_cpus", 0, MAX_CPUS_MILLI // 1_000),
 }
 """By their names in the text form. The one other limit, `hugetlb`, is a list."""
-OWN_ONLY = {one.field: name for name, one in LIMITS.items() if name not in ("cpus", "mem", "pids")}
+OWN_ONLY = {limit.field: name for name, limit in LIMITS.items() if name not in ("cpus", "mem", "pids")}
 """Limits that cannot be summed over an executor and its tasks: field -> name in the text form."""
 OWN_ONLY["hugetlb"] = "hugetlb"
 

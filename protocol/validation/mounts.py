@@ -36,7 +36,7 @@ def shared_mounts(command: Command, resources: Resources) -> Iterator[VolumeMoun
 def mounts_error(command: Command, resources: Resources) -> str | None:
     """Why a command with valid `resources` cannot see its volumes, or None."""
     mounts = mounts_of(command, resources)
-    paths = sorted([*(f"{one.path}/" for one in mounts), *(f"{one.path}/" for one in command.group_volumes)])
+    paths = sorted([*(f"{mount.path}/" for mount in mounts), *(f"{volume.path}/" for volume in command.group_volumes)])
     if len(mounts) > MAX_MOUNTS or any(b.startswith(a) for a, b in pairwise(paths)):
         return f"it may have at most {MAX_MOUNTS}, and no path may be that of another or lie inside it"
     for mount in mounts:

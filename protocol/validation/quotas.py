@@ -46,7 +46,9 @@ def quota_error(quota: Quota) -> str | None:
                 why = "Negative values not supported" if amount < 0 else f"At most {scalar_text(MAX_SCALAR_MILLI)}"
                 return f"Invalid {kind} configuration {{'{name}': {scalar_text(amount)}}}: {why}"
     if excess(quota.guarantees, quota.limits):
-        guarantees, limits = (amounts_text(one, ", ").replace(":", ": ") for one in (quota.guarantees, quota.limits))
+        guarantees, limits = (
+            amounts_text(amounts, ", ").replace(":", ": ") for amounts in (quota.guarantees, quota.limits)
+        )
         return (
             f"'QuotaConfig.guarantees' {{ {guarantees} }} is not contained within the "
             f"'QuotaConfig.limits' {{ {limits} }}"

@@ -284,7 +284,9 @@ STOP_SIGNALS = ("TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "ALRM", "
 def _signal_or_ports_error(command: Command, whose: str) -> str | None:
     if command.stop_signal and command.stop_signal not in STOP_SIGNALS:
         return f"{whose} has the 'stop_signal' {shown(command.stop_signal)}; write one of {', '.join(STOP_SIGNALS)}"
-    if command.ports and (len(command.ports) > 2 * MAX_PORTS or not all(0 < one <= MAX_PORT for one in command.ports)):
+    if command.ports and (
+        len(command.ports) > 2 * MAX_PORTS or not all(0 < port <= MAX_PORT for port in command.ports)
+    ):
         return f"{whose} has invalid 'ports'; give at most {2 * MAX_PORTS} numbers from 1 to {MAX_PORT}"
     return None
 

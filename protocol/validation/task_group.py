@@ -48,7 +48,7 @@ def group_error(
 
 def sharing_error(commands: Sequence[Command]) -> str | None:
     """Return why the commands of a group cannot share their network and their group volumes, or None."""
-    if sum(one.container is not None and one.container.network == "own" for one in commands) > 1:
+    if sum(command.container is not None and command.container.network == "own" for command in commands) > 1:
         return "The tasks of a group cannot share the network 'own'; use 'bridge' or 'host'"
     first = commands[0]
     for command in commands:

@@ -37,7 +37,7 @@ def queue_error(task: Task, first: Task, waiting: int) -> str | None:
     if task.resources != first.resources:
         return f"A queued task needs the resources of '{first.task_id}', {first.resources}, not {task.resources}"
     has_volume = task.resources.has_details and task.resources.volumes()
-    if has_volume or any(one.command is None or one.group or one.mounts for one in (first, task)):
+    if has_volume or any(member.command is None or member.group or member.mounts for member in (first, task)):
         return "Only command tasks without a group or persistent volumes can be queued, or have a queue; unset 'queued'"
     return None
 

@@ -66,15 +66,15 @@ def default_pids(resources: Resources, team_name: str, agent_pids_limit: int) ->
 
 
 def _checks_error(task: Task) -> str | None:
-    millicpus = sum(PROBE_CPU_US.get(one.kind, 0) // max(1, one.interval_ms) for one in task.checks().values())
+    millicpus = sum(PROBE_CPU_US.get(check.kind, 0) // max(1, check.interval_ms) for check in task.checks().values())
     if millicpus <= task.resources.millicpus():
         return None
     return f"its checks cost the agent {scalar_text(millicpus)} cpus; request that many, or give a longer interval"
 
 
 def _container_error(resources: Resources, limits: TaskLimits, rlimits: Sequence[RLimit], max_pids: int) -> str | None:
-    for one in rlimits:
-        if problem := _excess(f"rlimit {one.kind!r}", one.hard, MAX_RLIMITS.get(one.kind)):
+    for rlimit in rlimits:
+        if problem := _excess(f"rlimit {rlimit.kind!r}", rlimit.hard, MAX_RLIMITS.get(rlimit.kind)):
             return problem
     if resources.mem_bytes() < MIN_MEM_BYTES:  # without a request, memory has no limit
         return f"request of 'mem' is {resources.mem_bytes()} bytes; request at least {MIN_MEM_BYTES >> 20} MiB"
@@ -87,7 +87,9 @@ def _limits_error(resources: Resources, limits: TaskLimits, max_pids: int) -> st
         return f"request of 'ports' is {ports} ports; request {MEM_PER_PORT_BYTES >> 20} MiB of 'mem' for each"
     if limits == NO_LIMITS:
         return None
-    if problem := _excess("limit 'hugetlb'", max((one.limit_bytes for one in limits.hugetlb), default=0), 0, " bytes"):
+    if problem := _excess(
+        "limit 'hugetlb'", max((limit.limit_bytes for limit in limits.hugetlb), default=0), 0, " bytes"
+    ):
         return problem
     if problem := _excess("limit 'mem'", limits.mem_bytes, resources.mem_bytes(), " bytes"):
         return f"{problem}, or request more 'mem'"

@@ -13,12 +13,14 @@ MAX_SIGNAL = 64
 
 def templates_error(templates: Sequence[Template]) -> str | None:
     """Why a command cannot have these templates, or None."""
-    if len(templates) > MAX_TEMPLATES or len({one.path for one in templates}) < len(templates):
+    if len(templates) > MAX_TEMPLATES or len({template.path for template in templates}) < len(templates):
         return f"give at most {MAX_TEMPLATES} templates, each with a path of its own"
-    for one in templates:
-        parts = one.path.split("/")
-        if {"", ".", ".."} & set(parts) or not one.path.isprintable() or parts[0] in ("stdin", "stdout", "stderr"):
-            return f"{shown(one.path)} cannot be a file in the sandbox; give a relative path such as 'conf/app.ini'"
-        if not 0 <= one.signal <= MAX_SIGNAL:
-            return f"{one.signal} is no signal; use 1 to {MAX_SIGNAL}"
+    for template in templates:
+        parts = template.path.split("/")
+        if {"", ".", ".."} & set(parts) or not template.path.isprintable() or parts[0] in ("stdin", "stdout", "stderr"):
+            return (
+                f"{shown(template.path)} cannot be a file in the sandbox; give a relative path such as 'conf/app.ini'"
+            )
+        if not 0 <= template.signal <= MAX_SIGNAL:
+            return f"{template.signal} is no signal; use 1 to {MAX_SIGNAL}"
     return None

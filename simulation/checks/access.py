@@ -170,7 +170,7 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
                     self.fail(f"{reader!r} was told of framework {name}, which is {info.principal}'s")
 
     def _judge_rows(self, reader: str, changes: Changes) -> None:
-        named = {one.framework_id for rows in (changes.tasks, changes.executors, changes.offers) for one in rows}
+        named = {row.framework_id for rows in (changes.tasks, changes.executors, changes.offers) for row in rows}
         if unknown := named.union(key[1] for key in changes.no_executors).difference(self.frameworks):
             self.fail(f"{reader!r} was sent single tasks or executors under the name {min(unknown)!r}")
 
@@ -191,7 +191,7 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
         message = event.message
         if isinstance(message, Propose) and self.sim.is_master(event.host) and event.sender == "/master":
             if message.request_id or (message.principal != LOCAL and isinstance(message.command, ORDERED)):
-                master = next(one for one in self.sim.masters if one.name == event.host)
+                master = next(master for master in self.sim.masters if master.name == event.host)
                 is_auditable = master.up and master.replica.members.version >= FIRST_VERSION[AppendAudit]
                 is_auditable = is_auditable and master.actor.settings.event_write_delay_ms > 0
                 self._proposals.setdefault(message.operation_id, (message, master, is_auditable))
@@ -209,7 +209,9 @@ class OrdersAreAuthorizedAndAudited(KnowsTheRules):
         if is_auditable and master.up:
             stored = master.replica.machine.state.tables[AuditRecord].get(who, AuditRecord(who, ()))
             line = proposal.audit.lines[0] if proposal.audit else None
-            if line is None or all((one.position, one.order) != (line.position, line.order) for one in stored.lines):
+            if line is None or all(
+                (stored_line.position, stored_line.order) != (line.position, line.order) for stored_line in stored.lines
+            ):
                 self.fail(f"{kind} of {who!r} was committed without its audit line")
 
 

@@ -72,7 +72,7 @@ class ClusterInvariant:
 
     def framework_on(self, host: str) -> SimFramework | None:
         """The framework on the host of this name, if any."""
-        return next((one for one in self.sim.frameworks if one.name == host), None)
+        return next((framework for framework in self.sim.frameworks if framework.name == host), None)
 
     def leader_on(self, host: str) -> Master | None:
         """The leading master, if it runs on `host`."""
@@ -90,7 +90,7 @@ class ClusterInvariant:
 def tasks_of(accept: Accept | AcceptGang) -> list[Task]:
     """All tasks that the message launches."""
     accepts = accept.accepts if isinstance(accept, AcceptGang) else (accept,)
-    return [task for one in accepts for launch in one.operations for task in tasks_in(launch)]
+    return [task for accept in accepts for launch in accept.operations for task in tasks_in(launch)]
 
 
 def tasks_in(launch: Launch | RunTasks) -> list[Task]:
@@ -172,7 +172,7 @@ class NothingPromisedTwice(ClusterInvariant):
                 yield agent
 
     def _judge(self, master: Master, agent: AgentEntry) -> None:
-        promised = total(one.offer.resources for one in master.offers.on_agent(agent.agent_id))
+        promised = total(outstanding.offer.resources for outstanding in master.offers.on_agent(agent.agent_id))
         used = master.cluster.in_use(agent)
         if agent.ledger is not None and agent.ledger.reset_at:
             used = used.without(self._doomed(master, agent, agent.ledger.reset_at))
@@ -185,7 +185,10 @@ class NothingPromisedTwice(ClusterInvariant):
         """What the master still counts for launches that followed a lost operation, which the agent never starts."""
         early = [task for task in agent.tasks if task.number < before and task.state is TaskState.STAGING]
         freed = [
-            one for key, bundles in master.cluster.unflushed.items() if key[1] == agent.agent_id for one in bundles
+            bundle
+            for key, bundles in master.cluster.unflushed.items()
+            if key[1] == agent.agent_id
+            for bundle in bundles
         ]
         return total([*(task.resources for task in early), *freed])
 
@@ -202,7 +205,7 @@ class NothingPromisedTwice(ClusterInvariant):
                 continue
             held += [e.info.resources for e in framework.executors.values() if e.container_id in alive]
             held += [run.task.resources for run in framework.runs.values() if _runs(run, alive)]
-        if not machine.settings.resources.contains(as_declared(total(one - one.revocable() for one in held))):
+        if not machine.settings.resources.contains(as_declared(total(bundle - bundle.revocable() for bundle in held))):
             self.fail(f"{machine.name} has {machine.settings.resources}, and runs {total(held)}")
 
 

@@ -155,7 +155,7 @@ class EndsAreRemembered(ClusterInvariant):
             return  # the framework was removed long ago, or its oldest tasks were evicted
         known = [*framework.completed, *framework.tasks.values()]
         found = next(
-            (one for one in known if (one.task_id, one.container_id) == (task.task_id, task.container_id)), None
+            (row for row in known if (row.task_id, row.container_id) == (task.task_id, task.container_id)), None
         )
         if found is None:
             self.fail(f"the master does not know {task.task_id} of {task.framework_id}, which ended {task.state}")

@@ -42,7 +42,9 @@ class QuarantineNeedsEvidence(ClusterInvariant):
                 self._ran_on.setdefault(message.framework_id, set()).add(status.agent_id)
             return
         assert isinstance(message, RunTasks | Subscribed)
-        cluster = next((one.actor.cluster for one in self.sim.masters if one.name == host and one.leads), None)
+        cluster = next(
+            (master.actor.cluster for master in self.sim.masters if master.name == host and master.leads), None
+        )
         if cluster is None or (framework := cluster.frameworks.get(message.framework_id)) is None:
             return
         self._owners[message.framework_id] = framework.info.principal
@@ -67,7 +69,7 @@ class QuarantineNeedsEvidence(ClusterInvariant):
                 }
                 if others := frameworks - witnesses:
                     self.fail(f"{agent_id} is withheld from {min(others)} without evidence against the host")
-                owners = {self._owners.get(one, "") for one in witnesses}
+                owners = {self._owners.get(witness, "") for witness in witnesses}
                 is_proved = len(owners) > 1 or (len(witnesses) > 1 and owners <= TRUSTED)
                 if agent_id in cluster.agents and cluster.agents[agent_id].quarantine and not is_proved:
                     self.fail(f"{agent_id} is quarantined on the word of {', '.join(owners)} alone")
@@ -111,7 +113,9 @@ class CordonsAreRespected(ClusterInvariant):
 
     def _sent(self, host: str, message: Message) -> None:
         assert isinstance(message, RunTasks | KillTask)
-        cluster = next((one.actor.cluster for one in self.sim.masters if one.name == host and one.leads), None)
+        cluster = next(
+            (master.actor.cluster for master in self.sim.masters if master.name == host and master.leads), None
+        )
         if cluster is None or (framework := cluster.frameworks.get(message.framework_id)) is None:
             return
         task = framework.tasks.get(message.task_id if isinstance(message, KillTask) else message.tasks[0].task_id)
@@ -122,6 +126,10 @@ class CordonsAreRespected(ClusterInvariant):
                 self.fail_later(f"{host} launches {task.task_id} on {agent.agent_id}, which is cordoned")
         elif message.killed_by == DRAIN and (task.framework_id, task.task_id) not in self._evicted:
             self._evicted.add((task.framework_id, task.task_id))
-            owners = [one.framework for one in self.sim.frameworks if one.up and one.framework_id == task.framework_id]
-            if agent.drain is None or (not agent.drain.force and any(isinstance(one, Service) for one in owners)):
+            owners = [
+                framework.framework
+                for framework in self.sim.frameworks
+                if framework.up and framework.framework_id == task.framework_id
+            ]
+            if agent.drain is None or (not agent.drain.force and any(isinstance(owner, Service) for owner in owners)):
                 self.fail_later(f"{host} evicts {task.task_id}, which the drain {agent.drain} does not allow")

@@ -152,7 +152,7 @@ class SignalledAfterTheDelay(ClusterInvariant):
 
     def _requested(self, _host: str, message: object) -> None:
         assert isinstance(message, KillTask)
-        for agent in (one for one in self.sim.agents if one.up):
+        for agent in (agent for agent in self.sim.agents if agent.up):
             run = agent.actor.workload.run(message.framework_id, message.task_id)
             if run is not None and run.task.shutdown_delay_ms and run.stream.state is TaskState.RUNNING:
                 delay_us = int(run.task.shutdown_delay_ms * 1_000 * CLOCK_TOLERANCE)
@@ -202,16 +202,25 @@ class AtMostOneCopy(ClusterInvariant):
     def look(self, event: Event) -> None:
         if not isinstance(launch := event.message, LaunchContainer) or not (copy := self._copy(launch)):
             return
-        running = (one for agent in self.sim.agents for one in agent.survivors.containers.values() if not one.ended)
-        for other in (one.launch for one in running):
+        running = (
+            container
+            for agent in self.sim.agents
+            for container in agent.survivors.containers.values()
+            if not container.ended
+        )
+        for other in (container.launch for container in running):
             if other.container_id != launch.container_id and self._copy(other) == copy:
                 self.fail(f"{launch.container_id} is launched while {other.container_id} runs")
 
     def _copy(self, launch: LaunchContainer) -> str:
         """Return the name of the copy, if it belongs to such a service."""
         task_id = launch.env.get("MESOS_TASK_ID", "")
-        for one in (mine.framework for mine in self.sim.frameworks if mine.host.up):
-            if isinstance(one, Service) and one.state.spec.at_most_one and task_id.startswith(f"{one.name}."):
+        for scheduler in (mine.framework for mine in self.sim.frameworks if mine.host.up):
+            if (
+                isinstance(scheduler, Service)
+                and scheduler.state.spec.at_most_one
+                and task_id.startswith(f"{scheduler.name}.")
+            ):
                 return "" if ":" in task_id else task_id.rpartition(".")[0]
         return ""
 
@@ -235,7 +244,11 @@ class CopiesKeepTheirDistance(ClusterInvariant):
             return
         self._sites |= {offer.agent_id: site_of(offer) for offer in event.message.offers}
         state = mine.framework.state
-        for limit in (one for one in state.wanted.constraints if one.operator in (Operator.UNIQUE, Operator.MAX_PER)):
+        for limit in (
+            constraint
+            for constraint in state.wanted.constraints
+            if constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
+        ):
             copies = [copy for copy in state.places() if copy.task_id and copy.version == state.version]
             values = [self._sites[copy.agent_id][limit.name] for copy in copies]
             if any(values.count(value) > int(limit.value or 1) for value in values):
@@ -292,7 +305,7 @@ class NoCopyEndedTooSoon(ClusterInvariant):
                 self._judged.add((message.framework_id, task_id))  # its RUNNING may still arrive, and is then stale
 
     def _service_on(self, host: str) -> Service | None:
-        mine = next((one.framework for one in self.sim.frameworks if one.name == host), None)
+        mine = next((framework.framework for framework in self.sim.frameworks if framework.name == host), None)
         return mine if isinstance(mine, Service) else None
 
     def _told(self, host: str, message: Message) -> None:
@@ -365,7 +378,11 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
         sim.world.listen(AcceptGang, self._sent)
 
     def _sent(self, host: str, _message: object) -> None:
-        self._senders.update((one.host.address("framework"), one) for one in self.sim.frameworks if one.name == host)
+        self._senders.update(
+            (framework.host.address("framework"), framework)
+            for framework in self.sim.frameworks
+            if framework.name == host
+        )
 
     def look(self, event: Event) -> None:
         message = event.message
@@ -401,7 +418,7 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
             live.add(key)
         spec = mine.framework.spec
         for framework_id, condition in spec.others():
-            other = next(one for one in self.sim.frameworks if one.framework_id == framework_id)
+            other = next(framework for framework in self.sim.frameworks if framework.framework_id == framework_id)
             if not other.ended or condition not in (ENDED, _result(other)):
                 self.fail(f"{mine.name} has launched {task.task_id}, and runs after {framework_id}:{condition}")
         for dependency in spec.dependencies()[name]:
@@ -414,7 +431,7 @@ class NothingRunsBeforeItsTurn(ClusterInvariant):
         if condition == SAME_INDEX:
             return index in finished
         spec: BatchSpec = mine.framework.spec
-        all_finished = finished.issuperset(next(one.chosen() for one in spec.task if one.name == name))
+        all_finished = finished.issuperset(next(group.chosen() for group in spec.task if group.name == name))
         return {FINISHED: all_finished, FAILED: not all_finished and not live, ENDED: not live}[condition]
 
 

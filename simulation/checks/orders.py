@@ -80,7 +80,7 @@ class OnlyTheLeaderIsObeyed(ClusterInvariant):
     def _framework_of(self, executor_host: str) -> FrameworkId:
         principal = self.sim.world.hosts[executor_host].principal
         known = (agent.executor_principals.get(principal) for agent in self.sim.agents)
-        return next((FrameworkId(one[0]) for one in known if one is not None), FrameworkId(""))
+        return next((FrameworkId(task_id[0]) for task_id in known if task_id is not None), FrameworkId(""))
 
     def _judge(self, agent: str, key: TaskKey) -> None:
         term = self._stale.get(agent, {}).get(key)
@@ -250,13 +250,17 @@ class NoInstanceTwice(ClusterInvariant):
             return
         running = mine.framework.state.running
         if len(running) > len(set(running.values())):
-            name, index = next(one for one, count in Counter(running.values()).items() if count > 1)
-            tasks = sorted(task_id for task_id, one in running.items() if one == (name, index))
+            name, index = next(key for key, count in Counter(running.values()).items() if count > 1)
+            tasks = sorted(task_id for task_id, container_id in running.items() if container_id == (name, index))
             self.fail(f"{mine.name} has {' and '.join(tasks)} running, both {name}[{index}]")
 
     def finish(self) -> None:
         for mine in (mine for mine in self.sim.frameworks if isinstance(mine.framework, Batch)):
-            runs = {(one.task_id, one.container_id) for one in mine.statuses if one.container_id and one.update_id}
+            runs = {
+                (status.task_id, status.container_id)
+                for status in mine.statuses
+                if status.container_id and status.update_id
+            }
             for task_id, count in Counter(task_id for task_id, _ in sorted(runs)).items():
                 if count > 1:
                     self.fail(f"{mine.name} has launched {task_id} {count} times")

@@ -201,9 +201,9 @@ class MastersChangeInSteps(ClusterInvariant):
             return
         index = replica.engine.applied_index
         found = sorted(replica.machine.state.members)
-        entries = {at: data for one in self.sim.masters for at, _, data in one.applied if at <= index}
+        entries = {at: data for master in self.sim.masters for at, _, data in master.applied if at <= index}
         named = (disks_named_in(entries[at]) for at in sorted(entries, reverse=True) if _LISTS.search(entries[at]))
-        committed = next((sorted(one.disks) for one in named if one is not None), found)
+        committed = next((sorted(master.disks) for master in named if master is not None), found)
         if found and found != committed:
             self.fail(f"{master.name} has the masters {found} at entry {index}, and committed are {committed}")
 

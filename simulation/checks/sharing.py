@@ -37,7 +37,7 @@ def role_consumption(master: Master, roles: Collection[str] = ()) -> dict[str, C
     """What `roles`, or else the roles with a quota, consume, including offers, from the master's tables."""
     agents = master.cluster.agents.values()
     held = [(role, used) for agent in agents for (_, role), used in agent.used.items()]
-    held += [(one.offer.role, one.offer.resources) for one in master.offers.all()]
+    held += [(outstanding.offer.role, outstanding.offer.resources) for outstanding in master.offers.all()]
     return consumption(roles or master.cluster.quotas, held, (agent.total for agent in agents if agent.registered))
 
 
@@ -57,7 +57,7 @@ class OffersInvariant(ClusterInvariant):
         new = master.offers.after(-1 if is_new else self._seen[2], len(master.offers))
         number = int(new[-1].offer.offer_id.rpartition("-O")[2]) if new else -1 if is_new else self._seen[2]
         self._seen = (master, master.term, number)
-        if new := [one for one in new if not one.is_accepted][:MANY]:
+        if new := [outstanding for outstanding in new if not outstanding.is_accepted][:MANY]:
             self.judge(master, new)
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
@@ -75,7 +75,7 @@ class QuotasHold(OffersInvariant):
             return
         consumed = role_consumption(master)
         free = self._free(master)
-        for offer in (one.offer for one in new):
+        for offer in (outstanding.offer for outstanding in new):
             own = [quotas[role] for role in lineage(offer.role) if role in quotas]
             is_guaranteed = any(
                 lineage(role)[0] == lineage(offer.role)[0] and quotas[role].guarantees for role in quotas
@@ -85,8 +85,8 @@ class QuotasHold(OffersInvariant):
                     if (amount := consumed[quota.role][name]) > quota.limits.get(name, amount):
                         self.fail(f"{offer.offer_id} takes '{quota.role}' to {name} {amount}, above {quota.limits}")
                 unmet = (
-                    one.guarantees.get(name, 0) - consumed[role][name]
-                    for role, one in quotas.items()
+                    quota.guarantees.get(name, 0) - consumed[role][name]
+                    for role, quota in quotas.items()
                     if "/" not in role
                 )
                 if not is_guaranteed and free[name] < (needed := sum(max(0, amount) for amount in unmet)):
@@ -97,7 +97,7 @@ class QuotasHold(OffersInvariant):
         for agent in master.cluster.agents.values():
             free.update(agent.total.unreserved().scalars())
             free.subtract(master.cluster.in_use(agent).unreserved().scalars())
-        free.subtract(total(one.offer.resources for one in master.offers.all()).unreserved().scalars())
+        free.subtract(total(outstanding.offer.resources for outstanding in master.offers.all()).unreserved().scalars())
         return free
 
 
@@ -164,9 +164,17 @@ class GangsAreWhole(OffersInvariant):
             self._launched |= known
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
-        for framework_id, role in dict.fromkeys((one.framework_id, one.offer.role) for one in new):
-            demands = [one for one in master.cluster.frameworks[framework_id].demands if one.gang and one.role == role]
-            offered = total(one.offer.resources for one in new if one.framework_id == framework_id).scalars()
+        for framework_id, role in dict.fromkeys(
+            (outstanding.framework_id, outstanding.offer.role) for outstanding in new
+        ):
+            demands = [
+                demand
+                for demand in master.cluster.frameworks[framework_id].demands
+                if demand.gang and demand.role == role
+            ]
+            offered = total(
+                outstanding.offer.resources for outstanding in new if outstanding.framework_id == framework_id
+            ).scalars()
             for demand in demands if not master.cluster.withheld else ():
                 if any(offered.get(name, 0) < demand.count * size for name, size in demand.shape.scalars().items()):
                     self.fail(f"{framework_id} is offered {offered} for a gang of {demand.count} times {demand.shape}")
@@ -185,12 +193,12 @@ class GangsPreemptForAll(ClusterInvariant):
     def look(self, event: Event) -> None:
         if (master := self.leader_on(event.host)) is None or (state := state_of(master.allocator)) is None:
             return
-        claims = [one for one in state.claims.values() if not one.is_weak]
-        for client in dict.fromkeys(one.client for one in claims if one not in self._judged):
+        claims = [claim for claim in state.claims.values() if not claim.is_weak]
+        for client in dict.fromkeys(claim.client for claim in claims if claim not in self._judged):
             if client.wanted is None or not client.wanted.is_gang:
                 continue
             size = total(demand.shape for demand in client.wanted.demands for _ in range(demand.count))
-            claimed = sum(sum(one.vector) for one in claims if one.client is client)
+            claimed = sum(sum(claim.vector) for claim in claims if claim.client is client)
             if claimed < sum(size.scalars().values()):
                 self.fail(f"{client.framework_id} preempts for only a part of its gang of {size}")
         self._judged = set(claims)
@@ -237,7 +245,7 @@ class DemandIsServed(OffersInvariant):
     def judge(self, master: Master, new: list[Outstanding]) -> None:
         if (state := state_of(master.allocator)) is None:
             return
-        served = {(one.framework_id, one.offer.role) for one in new}
+        served = {(outstanding.framework_id, outstanding.offer.role) for outstanding in new}
         known = self._passed
         self._passed = {}
         ranges = state.priority_ranges()
@@ -245,7 +253,7 @@ class DemandIsServed(OffersInvariant):
             if (client.framework_id, client.role) not in served:
                 runs, crowd = known.get(client, (0, 0))
                 runs += not ranges.is_outranked(client) and any(
-                    self._could_use(state, client, one.offer) for one in new
+                    self._could_use(state, client, outstanding.offer) for outstanding in new
                 )
                 crowd = max(crowd, len(state.waiting) + len(served))
                 self._passed[client] = (runs, crowd)
@@ -259,7 +267,7 @@ class DemandIsServed(OffersInvariant):
         is_open = offer.agent_id not in client.filters and state.agents[offer.agent_id] not in state.claims
         if wanted is None or wanted.is_gang or state.offer_limit.is_set:
             return False
-        unmet = (first_unmet(map(parse_constraint, one.constraints), offer) for one in wanted.demands)
+        unmet = (first_unmet(map(parse_constraint, demand.constraints), offer) for demand in wanted.demands)
         return is_open and wanted.fits(vector) and not all(unmet)
 
 
@@ -269,15 +277,18 @@ class OnlySpareResourcesAreLent(OffersInvariant):
     name = "only-spare-resources-are-lent"
 
     def judge(self, master: Master, new: list[Outstanding]) -> None:
-        for one in (one for one in new if one.offer.resources.revocable()):
-            info = master.cluster.frameworks[one.framework_id].info
-            agent = master.cluster.agents[one.offer.agent_id]
+        for outstanding in (outstanding for outstanding in new if outstanding.offer.resources.revocable()):
+            info = master.cluster.frameworks[outstanding.framework_id].info
+            agent = master.cluster.agents[outstanding.offer.agent_id]
             if REVOCABLE_LABEL not in info.labels and "REVOCABLE_RESOURCES" not in (info.capabilities or ()):
-                self.fail(f"{one.framework_id} is offered {one.offer.resources}, and takes nothing revocable")
+                self.fail(
+                    f"{outstanding.framework_id} is offered {outstanding.offer.resources}, and takes nothing revocable"
+                )
             offered = [other.offer.resources for other in master.offers.all() if other.offer.agent_id == agent.agent_id]
             lent = total((*offered, master.cluster.in_use(agent))).revocable()
             if any(
-                lent.scalar(name) > agent.revocable.scalar(name) for name in one.offer.resources.revocable().names()
+                lent.scalar(name) > agent.revocable.scalar(name)
+                for name in outstanding.offer.resources.revocable().names()
             ):
                 self.fail(f"agent {agent.agent_id} can lend {agent.revocable}; used and offered are {lent}")
 
@@ -318,6 +329,10 @@ class LentResourcesReturn(ClusterInvariant):
         }
         is_above = any((used[name] + borrowed[name]) * 1_000 > budget[name] for name in borrowed)
         count = count + 1 if is_above and process == machine.host.incarnation else 0
-        self._above[machine.name] = (machine.host.incarnation, count, {one.container_id: one for one in message.usages})
+        self._above[machine.name] = (
+            machine.host.incarnation,
+            count,
+            {usage.container_id: usage for usage in message.usages},
+        )
         if count >= 3:
             self.fail(f"{machine.name} uses {dict(used)}, and still lends {dict(borrowed)}")

@@ -43,7 +43,7 @@ class HealthFollowsProbes(ClusterInvariant):
 
     def _note(self, host: str, message: Message) -> None:
         """Any host may send any message, so the checks are taken from the agent's own task."""
-        agent = next((one for one in self.sim.agents if one.name == host and one.up), None)
+        agent = next((agent for agent in self.sim.agents if agent.name == host and agent.up), None)
         if agent is None:
             return
         if isinstance(message, StartCheck):
@@ -143,7 +143,7 @@ class GroupsShareTheirFate(ClusterInvariant):
                 self._judge_others(message.framework_id, status)
 
     def _judge_others(self, framework_id: FrameworkId, ended: Status) -> None:
-        for agent in (one for one in self.sim.agents if one.up):
+        for agent in (agent for agent in self.sim.agents if agent.up):
             members = self._members.get((framework_id, ended.task_id), ())
             runs = (agent.actor.workload.run(framework_id, task_id) for task_id in members)
             live = [run for run in runs if run is not None and not run.stream.terminal]
@@ -154,13 +154,15 @@ class GroupsShareTheirFate(ClusterInvariant):
                     self.fail(f"{run.task.task_id} goes on although {ended.task_id} of its group is {ended.state}")
 
     def _judge_executor(self, lost: ExecutorLost) -> None:
-        for agent in (one for one in self.sim.agents if one.agent_id == lost.agent_id):
+        for agent in (agent for agent in self.sim.agents if agent.agent_id == lost.agent_id):
             workload = agent.actor.workload
             for run in workload.runs():
                 if (run.framework_id, run.task.group_executor) == (lost.framework_id, lost.executor_id):
                     # A group that is still whole may have been launched after the report.
                     members = self._members.get((run.framework_id, run.task.task_id), ())
-                    if not run.stream.terminal and not all(workload.run(run.framework_id, one) for one in members):
+                    if not run.stream.terminal and not all(
+                        workload.run(run.framework_id, member) for member in members
+                    ):
                         self.fail(f"executor {lost.executor_id} has ended although {run.task.task_id} runs")
 
 
@@ -237,7 +239,11 @@ class NoTaskLost(ClusterInvariant):
     def finish(self) -> None:
         for agent_id in list(self._taken):
             self._judge_taken(agent_id)
-        mine = {one.framework.framework_id: one for one in self.sim.frameworks if one.host.incarnation}
+        mine = {
+            framework.framework.framework_id: framework
+            for framework in self.sim.frameworks
+            if framework.host.incarnation
+        }
         for framework_id, task_id in self._accepted:
             framework = mine.get(framework_id)
             if framework is None or framework.ended or not framework.up or framework.host.incarnation > 1:
@@ -327,4 +333,6 @@ class HalfIsNotFinished(ClusterInvariant):
             return
         assert isinstance(message, ContainerExited | ContainersRecovered)
         ended = (message,) if isinstance(message, ContainerExited) else message.containers
-        self._interrupted.update(one.container_id for one in ended if one.killed or one.limitation)
+        self._interrupted.update(
+            container.container_id for container in ended if container.killed or container.limitation
+        )

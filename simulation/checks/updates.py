@@ -81,25 +81,29 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
         return None
 
     def _judge(self, state: ServiceState, framework_id: FrameworkId, task_id: TaskId) -> None:
-        own = next((one for one in state.places() if task_id.startswith(f"{state.spec.name}.{one.index}.")), None)
+        own = next((place for place in state.places() if task_id.startswith(f"{state.spec.name}.{place.index}.")), None)
         if own is None:
             return
         is_swapped = task_id in state.leaving and _generation(own.task_id) > _generation(task_id)
         is_emptied = own.task_id == task_id and own.successor is not None and own.successor.is_alone
         if not (is_swapped or is_emptied):
             return
-        others = [one for one in state.places() if one is not own]
-        for one in others:
-            key = (framework_id, one.task_id)
-            is_replaced = not state.is_behind(one) and one.index not in state.trial.excused
+        others = [place for place in state.places() if place is not own]
+        for other in others:
+            key = (framework_id, other.task_id)
+            is_replaced = not state.is_behind(other) and other.index not in state.trial.excused
             if is_replaced and state.is_updating and key in self._served and self._is_down(key):
-                self.fail_later(f"{task_id} is ready and is stopped, although the updated {one.task_id} is not ready")
-        left = sum(self._may_serve(framework_id, one) for one in others)
+                self.fail_later(f"{task_id} is ready and is stopped, although the updated {other.task_id} is not ready")
+        left = sum(self._may_serve(framework_id, other) for other in others)
         if is_emptied and left < state.spec.minimum:
             self.fail_later(f"{task_id} is stopped with {left} ready copies left; the minimum is {state.spec.minimum}")
 
     def _may_serve(self, framework_id: FrameworkId, copy: Copy) -> bool:
-        keys = [(framework_id, one.task_id) for one in (copy, copy.successor, copy.predecessor) if one and one.task_id]
+        keys = [
+            (framework_id, member.task_id)
+            for member in (copy, copy.successor, copy.predecessor)
+            if member and member.task_id
+        ]
         return any(key not in self._judged and not self._is_down(key) for key in keys)
 
 

@@ -63,7 +63,9 @@ class ActorInvariants:
 
     def _check_children(self) -> None:
         """A kill may be delayed without limit, so this judges what the supervisors want, and not what still runs."""
-        for directory in (one.directory for master in self._sim.masters for one in master.schedulers.supervisors):
+        for directory in (
+            supervisor.directory for master in self._sim.masters for supervisor in master.schedulers.supervisors
+        ):
             for child in directory.entries.values():
                 owner = child.spec.owner
                 if child.is_wanted and owner and not owner.startswith(PROGRAM) and owner not in directory.launched:

@@ -57,12 +57,12 @@ class NoVolumeIsLost(ClusterInvariant):
         for _, role, volume_id in sorted(key for key in self._confirmed if key[0] == machine.name):
             if (role, volume_id) not in resources.volumes:
                 self.fail(f"{machine.name} has forgotten the volume {volume_id} of {role}")
-            if not any((one.role, one.volume_id) == (role, volume_id) for one in waiting):
+            if not any((volume.role, volume.volume_id) == (role, volume_id) for volume in waiting):
                 self.fail(f"{machine.name} has deleted the directory of the volume {volume_id} of {role}")
 
     def finish(self) -> None:
         master = self.sim.leading()
-        for machine in (one for one in self.sim.agents if one.up):
+        for machine in (agent for agent in self.sim.agents if agent.up):
             self._judge(machine)
             resources = machine.actor.resources
             entry = master and master.cluster.agents.get(machine.agent_id)
@@ -93,7 +93,7 @@ class VolumesHaveOneOwner(ClusterInvariant):
         if machine is None or not machine.up:
             return
         owner = machine.actor.workload.containers.get(launch.container_id)
-        others = [one.launch for one in machine.survivors.containers.values() if not one.ended]
+        others = [container.launch for container in machine.survivors.containers.values() if not container.ended]
         for volume in launch.volumes:
             directory = volume.directory
             if owner is not None and not Resources.of(disk=1, role=directory.role).for_role(owner.role):
@@ -105,8 +105,8 @@ class VolumesHaveOneOwner(ClusterInvariant):
                 self._judge_return(machine, directory)
 
     def _is_service(self, launch: LaunchContainer) -> bool:
-        mine = (one for one in self.sim.frameworks if one.framework_id == launch.framework_id)
-        return any(isinstance(one.framework, Service) for one in mine)
+        mine = (framework for framework in self.sim.frameworks if framework.framework_id == launch.framework_id)
+        return any(isinstance(framework.framework, Service) for framework in mine)
 
     def _judge_return(self, machine: SimAgent, directory: VolumeDirectory) -> None:
         key = (directory.role, directory.volume_id)
@@ -146,7 +146,9 @@ class OverfullVolumesGetNoWriter(ClusterInvariant):
             for directory in self._written.pop(message.container_id):
                 self._left[event.host, directory] = now_us, machine.volumes.get(directory, 0)
             return
-        written = self._written[message.container_id] = [one.directory for one in message.volumes if not one.read_only]
+        written = self._written[message.container_id] = [
+            volume.directory for volume in message.volumes if not volume.read_only
+        ]
         for directory in () if RLimit("fsize", 0, 0) in message.command.rlimits else written:
             ended_us, used_bytes = self._left.get((event.host, directory), (now_us, 0))
             volume = machine.actor.resources.volumes.get((directory.role, directory.volume_id))

@@ -122,7 +122,9 @@ class SimAgent:
         self.host.add_port("templates", lambda: FakeTemplates(self.rendered))
         self.probes: Probes = passes_by_default
         """Decides the results of checks. A test may replace it at any time."""
-        self.host.add_port("checks", lambda: ChecksPort(lambda order: FakeProber(order, lambda one: self.probes(one))))
+        self.host.add_port(
+            "checks", lambda: ChecksPort(lambda order: FakeProber(order, lambda check: self.probes(check)))
+        )
         self.http_executors: dict[ContainerId, HttpExecutor] = {}
         self.executor_principals: dict[str, tuple[str, str]] = {}
         """Principal -> (framework, executor), for every executor that was started on the machine."""

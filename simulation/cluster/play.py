@@ -96,9 +96,13 @@ class Play:
         """Yield the names of those of its frameworks and jobs that can end, and have not."""
         yield from (mine.name for mine in self.frameworks if not mine.ended and not mine.host.gone)
         yield from (program.name for program in self._programs if program.host.up)
-        yield from (f"the job of {one}" for one in self._submissions if self._clients.answer(one) is None)
+        yield from (
+            f"the job of {submission}" for submission in self._submissions if self._clients.answer(submission) is None
+        )
         if (self._submissions or self._programs) and (leader := self._sim.leading()) is not None:  # also cron's runs
-            yield from (one.info.name for one in leader.cluster.frameworks.values() if one.job is not None)
+            yield from (
+                framework.info.name for framework in leader.cluster.frameworks.values() if framework.job is not None
+            )
 
     def wind_up(self) -> None:
         """Ask the services to stop, and silence the registry users and hostile clients."""
@@ -130,7 +134,7 @@ class Play:
             case workload.RunCommands():
                 self.frameworks.append(sim.add_framework(lambda: CommandUser(step.jobs), name=name))
             case workload.UseActors():
-                self._programs.append(ActorUser(sim.user_actors, [one.address for one in sim.masters], step))
+                self._programs.append(ActorUser(sim.user_actors, [master.address for master in sim.masters], step))
             case workload.Redefine():
                 self._redefine(step)
             case workload.RunJob():

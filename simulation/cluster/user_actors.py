@@ -153,7 +153,7 @@ class SimActors:
         platform = _Platform(self, host)
         host.add_port(LANE, lambda: platform)
         self._machines[host.node] = host.name.rpartition("-executor")[0]
-        self._workers = [*(one for one in self._workers if one[1].up), (platform.executor, host)]
+        self._workers = [*(worker for worker in self._workers if worker[1].up), (platform.executor, host)]
         return platform.executor
 
     def add_program(self, program: SimProgram) -> None:

@@ -192,7 +192,7 @@ def tell(
     end = [f"again: {command}" for command in again]
     if file is not None:
         try:
-            file.write_text("\n".join([*head, *causes, *title, *(one.line() for one in told), "", *end, ""]))
+            file.write_text("\n".join([*head, *causes, *title, *(entry.line() for entry in told), "", *end, ""]))
             end.append(f"the whole report: {file}")
         except OSError as error:
             end.append(f"{file}: cannot be written: {error.strerror}")
@@ -205,7 +205,7 @@ def tell(
 def _excerpt(told: Sequence[Told], max_telling: int) -> list[str]:
     """Return at most MAX_LINES events in their order: the latest faults, the latest bad news, and, unless these may
     take all lines, the last events."""
-    telling = [place for place, one in enumerate(told) if one.telling]
+    telling = [place for place, entry in enumerate(told) if entry.telling]
     places = dict.fromkeys(sorted(telling, key=lambda place: told[place].fault)[-max_telling:])
     for place in reversed(range(len(told) if max_telling < MAX_LINES or not places else 0)):
         if len(places) < MAX_LINES:
@@ -215,22 +215,22 @@ def _excerpt(told: Sequence[Told], max_telling: int) -> list[str]:
     return lines + [f"   ({len(told) - len(lines)} other events left out)"] * (len(told) > len(lines))
 
 
-def first_difference(one: Sequence[str], other: Sequence[str], around: int = 5) -> str:
+def first_difference(cells: Sequence[str], other: Sequence[str], around: int = 5) -> str:
     """Show where two traces diverge: the last common lines, then both versions. Empty if one is a prefix of the
     other."""
-    for place, (mine, theirs) in enumerate(zip(one, other, strict=False)):
+    for place, (mine, theirs) in enumerate(zip(cells, other, strict=False)):
         if mine != theirs:
-            common = [f"  {line}" for line in one[max(0, place - around) : place]]
+            common = [f"  {line}" for line in cells[max(0, place - around) : place]]
             return "\n".join([f"event {place + 1} differs:", *common, f"- {mine}", f"+ {theirs}"])
-    if len(one) == len(other):
+    if len(cells) == len(other):
         return ""
-    longer, mark = (one, "-") if len(one) > len(other) else (other, "+")
-    place = min(len(one), len(other))
+    longer, mark = (cells, "-") if len(cells) > len(other) else (other, "+")
+    place = min(len(cells), len(other))
     return f"the shorter ends after {place} events; the other goes on:\n{mark} {longer[place]}"
 
 
 def _lanes(told: Sequence[Told]) -> list[str]:
-    return sorted({host for one in told for host in (one.source, one.target)})
+    return sorted({host for entry in told for host in (entry.source, entry.target)})
 
 
 def mermaid(told: Sequence[Told]) -> str:
@@ -238,12 +238,12 @@ def mermaid(told: Sequence[Told]) -> str:
     told = told[-MAX_ARROWS:]
     lines = ["sequenceDiagram"]
     lines += [f"    participant {lane}" for lane in _lanes(told)]
-    for one in told:
-        text = _plain(f"{(one.time_us - START_US) / 1e6:.6f} {one.text}")
-        if one.source == one.target:
-            lines.append(f"    Note over {one.source}: {text}")
+    for entry in told:
+        text = _plain(f"{(entry.time_us - START_US) / 1e6:.6f} {entry.text}")
+        if entry.source == entry.target:
+            lines.append(f"    Note over {entry.source}: {text}")
         else:
-            lines.append(f"    {one.source}->>{one.target}: {text}")
+            lines.append(f"    {entry.source}->>{entry.target}: {text}")
     return "\n".join(lines) + "\n"
 
 
@@ -268,17 +268,17 @@ def svg(told: Sequence[Told]) -> str:
     for lane, x in lanes.items():
         parts.append(f'<text x="{x}" y="24" text-anchor="middle" font-weight="bold">{escape(lane)}</text>')
         parts.append(f'<line x1="{x}" y1="34" x2="{x}" y2="{height - 10}" stroke="#bbb" stroke-dasharray="3,3"/>')
-    for row, one in enumerate(told):
-        parts += _row(one, lanes, _TOP + _ROW * row)
+    for row, entry in enumerate(told):
+        parts += _row(entry, lanes, _TOP + _ROW * row)
     return "\n".join([*parts, "</svg>"]) + "\n"
 
 
-def _row(one: Told, lanes: dict[str, int], y: int) -> list[str]:
-    time = f'<text x="4" y="{y}" fill="#666">{(one.time_us - START_US) / 1e6:.6f}</text>'
-    colour = "#b00" if one.fault else "#225"
-    text = escape(one.text if len(one.text) <= 60 else f"{one.text[:59]}…")
-    begin = lanes[one.source]
-    end = lanes[one.target]
+def _row(entry: Told, lanes: dict[str, int], y: int) -> list[str]:
+    time = f'<text x="4" y="{y}" fill="#666">{(entry.time_us - START_US) / 1e6:.6f}</text>'
+    colour = "#b00" if entry.fault else "#225"
+    text = escape(entry.text if len(entry.text) <= 60 else f"{entry.text[:59]}…")
+    begin = lanes[entry.source]
+    end = lanes[entry.target]
     if begin == end:
         dot = f'<circle cx="{begin}" cy="{y - 4}" r="4" fill="{colour}"/>'
         return [time, dot, f'<text x="{begin + 8}" y="{y}" fill="{colour}">{text}</text>']

@@ -241,11 +241,11 @@ def likened(rng: random.Random, fault: AnyFault, bad_us: int) -> AnyFault:
         return moved(rng, fault, bad_us)
     at_us = rng.randrange(bad_us)
     if isinstance(fault, LinkFault):
-        one = fault.source
+        first = fault.source
         other = fault.destination
         lasts_us = round(rng.choice(LASTING_S) * 1_000_000)
-        cut = Cut(one, other, at_us, lasts_us, one_way=rng.random() < 0.5)
-        return rng.choice((Break(one, other, at_us), Stall(one, other, at_us, lasts_us), cut))
+        cut = Cut(first, other, at_us, lasts_us, one_way=rng.random() < 0.5)
+        return rng.choice((Break(first, other, at_us), Stall(first, other, at_us, lasts_us), cut))
     if isinstance(fault, DieAtSync | SlowSync | FailSync):
         return Crash(fault.host, at_us, round(rng.choice(LASTING_S) * 1_000_000))
     return moved(rng, fault, bad_us)

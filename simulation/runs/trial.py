@@ -97,17 +97,17 @@ def seesaw(rng: random.Random, scene: Scene) -> Situation:
     term, so that messages from and to that master arrive in a different term."""
     steps: list[AnyStep] = []
     faults: list[Timed] = []
-    one, other = rng.sample(range(len(scene.masters)), 2)
+    first, other = rng.sample(range(len(scene.masters)), 2)
     for begin_us in range(SECOND_US, scene.bad_us - ROUND_US + 1, ROUND_US):
         times = sorted(rng.randrange(ROUND_US) for _ in range(3))
         steps += [
             workload.Transfer(begin_us + at_us, to)
-            for at_us, to in zip(times, rng.choice(((one, other, one), (other, one, other))), strict=True)
+            for at_us, to in zip(times, rng.choice(((first, other, first), (other, first, other))), strict=True)
         ]
         steps.append(
             workload.Submit(begin_us + rng.randrange(ROUND_US), rng.randrange(4, 25), rng.choice((100, 1_000)))
         )
-        line = [scene.masters[one], rng.choice(scene.agents)]
+        line = [scene.masters[first], rng.choice(scene.agents)]
         rng.shuffle(line)
         lasts_us = rng.randrange(SECOND_US, ROUND_US)
         faults.append(Stall(line[0], line[1], begin_us + rng.randrange(ROUND_US), lasts_us))

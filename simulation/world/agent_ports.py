@@ -163,7 +163,9 @@ class FakeTemplates(AnsweringPort):
             name = message.launch.container_id
             templates = message.launch.command.templates
             try:
-                texts = render([(one.path, one.text) for one in templates], msgspec.json.decode(message.facts))
+                texts = render(
+                    [(template.path, template.text) for template in templates], msgspec.json.decode(message.facts)
+                )
             except FetchError as error:
                 yield TemplatesRendered(name, error=f"template: {error}")
             else:

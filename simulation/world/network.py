@@ -314,15 +314,15 @@ class Network:
 
     def _try_open(self, pair: tuple[Node, Node], link: Link) -> None:
         ends = [self._ends.get(node) for node in pair]
-        one, other = ends
-        if link.open or link.ending or one is None or other is None or self._is_cut(one.host, other.host):
+        first, other = ends
+        if link.open or link.ending or first is None or other is None or self._is_cut(first.host, other.host):
             return
         link.open = True
-        link.hosts = frozenset({one.host, other.host})
+        link.hosts = frozenset({first.host, other.host})
         waiting, link.waiting = link.waiting, []
         for source, batch in waiting:
             if not source.closed:  # what a process had queued ends with it
-                self.transmit(source, other.node if source is one else one.node, batch)
+                self.transmit(source, other.node if source is first else first.node, batch)
 
     def _give_up(self, pair: tuple[Node, Node], link: Link) -> None:
         if not link.open and not link.ending:
@@ -353,12 +353,12 @@ class Network:
 
     # -- faults ---------------------------------------------------------------------------------------------------
 
-    def cut(self, one: str, other: str, *, one_way: bool = False) -> None:
+    def cut(self, first: str, other: str, *, one_way: bool = False) -> None:
         """Frames from host `one` to `other` vanish, and the other way round unless `one_way`."""
         self._cut_number += 1
-        for pair in ((one, other),) if one_way else ((one, other), (other, one)):
+        for pair in ((first, other),) if one_way else ((first, other), (other, first)):
             self._cuts[pair] = self._cut_number
-        self._schedule.after(self.settings.silence_us, self._fall_silent, one, other, self._cut_number)
+        self._schedule.after(self.settings.silence_us, self._fall_silent, first, other, self._cut_number)
 
     def stall(self, source: str, destination: str, lasts_us: int | None = None) -> None:
         """Hold messages in this direction for `lasts_us`, or until all links are healed. The link may time out
@@ -387,12 +387,12 @@ class Network:
         for go in self._stalls.pop(pair).held:
             go()
 
-    def heal(self, one: str | None = None, other: str | None = None) -> None:
+    def heal(self, first: str | None = None, other: str | None = None) -> None:
         """Undo the cuts between two hosts. Without hosts, undo all cuts and stalls."""
-        if one is None:
+        if first is None:
             for pair in list(self._stalls):
                 self._release(pair)
-        for pair in [pair for pair in self._cuts if one is None or set(pair) == {one, other}]:
+        for pair in [pair for pair in self._cuts if first is None or set(pair) == {first, other}]:
             del self._cuts[pair]
         self._open_waiting()
 
@@ -400,15 +400,15 @@ class Network:
         for nodes, link in list(self._links.items()):
             self._try_open(nodes, link)
 
-    def break_links(self, one: str, other: str) -> None:
+    def break_links(self, first: str, other: str) -> None:
         """End every link between the two hosts, as a reset connection does; the next use opens a new one."""
         for pair, link in list(self._links.items()):
-            if link.open and link.hosts == {one, other}:
+            if link.open and link.hosts == {first, other}:
                 self._end(pair, link)
 
-    def _fall_silent(self, one: str, other: str, number: int) -> None:
-        if self._cuts.get((one, other)) == number:
-            self.break_links(one, other)
+    def _fall_silent(self, first: str, other: str, number: int) -> None:
+        if self._cuts.get((first, other)) == number:
+            self.break_links(first, other)
 
     def stands_still(self, node: Node, is_paused_after: Callable[[int], bool]) -> None:
         """The process `node` has stopped answering pings. `is_paused_after(us)`: whether it is, that long from now.
@@ -432,10 +432,10 @@ class Network:
         """Whether a partition drops the frames from one host to another."""
         return (source, destination) in self._cuts
 
-    def _is_cut(self, one: str, other: str) -> bool:
+    def _is_cut(self, first: str, other: str) -> bool:
         """Whether no link between the two can open."""
-        return any(pair in self._cuts or pair in self._stalls for pair in ((one, other), (other, one)))
+        return any(pair in self._cuts or pair in self._stalls for pair in ((first, other), (other, first)))
 
 
-def _pair(one: Node, other: Node) -> tuple[Node, Node]:
-    return (one, other) if one < other else (other, one)
+def _pair(first: Node, other: Node) -> tuple[Node, Node]:
+    return (first, other) if first < other else (other, first)

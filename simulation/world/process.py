@@ -201,9 +201,9 @@ class Process(ActorSystem):
     def send_from(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
         """Send a message from the local actor or port `name`."""
         node, _, actor = to.rpartition("/")
-        for one in (message, *abbreviated(message)):
-            for told in self._kernel.listeners.get(type(one), ()):
-                told(self.host.name, one)
+        for part in (message, *abbreviated(message)):
+            for told in self._kernel.listeners.get(type(part), ()):
+                told(self.host.name, part)
         if node and node != self.node:
             self.transport.refused = ""
             self.transport.send(to, name, cause, message)

@@ -67,7 +67,7 @@ def abbreviated(message: Message | None) -> Sequence[Message]:
         return [Update(message.framework_id, status) for status in arrays.finished_statuses(message)]
     if not isinstance(message, AcknowledgeArray) or indexes_error(message.indexes):
         return ()
-    return [AcknowledgeUpdate(message.framework_id, *one) for one in arrays.acknowledged_updates(message)]
+    return [AcknowledgeUpdate(message.framework_id, *update) for update in arrays.acknowledged_updates(message)]
 
 
 class Trace:

@@ -134,8 +134,8 @@ class World:
         end_us = self.schedule.now_us + within_us
         if not reached() and not self._run(end_us, reached):
             self.schedule.now_us = end_us
-            events = (one for one in self.history() if one.tells and one.kind != "link_lost")
-            last = [one for one in events if type(one.message).__name__ not in OFTEN][-TAIL:]
+            events = (event for event in self.history() if event.tells and event.kind != "link_lost")
+            last = [event for event in events if type(event.message).__name__ not in OFTEN][-TAIL:]
             tail = "\n".join(event.line()[:TAIL_COLUMNS] for event in last)
             __tracebackhide__ = True  # pytest shows the test's line, and not this one
             raise NotReached(f"not reached within {within_us / 1e6:g} s of virtual time; the last events:\n{tail}")

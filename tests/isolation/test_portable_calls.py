@@ -14,8 +14,7 @@ import pytest
 from mesos_actor.isolation import portable_calls
 from mesos_actor.isolation.confinement import syscalls
 from mesos_actor.isolation.portable_calls import memfd_create, pidfd_open, pidfd_send_signal, spawn_in_session
-from tests.structure.sources import ROOT, modules
-from tests.structure.test_sizes import BUDGETS
+from tests.structure.sources import PRODUCT, ROOT, modules
 
 
 @pytest.fixture(params=["as built", "lacking"])
@@ -72,6 +71,6 @@ def test_no_other_module_uses_what_condas_python_lacks() -> None:
     lacking = re.compile(
         r"\b(os|signal)\.(pidfd_|P_PIDFD|memfd_|MFD_|RWF_|CLONE_|closerange)|setsid=True|\.(TCP_NOTSENT_LOWAT|F_ADD_SEALS)"
     )
-    users = [str(path.relative_to(ROOT)) for path in modules(*BUDGETS) if lacking.search(path.read_text())]
+    users = [str(path.relative_to(ROOT)) for path in modules(*PRODUCT) if lacking.search(path.read_text())]
 
     assert sorted(users) == ["isolation/confinement/namespaces.py", "isolation/portable_calls.py"]  # with fallbacks

@@ -99,12 +99,12 @@ class Rows:
         found: dict[str, list[Any]] = {}
         room = MAX_ROWS
         size_bytes = 0
-        for one in dict.fromkeys(changed):
+        for key in dict.fromkeys(changed):
             if room <= 0 or size_bytes >= MAX_PAGE_BYTES:
-                return _fields(found), changed.index(one)
-            name, row = self._row(one)
+                return _fields(found), changed.index(key)
+            name, row = self._row(key)
             found.setdefault(name, []).append(row)
-            if not isinstance(one, int):
+            if not isinstance(key, int):
                 room = room - 1
                 size_bytes = size_bytes + len(_encode(row))
         return _fields(found), len(changed)
@@ -196,7 +196,7 @@ class Rows:
         return None if record is None else AgentRow(agent_id, record.info, record.state, since_us=record.since_us)
 
     def _framework(self, framework_id: FrameworkId) -> FrameworkRow | None:
-        completed = (one for one in self.cluster.completed if one.framework_id == framework_id)
+        completed = (framework for framework in self.cluster.completed if framework.framework_id == framework_id)
         entry = self.cluster.frameworks.get(framework_id) or next(completed, None)
         if entry is None:
             return None
@@ -322,12 +322,14 @@ class Watchers(TermPart):
             return self.replies.key_holder(ctx, sender, message) is not None
         if sender in self.watchers and self.watchers[sender].client == client:
             return True
-        own = sorted((one.heard_us, where) for where, one in self.watchers.items() if client and one.client == client)
+        own = sorted(
+            (watcher.heard_us, where) for where, watcher in self.watchers.items() if client and watcher.client == client
+        )
         for where in (sender, *(where for _, where in own[: max(0, len(own) + 1 - MAX_PER_CLIENT)])):
             self.watchers.pop(where, None)
             self._waiting.pop(where, None)
         most = MAX_CLIENT_WATCHERS if client else MAX_WATCHERS
-        others = [one for one in self.watchers.values() if one.client or not client]
+        others = [watcher for watcher in self.watchers.values() if watcher.client or not client]
         if len(others) < most:
             return True
         text = f"{len(others)} watch this master already, and leave no place for this key; ask again later"

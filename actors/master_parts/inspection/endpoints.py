@@ -100,12 +100,12 @@ def _lost_at_once(cluster: ClusterState, now_us: int) -> dict[AgentId, None]:
     """The unreachable agents, if nearly all were lost together. While any other is connected, they count only for the
     re-registration window: by then their work has moved there."""
     most = (len(cluster.agents) + len(cluster.inactive_agents)) // NEARLY_ALL if cluster.inactive_agents else -1
-    connected = len(list(islice((one for one in cluster.agents.values() if one.connected), most + 1)))
+    connected = len(list(islice((agent for agent in cluster.agents.values() if agent.connected), most + 1)))
     if connected > most:
         return {}
-    unreachable = [one for one in cluster.inactive_agents.values() if one.state == "unreachable"]
-    latest_us = max((one.since_us for one in unreachable), default=0)
-    lost = dict.fromkeys(one.agent_id for one in unreachable if one.since_us >= latest_us - AT_ONCE_US)
+    unreachable = [agent for agent in cluster.inactive_agents.values() if agent.state == "unreachable"]
+    latest_us = max((agent.since_us for agent in unreachable), default=0)
+    lost = dict.fromkeys(agent.agent_id for agent in unreachable if agent.since_us >= latest_us - AT_ONCE_US)
     is_over = connected and now_us - latest_us > cluster.settings.reregister_window_ms * 1_000
     return {} if is_over or connected * NEARLY_ALL > len(cluster.agents) + len(lost) else lost
 
@@ -154,7 +154,7 @@ def _endings(name: str) -> list[str]:
 def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     # A DNS server asks for any name that anybody sends, so an unknown one must be cheap. A team's own frameworks are
     # visited instead, or another team could make it pay for thousands of the same name.
-    names = (wanted, *(one[1:] for one in _endings(wanted)))
+    names = (wanted, *(ending[1:] for ending in _endings(wanted)))
     ids = chain.from_iterable(map(cluster.framework_index.named, names))
     frameworks = filter(None, map(cluster.frameworks.get, ids)) if viewer.sees_all else viewer.frameworks()
     found: list[Source] = []
@@ -177,7 +177,9 @@ def _qualified(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sourc
 
     def is_ending(text: str) -> bool:
         ids = cluster.framework_index.with_ending(text)
-        return text in listed or any(one in cluster.frameworks and viewer.sees(one) for one in ids)
+        return text in listed or any(
+            framework_id in cluster.frameworks and viewer.sees(framework_id) for framework_id in ids
+        )
 
     ending = next(filter(is_ending, _endings(wanted)), "")
 
@@ -216,7 +218,7 @@ def _ports_of(task: TaskEntry) -> tuple[NamedPort, ...]:
     discovery = task.summary.discovery
     if discovery is not None and discovery.ports:
         return discovery.ports
-    ranges = sorted(one for entry in task.resources if entry.name == "ports" for one in entry.ranges)
+    ranges = sorted(port_range for entry in task.resources if entry.name == "ports" for port_range in entry.ranges)
     numbers = chain.from_iterable(range(first, min(last, 65_535) + 1) for first, last in ranges)
     return tuple(map(NamedPort, islice(numbers, MAX_PORTS)))
 

@@ -63,7 +63,7 @@ _OWN_QUOTA = ("role '", "the cluster has only ")
 
 def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Role) -> Row:
     """Return the fields `missing` (for the declared task that lacks least), `holders` and `advice`."""
-    borrowed = total(one.shape.revocable() for one in framework.demands if one.role == role)
+    borrowed = total(demand.shape.revocable() for demand in framework.demands if demand.role == role)
     if borrowed:
         lends = (
             f"it lends {agent.revocable} in all"
@@ -75,7 +75,7 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     held = _held(view, agent, role)
     taken = total(held.values()).scalars()
     free = {name: amount - taken.get(name, 0) for name, amount in capacity.items()}
-    shapes = [one.shape for one in framework.demands if one.role == role and one.count][:MAX_SHAPES]
+    shapes = [demand.shape for demand in framework.demands if demand.role == role and demand.count][:MAX_SHAPES]
     possible = [shape for shape in shapes if not _lack(shape, capacity)]
     if shapes and not possible:
         missing = _lack(shapes[0], capacity)
@@ -86,7 +86,9 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
         return sum(amount / capacity[name] for name, amount in some.items())
 
     missing = min((_lack(shape, free) for shape in possible), key=share, default={})
-    weights = {key: share({name: one.scalar(name) for name in missing or capacity}) for key, one in held.items()}
+    weights = {
+        key: share({name: resources.scalar(name) for name in missing or capacity}) for key, resources in held.items()
+    }
     holders: list[Row] = []
     named = []
     for key in sorted(filter(weights.get, weights), key=lambda key: -weights[key])[:MAX_HOLDERS]:
@@ -104,7 +106,7 @@ def _held(view: View, agent: AgentEntry, role: Role) -> dict[tuple[FrameworkId, 
     """The taken resources that `role` could use, by framework and by `tasks` or `offers`."""
     offers = view.offers.on_agent(agent.agent_id)
     parts = [(holder, "tasks", used) for (holder, _), used in agent.used.items() if holder in view.cluster.frameworks]
-    parts += [(one.framework_id, "offers", one.offer.resources) for one in offers]
+    parts += [(outstanding.framework_id, "offers", outstanding.offer.resources) for outstanding in offers]
     held: dict[tuple[FrameworkId, str], Resources] = {}
     for holder, how, resources in parts:
         held[holder, how] = held.get((holder, how), Resources()) + resources.for_role(role)
@@ -189,7 +191,7 @@ def _maintenance(view: View, match: Mapping[str, str], after: int) -> Iterator[C
             row = asdict(machine) | asdict(window.unavailability)
             row["mode"] = "down" if canonical(machine) in down else "scheduled"
             row["agents"] = [agent.agent_id for agent in there]
-            answers = (one for agent in there for one in agent.answers.items())
+            answers = (answer for agent in there for answer in agent.answers.items())
             row["answers"] = {name: answer for name, (answer, _) in answers if view.viewer.sees(name)}
             rows.append(row)
     return _numbered(rows, after)
@@ -293,11 +295,11 @@ def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
         return
     events = _recent(view, framework_id=framework.framework_id)
     # The allocator names one reason for each agent, so a busy or offered agent would hide the limit.
-    waiting = (one.resources for one in framework.progress.pending) if framework.progress else ()
+    waiting = (pending.resources for pending in framework.progress.pending) if framework.progress else ()
     limit = limit_in_the_way(view, framework.info.roles, waiting)
     standing: Row = {"kind": "framework", "text": _standing(view, framework), "events": events}
     if lost := [
-        one for one in framework.info.roles if not view.cluster.access.may_use_role(framework.info.principal, one)
+        role for role in framework.info.roles if not view.cluster.access.may_use_role(framework.info.principal, role)
     ]:
         standing["text"] = f"Its owner may not use the role '{lost[0]}' any more, so it gets no offers there"
     yield standing | framework_row(view, framework) | ({"limit": limit} if limit else {})

@@ -58,7 +58,7 @@ class HeldQueries(TermPart):
         if isinstance(result, str):
             self.replies.refuse(ctx, sender, query, "invalid", result)
             return
-        owners = (one.principal for one in self._held.values())
+        owners = (held.principal for held in self._held.values())
         if _is_final(query, result) or is_full_for(ctx.principal, len(self._held), MAX_HELD, owners):
             ctx.send(sender, result)
             return

@@ -204,7 +204,9 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
         row |= {"revocable": amounts(agent.revocable)} if agent.revocable else {}
         row |= {"origin": agent.origin} if agent.origin else {}
         row["used"] = amounts(total(agent.used.values()))
-        row["offered"] = amounts(total(one.offer.resources for one in view.offers.on_agent(agent.agent_id)))
+        row["offered"] = amounts(
+            total(outstanding.offer.resources for outstanding in view.offers.on_agent(agent.agent_id))
+        )
         row["tasks"] = len(agent.tasks)
         row["failures"] = len(suspect.streak) if (suspect := view.cluster.suspects.get(agent.agent_id)) else 0
         row["unavailability"] = agent.unavailability
@@ -223,8 +225,8 @@ def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Ca
     seen: list[FrameworkEntry | FrameworkRecord]
     if "framework_id" in match:  # clients poll this while they wait for a framework
         framework_id = FrameworkId(match["framework_id"])
-        one = cluster.frameworks.get(framework_id) or cluster.removed.get(framework_id)
-        seen = [one] if one is not None and view.viewer.sees(framework_id) else []
+        entry = cluster.frameworks.get(framework_id) or cluster.removed.get(framework_id)
+        seen = [entry] if entry is not None and view.viewer.sees(framework_id) else []
     else:
         seen = [*view.viewer.frameworks(), *view.viewer.removed()]
     known = [(number, framework) for framework in seen if (number := id_number(framework.framework_id)) > after]
@@ -387,7 +389,7 @@ def task_row(view: View, task: TaskEntry) -> Row:
 
 
 def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
-    owners = None if view.viewer.sees_all else [one.framework_id for one in view.viewer.frameworks()]
+    owners = None if view.viewer.sees_all else [framework.framework_id for framework in view.viewer.frameworks()]
     for outstanding in view.offers.after(after, MAX_SCAN + 1, owners):
         offer = outstanding.offer
         row = {
@@ -450,7 +452,7 @@ def status_row(view: View) -> Row:
         "pending_operations": view.pending_operations,
         "held_removals": view.held_removals,
         "warnings": [
-            *(f"{one.text} ({lasting(one.since_us, view.now_us)})" for one in view.conditions),
+            *(f"{condition.text} ({lasting(condition.since_us, view.now_us)})" for condition in view.conditions),
             *_warnings(here, view.now_us),
         ],
         "now_us": view.now_us,

@@ -364,7 +364,7 @@ class AgentFailures(TermPart):
             return ctx
         self.portions.give_up(("join", agent_id))
         concerned: dict[FrameworkId, None] = dict.fromkeys((*entry.executors, *(t.framework_id for t in entry.tasks)))
-        concerned |= dict.fromkeys(one.framework_id for one in self.outstanding.on_agent(agent_id))
+        concerned |= dict.fromkeys(held.framework_id for held in self.outstanding.on_agent(agent_id))
         self.offers.rescind(ctx, self.outstanding.of_agent(agent_id), "agent-lost")
         self.liveness.forget(agent_id)
         if entry.connected:

@@ -617,7 +617,7 @@ class RegistrationParts(TermPart):
             return
         self._unfinished[sender] = part.attempt, data
         while sum(len(kept) for _, kept in self._unfinished.values()) > MAX_UNFINISHED_BYTES:
-            largest = max(self._unfinished, key=lambda one: len(self._unfinished[one][1]))
+            largest = max(self._unfinished, key=lambda key: len(self._unfinished[key][1]))
             ctx.warn("registration_dropped", sender=largest, size_bytes=len(self._unfinished.pop(largest)[1]))
         if sender in self._unfinished:
             ctx.send(sender, RegistrationPartReceived(part.attempt, len(data)))
@@ -632,5 +632,5 @@ class RegistrationParts(TermPart):
             self._agents.on_register_agent(ctx, sender, whole)
 
     def link_lost(self, node: Node) -> None:
-        for sender in [one for one in self._unfinished if node_of(one) == node]:
+        for sender in [key for key in self._unfinished if node_of(key) == node]:
             del self._unfinished[sender]

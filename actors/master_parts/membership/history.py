@@ -88,7 +88,9 @@ def _enter(
     ring = framework.completed
     if ring and len(ring) == ring.maxlen:
         oldest_us = ring[0].history[-1][0] - by_us
-        reports = [one for one in reports if one.history[-1][0] >= oldest_us or one.task_id in framework.tasks]
+        reports = [
+            report for report in reports if report.history[-1][0] >= oldest_us or report.task_id in framework.tasks
+        ]
     if not reports:
         return
     everyone = (*ring, *filter(None, (framework.tasks.get(report.task_id) for report in reports)))

@@ -92,7 +92,7 @@ class Drains(TermPart):
         """Kill the tasks that no framework moves, and shut down their executors afterwards."""
         live = [task for task in agent.tasks if task.state not in TERMINAL]
         doomed = (task for task in live if drain.force or not self._handles_drains(task.framework_id))
-        due = (one for one in doomed if self.kills.would_hasten(one, drain.max_grace_ms))
+        due = (task for task in doomed if self.kills.would_hasten(task, drain.max_grace_ms))
         for task in islice(due, self._kills_left):
             self._kills_left -= 1
             if (task.framework_id, task.task_id) not in agent.kills:
@@ -124,7 +124,9 @@ class Drains(TermPart):
         if agent.down:
             ctx.send(agent.address, ShutdownAgent(MACHINE_DOWN, end_tasks=True))
             self.failures.mark_unreachable(ctx, agent.agent_id, "its machine is down for maintenance")
-        elif drain.mark_gone and not any(isinstance(one.command, SetCordon) for one in self.registry.pending.all()):
+        elif drain.mark_gone and not any(
+            isinstance(operation.command, SetCordon) for operation in self.registry.pending.all()
+        ):
             # A pending SetCordon may cancel this drain, and MarkGone cannot be undone.
             self.registry.propose(ctx, ("agent", agent.agent_id), MarkGone(agent.agent_id, ctx.now_us))
 
@@ -229,8 +231,8 @@ class Hosts(TermPart):
         assert isinstance(command, SetMaintenance) and isinstance(record, MaintenanceRecord)
         if record.maintenance != self.cluster.maintenance:
             self.use_schedule(ctx, record)
-            machines = command.machines or [one for window in command.windows for one in window.machines]
-            names = ", ".join(one.hostname or one.ip for one in machines) or "(no machines)"
+            machines = command.machines or [machine for window in command.windows for machine in window.machines]
+            names = ", ".join(machine.hostname or machine.ip for machine in machines) or "(no machines)"
             self._report(ctx, "maintenance-changed", f"ordered by '{operation.principal}': {command.action} {names}")
         self.registry.answer_done(ctx, operation)
 

@@ -172,7 +172,7 @@ class ClusterState:
     def set_maintenance(self, maintenance: Maintenance) -> None:
         """Replace the schedule. The caller applies it to each agent."""
         self.maintenance = maintenance
-        self._schedule = {canonical(one): w.unavailability for w in maintenance.windows for one in w.machines}
+        self._schedule = {canonical(machine): w.unavailability for w in maintenance.windows for machine in w.machines}
         self._down = set(map(canonical, maintenance.down))
         self.changes.note(("master",))
 
@@ -183,7 +183,10 @@ class ClusterState:
     def apply_schedule(self, entry: AgentEntry) -> bool:
         """Update what follows from the schedule and the agent's cordon. Returns whether its maintenance has changed."""
         ids = machine_ids(entry.info) if self._schedule else ()
-        planned = next((self._schedule[one] for one in ids if one in self._schedule), None), self.is_down(entry.info)
+        planned = (
+            next((self._schedule[framework_id] for framework_id in ids if framework_id in self._schedule), None),
+            self.is_down(entry.info),
+        )
         changed = planned != (entry.unavailability, entry.down)
         entry.unavailability, entry.down = planned
         entry.drained = entry.drained and entry.drain is not None
@@ -307,7 +310,7 @@ class ClusterState:
         entry.unregistered_us = record.since_us
         entry.job = None
         if len(self.completed) == self.completed.maxlen and self.completed:
-            teams = (self.access.team_of(one.info.principal) for one in self.completed)
+            teams = (self.access.team_of(framework.info.principal) for framework in self.completed)
             (at,) = evicted(list(teams), 1) if self.access.enforced else (0,)
             self.changes.note(("framework", self.completed[at].framework_id))
             if self.completed[at].usage is not None:
@@ -425,11 +428,15 @@ class ClusterState:
         usage.past_bytes += size_bytes
         if not 0 < (limit_bytes := self.settings.max_task_bytes_per_principal // 4) < usage.past_bytes:
             return
-        sizes = {one: _past_bytes(one) for one in (*self.frameworks.values(), *self.completed) if one.usage is usage}
+        sizes = {
+            framework: _past_bytes(framework)
+            for framework in (*self.frameworks.values(), *self.completed)
+            if framework.usage is usage
+        }
         usage.past_bytes = 0
-        for at, (one, kept_bytes) in enumerate(sorted(sizes.items(), key=lambda pair: pair[1])):
+        for at, (owner, kept_bytes) in enumerate(sorted(sizes.items(), key=lambda pair: pair[1])):
             while kept_bytes > (limit_bytes // 2 - usage.past_bytes) // (len(sizes) - at):
-                kept_bytes -= self._evict_oldest(one)
+                kept_bytes -= self._evict_oldest(owner)
             usage.past_bytes += kept_bytes
 
     def _evict_oldest(self, framework: FrameworkEntry) -> int:
@@ -450,11 +457,11 @@ class ClusterState:
             self.changes.note(("framework", self.completed.popleft().framework_id))
         self.completed = deque(self.completed, self.settings.max_completed_frameworks)
         limit = self.settings.max_completed_tasks_per_framework
-        for one in (*self.frameworks.values(), *self.completed):
-            while len(one.completed) > limit:
-                self.changes.note(one.completed.popleft().number)
-            if one.completed.maxlen != limit:
-                one.completed = deque(one.completed, limit)
+        for framework in (*self.frameworks.values(), *self.completed):
+            while len(framework.completed) > limit:
+                self.changes.note(framework.completed.popleft().number)
+            if framework.completed.maxlen != limit:
+                framework.completed = deque(framework.completed, limit)
 
     def pop_unreachable(self, framework: FrameworkEntry, task_id: TaskId) -> TaskEntry | None:
         """Remove and return a task's unreachable entry, if any: the task is back with a new entry, or is forgotten."""

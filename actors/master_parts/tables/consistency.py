@@ -33,7 +33,7 @@ def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:
         found.append(f"agent {agent_id} is both present and absent")
     for framework_id in cluster.frameworks.keys() & cluster.removed.keys():
         found.append(f"framework {framework_id} is both present and removed")
-    infos = {name: one.info for table in (cluster.frameworks, cluster.removed) for name, one in table.items()}
+    infos = {name: entry.info for table in (cluster.frameworks, cluster.removed) for name, entry in table.items()}
     if not cluster.framework_index.is_index_of(infos):
         found.append("the index of frameworks by owner and role is out of date")
     return found
@@ -44,7 +44,7 @@ def _agent(cluster: ClusterState, agent: AgentEntry) -> Iterator[str]:
     if agent.connected and (not agent.registered or cluster.agent_at.get(agent.address) is not agent):
         yield f"{where} is connected, but not registered or not found at {agent.address}"
     held: dict[tuple[FrameworkId, Role], list[Resources]] = {}
-    queued = {one for task in agent.tasks if task.held for one in task.queue}
+    queued = {queued for task in agent.tasks if task.held for queued in task.queue}
     for task in agent.tasks:
         framework = cluster.frameworks.get(task.framework_id)
         if framework is None or framework.tasks.get(task.task_id) is not task:
@@ -88,9 +88,13 @@ def _framework(cluster: ClusterState, framework: FrameworkEntry) -> Iterator[str
 def _usages(cluster: ClusterState) -> Iterator[str]:
     for principal, usage in cluster.usages.items():
         own = cluster.frameworks_of.get(principal, {})
-        tasks = [task for one in own for task in one.tasks.values()]
-        tables = (agent.executors.get(one.framework_id, {}) for one in own for agent in cluster.agents_of(one))
-        size_bytes = sum(decoded_bytes(one.info) for table in tables for one in table.values())
+        tasks = [task for framework in own for task in framework.tasks.values()]
+        tables = (
+            agent.executors.get(framework.framework_id, {})
+            for framework in own
+            for agent in cluster.agents_of(framework)
+        )
+        size_bytes = sum(decoded_bytes(entry.info) for table in tables for entry in table.values())
         size_bytes += sum(task.size_bytes for task in tasks)
         true = len(tasks), size_bytes, sum(update_bytes(status) for task in tasks for status in task.waiting)
         if true != (usage.tasks, usage.task_bytes, usage.update_bytes):

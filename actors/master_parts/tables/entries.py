@@ -81,7 +81,9 @@ class PrincipalUsage(msgspec.Struct, eq=False):
         summary = task.summary
         is_large = summary.labels or summary.mounts or summary.discovery or summary.unlisted_ports
         size_bytes = decoded_bytes(summary) if is_large else 0
-        size_bytes += sum([2 * OBJECT_BYTES * (len(one.ranges) + len(one.items)) for one in task.resources.entries])
+        size_bytes += sum(
+            [2 * OBJECT_BYTES * (len(entry.ranges) + len(entry.items)) for entry in task.resources.entries]
+        )
         size_bytes += sum([text_bytes(change[3]) for change in task.history])
         self.task_bytes += size_bytes - task.size_bytes
         task.size_bytes = size_bytes
@@ -184,7 +186,7 @@ class TaskEntry(msgspec.Struct, eq=False):
             self.summary = TaskSummary(self.summary.name)
             self.history = list(brief(self.history))
             self.size_bytes = 0
-            self.resources = Resources(tuple(one for one in self.resources if one.scalar))
+            self.resources = Resources(tuple(entry for entry in self.resources if entry.scalar))
 
 
 class ExecutorEntry(msgspec.Struct, eq=False):
@@ -310,7 +312,9 @@ class AgentEntry(msgspec.Struct, eq=False):
 
     def conditions_by_our_clock(self) -> tuple[Condition, ...]:
         """Return `all_conditions` with the leader's times."""
-        return tuple(replace(one, since_us=one.since_us + self.shift_us) for one in self.all_conditions)
+        return tuple(
+            replace(condition, since_us=condition.since_us + self.shift_us) for condition in self.all_conditions
+        )
 
     @property
     def healthy(self) -> bool:
@@ -324,7 +328,7 @@ class AgentEntry(msgspec.Struct, eq=False):
         try:
             rest = used - resources
         except LocalError:
-            resources -= Resources(tuple(one for one in resources.without(used) if not one.scalar))
+            resources -= Resources(tuple(entry for entry in resources.without(used) if not entry.scalar))
             rest = used - resources
         if rest:
             self.used[key] = rest

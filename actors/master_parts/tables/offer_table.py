@@ -56,8 +56,8 @@ class OfferTable:
         """Change the timeout, also of the outstanding offers: they must expire in the order of their age."""
         if later_us := timeout_us - self.timeout_us:
             self.timeout_us = timeout_us
-            for offer, one in self._all.items():
-                self._all[offer] = msgspec.structs.replace(one, expires_us=one.expires_us + later_us)
+            for offer, outstanding in self._all.items():
+                self._all[offer] = msgspec.structs.replace(outstanding, expires_us=outstanding.expires_us + later_us)
 
     def __len__(self) -> int:
         return len(self._all)

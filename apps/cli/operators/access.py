@@ -182,7 +182,7 @@ def show(as_json: AsJson = False, cluster: Connection = CLUSTER) -> None:
     `all` sees only its own rules."""
     table = _table(cluster)
     if as_json:
-        print(json.dumps({"enforced": table.enforced, "rules": [msgspec.structs.asdict(one) for one in table.rules]}))
+        print(json.dumps({"enforced": table.enforced, "rules": [msgspec.structs.asdict(rule) for rule in table.rules]}))
     else:
         _print(table)
         _warn_of_agents(cluster, table)

@@ -61,7 +61,7 @@ def user(
 def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection) -> None:
     async def ask(client: Client) -> Token:
         assert client.keys is not None
-        known = [name_of(one) for one in client.masters]
+        known = [name_of(master) for master in client.masters]
         # Behind NAT, a master does not know the address at which it is reached, so the operator's comes first.
         masters = _for_others(known) or _for_others([name_of(await client.leader())]) or known
         token = Token.new(name, client.keys, masters)
@@ -78,7 +78,7 @@ def _invite(name: str, uses: int, valid_s: float, cluster: SecureConnection) -> 
 
 
 def _for_others(masters: list[str]) -> list[str]:
-    return [one for one in masters if one and not is_loopback(host_and_port("masters", one)[0])]
+    return [master for master in masters if master and not is_loopback(host_and_port("masters", master)[0])]
 
 
 invite = Group("Print a command with which an agent or a user joins this cluster.", agent, user)

@@ -118,7 +118,7 @@ async def _without_new_key(
         if (via := await routes.find(node)) is None:
             return None
         dialled = Dialled(
-            context, loop, node, via, way, settings, number, lambda _, one: events.put_nowait(one), _discard
+            context, loop, node, via, way, settings, number, lambda _, dialled: events.put_nowait(dialled), _discard
         )
         try:
             async with asyncio.timeout(timeout_s):

@@ -84,31 +84,33 @@ def master_rows(standings: list[MasterStatus]) -> list[dict[str, Any]]:
     peers = {peer.name: peer for peer in leader.peers} if leader is not None else {}
     rows = []
     for standing in standings:
-        one = standing.description
-        row: dict[str, Any] = {"master": standing.name, "leads": one is not None and one is leader}
-        if one is None:
+        description = standing.description
+        row: dict[str, Any] = {"master": standing.name, "leads": description is not None and description is leader}
+        if description is None:
             state = "no answer" if standing.problem == "no answer" else "refused"
             row |= {"state": state, "problem": standing.problem, "leads": False}
         else:
             row |= {
-                "state": "old leader" if one.state == "leader" and one is not leader else one.state,
-                "term": one.origin.term,
-                "cluster_id": one.origin.cluster_id,
-                "storage_id": one.origin.storage_id,
-                "leader": name_of(one.leader),
-                "first_index": one.first_index,
-                "last_index": one.last_index,
-                "commit_index": one.commit_index,
-                "applied_index": one.applied_index,
-                "snapshot_index": one.snapshot_index,
-                "log_bytes": one.log_bytes,
-                "silent_ms": one.silent_ms,
-                "missing": list(one.missing),
-                "condition": one.condition,
-                "condition_since_us": one.condition_since_us,
+                "state": "old leader"
+                if description.state == "leader" and description is not leader
+                else description.state,
+                "term": description.origin.term,
+                "cluster_id": description.origin.cluster_id,
+                "storage_id": description.origin.storage_id,
+                "leader": name_of(description.leader),
+                "first_index": description.first_index,
+                "last_index": description.last_index,
+                "commit_index": description.commit_index,
+                "applied_index": description.applied_index,
+                "snapshot_index": description.snapshot_index,
+                "log_bytes": description.log_bytes,
+                "silent_ms": description.silent_ms,
+                "missing": list(description.missing),
+                "condition": description.condition,
+                "condition_since_us": description.condition_since_us,
             }
         peer = peers.get(standing.name)
-        known = one.last_index if one is not None else peer.match_index if peer is not None else None
+        known = description.last_index if description is not None else peer.match_index if peer is not None else None
         row["lag"] = None
         if leader is not None and known is not None and not _is_silent(row):
             row["lag"] = max(0, leader.last_index - known)

@@ -74,7 +74,7 @@ def set_quota(
             guarantees = _milli(row["guarantees"]) if guarantee is None else guarantees
             limits = _milli(row["limits"]) if limit is None else limits
     cluster.order(UpdateQuotas(new_id(), (Quota(Role(role), guarantees, limits),), force))
-    shown = [amounts_text(one, ";") if one else "none" for one in (guarantees, limits)]
+    shown = [amounts_text(amounts, ";") if amounts else "none" for amounts in (guarantees, limits)]
     print(f"{role}: guarantee {shown[0]}, limit {shown[1]}")
 
 

@@ -150,8 +150,8 @@ def _accounts(backup: Backup) -> list[Row]:
         if isinstance(record, FrameworkRecord):
             accounts.add(record)
     rows: list[Row] = [
-        {"principal": name, "frameworks": one.live, "removed": len(one.removed), "bytes": one.size_bytes}
-        for name, one in accounts.of.items()
+        {"principal": name, "frameworks": account.live, "removed": len(account.removed), "bytes": account.size_bytes}
+        for name, account in accounts.of.items()
     ]
     return sorted(rows, key=lambda row: (-row["bytes"], row["principal"]))
 
@@ -299,7 +299,7 @@ def import_(
         fail(f"work_dir: {path.parent} cannot be made: {error.strerror}; name a directory this user may write to")
     import_directory(path, backup, member, settings.masters or (member,), time.time_ns() // 1_000)
     print(f"{path}: {_summary(backup)}")
-    others = [one for one in settings.masters if one != member]
+    others = [master for master in settings.masters if master != member]
     if others:
         note(f"next: import the same file on {', '.join(others)}; each must print the same digest")
     note(f"then: start {'them all' if others else 'it'} as always, without --initialize or --replace")

@@ -62,7 +62,7 @@ def _users_of(cluster: Connection, name: str, role: str) -> list[str]:
     users = []
     for row in cluster.query("frameworks"):
         kind = row.get("job", {}).get("kind")
-        above = (one for one in holders if f"{row['roles'][0]}/".startswith(f"{one}/"))
+        above = (holder for holder in holders if f"{row['roles'][0]}/".startswith(f"{holder}/"))
         if (
             kind in ("batch", "service", "cron")
             and row["state"] != "removed"

@@ -74,7 +74,7 @@ def _unused(cluster: Connection, host: str) -> tuple[Row, Resources]:
     if agent["state"] != "active":
         fail(f"{host!r} is {agent['state']}; try again when its agent is back")
     rows = _query(cluster, "resources", agent_id=agent["agent_id"])
-    return agent, Resources.from_json([one for row in rows for one in row["unused"]])
+    return agent, Resources.from_json([entry for row in rows for entry in row["unused"]])
 
 
 def _change(cluster: Connection, agent: Row, plan: Sequence[operations.ResourceOperation], done: str) -> None:
@@ -120,7 +120,9 @@ def unreserve(
     labels = set(_labels(label).items())
     agent, unused = _unused(cluster, host)
     stacks = ((entry, entry.details.reservations) for entry in unused.reserved(role) if entry.details is not None)
-    found = Resources(tuple(one for one, made in stacks if made and not one.volume_id and labels <= {*made[-1].labels}))
+    found = Resources(
+        tuple(entry for entry, made in stacks if made and not entry.volume_id and labels <= {*made[-1].labels})
+    )
     if not found:
         fail(f"{host!r} has no such dynamic reservation of {role!r} that is unused; see: mesos-actor reservations")
     chosen = select(found, Resources.parse(resources, role)) if resources else found

@@ -76,7 +76,7 @@ def refuse_slurm_scripts(shapes: Iterable[GroupShape]) -> None:
         if (word := next(words, "")) in seen:
             continue
         seen.add(word)
-        for file in (one for one in shape.files if one.name == word.removeprefix("./")):
+        for file in (file for file in shape.files if file.name == word.removeprefix("./")):
             refuse_directives(word, file.data[:MAX_HEAD_BYTES])
         if os.path.isfile(path := Path(shape.cwd, word)):  # noqa: PTH113 - also takes overlong words
             with contextlib.suppress(OSError), path.open("rb") as script:

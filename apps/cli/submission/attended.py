@@ -229,7 +229,7 @@ class Foreground(InstanceScheduler):
             _tell(expiry_text(self.failover_timeout_s, "--failover-timeout"))
             return Exit.AWAY
         if self.left:
-            ran = ", ".join(f"{one.task_id} on {one.hostname}" for one in self.left[:MAX_NAMED])
+            ran = ", ".join(f"{task.task_id} on {task.hostname}" for task in self.left[:MAX_NAMED])
             more = f" and {len(self.left) - MAX_NAMED} more" if len(self.left) > MAX_NAMED else ""
             _tell(
                 f"interrupted while no master answers: {ran}{more} may run on; {leaving_text(self._left_for_s or 0)}; "

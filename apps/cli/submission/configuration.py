@@ -27,11 +27,15 @@ def with_configuration(table: dict[str, Any]) -> dict[str, Any]:
     Raises InvalidInput, which begins with the key."""
     done = dict(table)
     paths = [done["env_file"]] if isinstance(done.get("env_file"), str) else done.get("env_file")
-    if isinstance(paths, list) and all(isinstance(one, str) for one in paths) and isinstance(done.get("env", {}), dict):
+    if (
+        isinstance(paths, list)
+        and all(isinstance(path, str) for path in paths)
+        and isinstance(done.get("env", {}), dict)
+    ):
         del done["env_file"]
         done["env"] = dict(pair for path in paths for pair in _variables_in(path)) | done.get("env", {})
     if isinstance(templates := done.get("template"), list):
-        done["template"] = [_template(one, f"template[{number}]") for number, one in enumerate(templates)]
+        done["template"] = [_template(template, f"template[{number}]") for number, template in enumerate(templates)]
     _check_variables(done, "")
     for key in ("health_check", "readiness_check"):
         if isinstance(done.get(key), dict):

@@ -107,5 +107,5 @@ def _path_in(value: Any, text: str) -> list[Any]:
         key = max(named, key=len)
         return [key, *_path_in(value[key], rest[len(key) :])]
     quoted = [word for word in re.findall(r"['`](\w+)['`]", text) if word in value]
-    quoted += (key for key, one in value.items() if isinstance(one, str) and shown(one) in text)
+    quoted += (key for key, item in value.items() if isinstance(item, str) and shown(item) in text)
     return quoted[:1] if text.startswith(":") else []

@@ -54,7 +54,7 @@ def with_local_files(spec: Any, where: str = "") -> Any:
 def _texts(table: Mapping[str, Any], key: str) -> list[str]:
     """Return a list of texts; an empty one for any other value, which the spec's check refuses."""
     value = table.get(key)
-    return value if isinstance(value, list) and all(isinstance(one, str) for one in value) else []
+    return value if isinstance(value, list) and all(isinstance(item, str) for item in value) else []
 
 
 def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> dict[str, Any]:
@@ -112,7 +112,9 @@ def _carried_packages(packages: list[str], files: list[Any]) -> dict[str, Any]:
     from ....features.calls.shell.environments import names_file, requirements_of
 
     sent = [file.get("name") for file in files if isinstance(file, dict)]
-    if "same" in packages or not any(names_file(one) and _is_local(one) and one not in sent for one in packages):
+    if "same" in packages or not any(
+        names_file(package) and _is_local(package) and package not in sent for package in packages
+    ):
         return {}
     text = requirements_of(packages)
     digest = hashlib.sha256(text.encode()).hexdigest()

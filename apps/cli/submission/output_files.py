@@ -69,7 +69,7 @@ class Plan(msgspec.Struct, frozen=True):
     def patterns(self) -> set[str]:
         """Return the patterns of all files on the submitting host."""
         targets = {target for pairs in self.fetched.values() for _, target in pairs}
-        return (targets | {one for *both, _ in self.groups.values() for one in both}) - {"", DISCARD}
+        return (targets | {pattern for *both, _ in self.groups.values() for pattern in both}) - {"", DISCARD}
 
     def directories(self) -> list[Path]:
         """Return the directories that get a marker."""
@@ -118,19 +118,21 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
     waits = (*spec.after, *(text for group in spec.task for text in group.after))
     may_skip = any(text.endswith(":failed") for text in waits)
     groups = {
-        one.name: (one.stdout, one.stderr, 0 if may_skip and (spec.after or one.after) else len(one.chosen()))
-        for one in spec.task
-        if one.output_patterns()
+        group.name: (group.stdout, group.stderr, 0 if may_skip and (spec.after or group.after) else len(group.chosen()))
+        for group in spec.task
+        if group.output_patterns()
     }
-    fetched = {one.name: one.fetched_files() for one in spec.task if one.output_files}
+    fetched = {group.name: group.fetched_files() for group in spec.task if group.output_files}
     items = {
-        one.name: one.each
-        for one in spec.task
-        if PLACEHOLDER.search(str((one.stdout, one.stderr, one.fetched_files())))
+        group.name: group.each
+        for group in spec.task
+        if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files())))
     }
     encoded = msgspec.json.encode(items)
     retrying = tuple(
-        one.name for one in spec.task if one.retries and not (one.requeues or one.gang) and one.name in groups
+        group.name
+        for group in spec.task
+        if group.retries and not (group.requeues or group.gang) and group.name in groups
     )
     plan = Plan(
         f".mesos-actor-{new_id()}", groups, fetched, retrying, items if len(encoded) <= MAX_LABEL_ITEMS_BYTES else None
@@ -229,7 +231,10 @@ def _plan_of(batch: Row) -> Plan:
     with contextlib.suppress(msgspec.DecodeError):
         plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=Plan)
         patterns = plan.patterns() | {f"/{source}" for pairs in plan.fetched.values() for source, _ in pairs}
-        if all(one.startswith("/") and not pattern_error(one, 1) for one in patterns) and "\0" not in plan.marker:
+        if (
+            all(pattern.startswith("/") and not pattern_error(pattern, 1) for pattern in patterns)
+            and "\0" not in plan.marker
+        ):
             return plan
     raise InvalidInput(f"{batch['framework_id']}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs")
 
@@ -265,7 +270,7 @@ def _parts_of(plan: Plan, items: Items, batch: Row, tasks: list[Row]) -> tuple[l
                 found += ((attempt, part) for part in parts if part.source or not attempt or is_over(batch))
                 break
     unknown = sum(max(0, plan.groups[group][2] - len(indexes)) for group, indexes in seen.items())
-    return [part for _, part in sorted(found, key=lambda one: one[0])], unknown
+    return [part for _, part in sorted(found, key=lambda item: item[0])], unknown
 
 
 def _task_parts(plan: Plan, task: Row, values: Mapping[str, str]) -> Iterator[Part]:

@@ -42,7 +42,7 @@ def check_repeated(cluster: Connection, framework_id: str, names: Sequence[str])
     """Raise InvalidInput unless `names` has all that an earlier batch was passed. They are not taken over, because
     somebody else may have written its label, and only the user decides which variables leave this host."""
     labels = [row["labels"] for row in cluster.query("frameworks", {"framework_id": framework_id})]
-    used = [name for one in labels if NAMES_LABEL in one for name in one[NAMES_LABEL].split("=")]
+    used = [name for label in labels if NAMES_LABEL in label for name in label[NAMES_LABEL].split("=")]
     if missing := [f"--env {shlex.quote(name)}" if name else "--env-all" for name in used if name not in names]:
         raise InvalidInput(f"--again: the batch's variables ended with it; to pass on yours, add: {' '.join(missing)}")
 

@@ -40,13 +40,13 @@ def read_services(source: JobFile) -> list[Definition]:
             if spec.name in found:
                 raise InvalidInput("name: used twice; give each service its own")
         found[spec.name] = Definition(data, spec, number)
-    for one in found.values():
-        with located(source, one.number):
-            if unknown := next((name for name in one.spec.after if name not in found), None):
+    for service in found.values():
+        with located(source, service.number):
+            if unknown := next((name for name in service.spec.after if name not in found), None):
                 advice = nearest(unknown, list(found)) or "; write the `name` of another [[service]] of this file"
                 raise InvalidInput(f"after: there is no service {unknown!r} in this file{advice}")
     try:
-        order = graphlib.TopologicalSorter({name: one.spec.after for name, one in found.items()}).static_order()
+        order = graphlib.TopologicalSorter({name: service.spec.after for name, service in found.items()}).static_order()
         return [found[name] for name in order]
     except graphlib.CycleError as error:
         names = sorted(set(error.args[1]))

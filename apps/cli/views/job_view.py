@@ -110,7 +110,7 @@ async def describe(client: Client, target: Target) -> Row:
     return {
         "job": job,
         "tasks": tasks,
-        "addresses": [one.address("") for one in ready if one.task_id in ids and one.ports],
+        "addresses": [endpoint.address("") for endpoint in ready if endpoint.task_id in ids and endpoint.ports],
     }
 
 

@@ -74,7 +74,10 @@ def ends_in(framework: Row) -> str:
 
 
 def _conditions(row: Row) -> str:
-    return "; ".join(f"{one['kind']} for {age(one['since_us'])}: {one['text']}" for one in row.get("conditions") or ())
+    return "; ".join(
+        f"{condition['kind']} for {age(condition['since_us'])}: {condition['text']}"
+        for condition in row.get("conditions") or ()
+    )
 
 
 def _task_state(row: Row) -> str:

@@ -106,7 +106,9 @@ def run_command(packages: list[str], argv: list[str]) -> None:
     """Replace this process by `argv`, with an environment of `packages` activated, or exit with a message."""
     sandbox = Path(os.environ[SANDBOX])
     try:
-        wanted = describe_environment([str(sandbox / one) if names_file(one) else one for one in packages])
+        wanted = describe_environment(
+            [str(sandbox / package) if names_file(package) else package for package in packages]
+        )
         directory = directory_of(wanted.description)
         if not hold(directory):
             build(directory, wanted, lambda step: sys.stderr.write(f"{_progress(step)}\n"))
@@ -144,7 +146,7 @@ def _locked(directory: Path, flags: int) -> Iterator[None]:
 
 def _evict(new: Path) -> None:
     """Make room for the environment `new`, and delete what interrupted builds have left."""
-    used_s = {one: _last_use_s(one) for one in new.parent.iterdir() if one.is_dir() and one != new}
+    used_s = {path: _last_use_s(path) for path in new.parent.iterdir() if path.is_dir() and path != new}
     for rank, directory in enumerate(sorted(used_s, key=used_s.__getitem__, reverse=True), 1):
         if rank >= MAX_CACHED or not used_s[directory]:
             with contextlib.suppress(BlockingIOError, FileNotFoundError), _locked(directory, fcntl.LOCK_NB):

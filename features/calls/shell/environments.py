@@ -90,9 +90,17 @@ def _installed() -> list[str]:
     """Return a pin for each package that this interpreter has from an index."""
     from importlib.metadata import distributions
 
-    found = {one.name: one for one in reversed(list(distributions())) if one.read_text("INSTALLER")}
-    from_index = (one for one in found.values() if not one.read_text("direct_url.json"))
-    return sorted(f"{one.name}=={one.version}" for one in from_index if not _OURS.match(one.name))
+    found = {
+        distribution.name: distribution
+        for distribution in reversed(list(distributions()))
+        if distribution.read_text("INSTALLER")
+    }
+    from_index = (distribution for distribution in found.values() if not distribution.read_text("direct_url.json"))
+    return sorted(
+        f"{distribution.name}=={distribution.version}"
+        for distribution in from_index
+        if not _OURS.match(distribution.name)
+    )
 
 
 def _pylock(path: Path) -> str:
@@ -111,10 +119,13 @@ def _pylock(path: Path) -> str:
     lock = tomllib.loads(text)
     if "lock-version" not in lock:
         raise ValueError(f"{path} is no lock file of a known kind")
-    others = (one for one in lock.get("packages", ()) if not _OURS.match(one.get("name", "")))
-    lock["packages"] = [one for one in others if not one.get("directory", {}).get("editable")]
-    for one in lock["packages"]:
-        for source in (*one.get("wheels", ()), *(one.get(kind, {}) for kind in ("sdist", "archive", "directory"))):
+    others = (package for package in lock.get("packages", ()) if not _OURS.match(package.get("name", "")))
+    lock["packages"] = [package for package in others if not package.get("directory", {}).get("editable")]
+    for package in lock["packages"]:
+        for source in (
+            *package.get("wheels", ()),
+            *(package.get(kind, {}) for kind in ("sdist", "archive", "directory")),
+        ):
             if "path" in source:
                 source["path"] = str(path.parent / source["path"])
     return tomli_w.dumps(lock)

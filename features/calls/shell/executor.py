@@ -264,7 +264,7 @@ def _parsed_constraints(texts: Sequence[str]) -> list[Constraint]:
     if isinstance(texts, str):
         raise InvalidInput(f"constraints: give a list, such as [{texts!r}]")
     parsed = [parse_constraint(text) for text in texts]
-    if relation := next((one for one in parsed if one.is_relation), None):
+    if relation := next((constraint for constraint in parsed if constraint.is_relation), None):
         raise InvalidInput(f"constraints: {relation} is a relation, which calls do not have; remove it")
     return parsed
 

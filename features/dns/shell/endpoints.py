@@ -103,7 +103,7 @@ class EndpointCache:
     async def _update(self, service: str, known: EndpointList) -> EndpointList | None:
         try:
             found = await self._refresh(service, known)
-            ips = {host: await self._ip_of(host) for host in {one.host for one in found.endpoints}}
+            ips = {host: await self._ip_of(host) for host in {endpoint.host for endpoint in found.endpoints}}
         except MesosActorError as error:
             self._complain(str(error))
             return None
@@ -111,7 +111,9 @@ class EndpointCache:
             del self._refreshes[service]
         if all(ips.values()):
             self._reported = ""
-        resolved = tuple(replace(one, host=ips[one.host]) for one in found.endpoints if ips[one.host])
+        resolved = tuple(
+            replace(endpoint, host=ips[endpoint.host]) for endpoint in found.endpoints if ips[endpoint.host]
+        )
         found = replace(found, endpoints=resolved)
         self._lists.pop(service, None)
         if found.exists and (resolved or known.exists):

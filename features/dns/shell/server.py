@@ -82,7 +82,9 @@ class Zone:
         except Unavailable:
             return dns.rcode.SERVFAIL
         response.flags |= dns.flags.AA
-        if records is not None and (wanted := [one for one in records.answer if one.rdtype == question.rdtype]):
+        if records is not None and (
+            wanted := [record_set for record_set in records.answer if record_set.rdtype == question.rdtype]
+        ):
             response.answer.extend(wanted)
             response.additional.extend(records.additional)
         else:
@@ -102,7 +104,7 @@ class Zone:
             return None
         if srv:
             return self._services(name, found.endpoints[:MAX_RECORDS], srv[1] or "", srv[3])
-        hosts = list({one.host for one in found.endpoints})
+        hosts = list({endpoint.host for endpoint in found.endpoints})
         return Records([self._address(name, host) for host in random.sample(hosts, min(len(hosts), MAX_RECORDS))])
 
     def _address(self, name: dns.name.Name, host: str) -> dns.rrset.RRset:
@@ -111,12 +113,12 @@ class Zone:
     def _services(self, name: dns.name.Name, endpoints: Sequence[Endpoint], port_name: str, protocol: str) -> Records:
         answer = []
         targets = {}
-        for one in endpoints:
-            named = (port for port in one.ports if port_name in ("", port.name.lower()))
+        for endpoint in endpoints:
+            named = (port for port in endpoint.ports if port_name in ("", port.name.lower()))
             port = next((port for port in named if protocol in (port.protocol.lower() or protocol)), None)
             if port is not None:
-                target = dns.name.from_text(f"{ipaddress.ip_address(one.host).packed.hex()}.addr", self._origin)
-                targets[target] = one.host
+                target = dns.name.from_text(f"{ipaddress.ip_address(endpoint.host).packed.hex()}.addr", self._origin)
+                targets[target] = endpoint.host
                 answer.append(dns.rrset.from_text(name, self._ttl_s, IN, SRV, f"0 1 {port.number} {target}"))
         return Records(answer, [self._address(target, host) for target, host in targets.items()])
 

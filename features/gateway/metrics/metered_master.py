@@ -29,13 +29,13 @@ MAX_FRAMEWORKS = 1_000
 
 def problem_series(found: Sequence[Problem]) -> Metrics:
     """Return the number of problems, and their words as labels. `kind` and `subject` together identify a problem."""
-    severities = Counter(one.severity for one in found)
+    severities = Counter(problem.severity for problem in found)
     result = {series("problems", name): float(severities[name]) for name in ("critical", "warning")}
-    for one in found[:MAX_PROBLEMS]:
+    for problem in found[:MAX_PROBLEMS]:
         # A problem of agents names only the first of them, which changes; that of a master names it only in its title.
-        subject = one.framework_id or (one.title if one.kind.startswith("master-") else "")
-        words = (text[:MAX_PROBLEM_CHARS] for text in (one.title, one.text, one.remedy, one.command))
-        result[series("problem_info", one.kind, one.severity, subject, *words)] = 1.0
+        subject = problem.framework_id or (problem.title if problem.kind.startswith("master-") else "")
+        words = (text[:MAX_PROBLEM_CHARS] for text in (problem.title, problem.text, problem.remedy, problem.command))
+        result[series("problem_info", problem.kind, problem.severity, subject, *words)] = 1.0
     return result
 
 
@@ -75,8 +75,8 @@ class TermMeter:
             found |= {f"frameworks/{principal}/messages_{verb}": float(calls) for verb in ("received", "processed")}
         found |= problem_series(problems(self.term.operators.view(ctx)))
         return found | self._measure_process(), tuple(
-            (one, dict(traffic.of_framework.get(one, ())))
-            for one in islice(self.term.cluster.frameworks, MAX_FRAMEWORKS)
+            (framework, dict(traffic.of_framework.get(framework, ())))
+            for framework in islice(self.term.cluster.frameworks, MAX_FRAMEWORKS)
         )
 
 

@@ -91,7 +91,7 @@ class Traffic:
         if isinstance(message, scheduler.Accept | scheduler.Decline):
             operations = message.operations if isinstance(message, scheduler.Accept) else ()
             found = filter(None, map(self._outstanding.get, dict.fromkeys(message.offer_ids)))
-            if own := sum(one.framework_id == framework.framework_id for one in found):
+            if own := sum(record.framework_id == framework.framework_id for record in found):
                 self._count_offers(counts, "accepted" if operations else "declined", own)
                 for launch in operations:
                     if launch.preceded_by is not None:
@@ -126,6 +126,6 @@ class Traffic:
         if counts is None:
             current = self._cluster.frameworks
             if len(self.of_framework) > 2 * len(current) + SPARE_FRAMEWORKS:
-                self.of_framework = {key: one for key, one in self.of_framework.items() if key in current}
+                self.of_framework = {key: counts for key, counts in self.of_framework.items() if key in current}
             counts = self.of_framework[framework.framework_id] = Counter()
         return counts

@@ -100,12 +100,12 @@ def restricted(state: MirroredState, principal: str) -> MirroredState:
     view.census = {}
     view.weights = {role: weight for role, weight in state.weights.items() if access.may_see_role(principal, role)}
     view.quotas = {role: quota for role, quota in state.quotas.items() if access.may_see_role(principal, role)}
-    visible = (one for one in state.frameworks.values() if access.may_see(principal, one.row.info))
-    view.frameworks = {one.row.framework_id: one.copy() for one in visible}
+    visible = (framework for framework in state.frameworks.values() if access.may_see(principal, framework.row.info))
+    view.frameworks = {framework.row.framework_id: framework.copy() for framework in visible}
     for known in state.agents.values():
         row = known.row
         shown = restricted_agent(access, row, principal)
-        if len(answers := tuple(one for one in row.answers if one[0] in view.frameworks)) < len(row.answers):
+        if len(answers := tuple(answer for answer in row.answers if answer[0] in view.frameworks)) < len(row.answers):
             shown = replace(shown, answers=answers)
         agent = view.agents[row.agent_id] = MirroredAgent(shown)
         if shown is row:

@@ -191,4 +191,4 @@ class ExecutorCredentials:
         if not container or container not in self._holders.executors():
             return None
         valid = (executor_token(keys, container).encode() for keys in self._keys(container))
-        return container if any(hmac.compare_digest(token.encode(), one) for one in valid) else None
+        return container if any(hmac.compare_digest(token.encode(), candidate) for candidate in valid) else None

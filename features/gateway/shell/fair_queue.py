@@ -64,7 +64,7 @@ class FairQueue:
     def _serve_next(self) -> None:
         if self._serving is not None or not self._waiting:
             return
-        account = next((one for one in self._waiting if one not in self._paused), None)
+        account = next((account for account in self._waiting if account not in self._paused), None)
         if account is None:
             return
         serve = next(iter(self._waiting[account]))
@@ -85,7 +85,7 @@ class FairQueue:
 
     def _served_slowly(self, account: str) -> None:
         since_s = time.monotonic() - ACTIVE_S
-        active = {*self._waiting, *(one for one, served_s in self._served_s.items() if served_s > since_s)}
+        active = {*self._waiting, *(account for account, served_s in self._served_s.items() if served_s > since_s)}
         if active - {account, ""}:
             self._paused.add(account)
             asyncio.get_running_loop().call_later(self._cpu_s() - self._started_cpu_s, self._resume, account)

@@ -410,8 +410,8 @@ class HttpConnection(PacedInput):
 
 def _takes_gzip(request: Request) -> bool:
     """Return whether Accept-Encoding allows gzip."""
-    for one in request.headers.get("accept-encoding", "").split(","):
-        name, _, quality = one.replace(" ", "").partition(";")
+    for encoding in request.headers.get("accept-encoding", "").split(","):
+        name, _, quality = encoding.replace(" ", "").partition(";")
         if name in ("gzip", "*") and not re.fullmatch(r"q=0(\.0*)?", quality):
             return True
     return False

@@ -289,13 +289,15 @@ class Accounts:
         account[connection] = size
         if self._total_bytes[principal] <= MAX_BUFFERED_BYTES:
             return
-        account.update({one: one.buffered_bytes for one in account})  # buffers drain without notice
+        account.update(
+            {connection: connection.buffered_bytes for connection in account}
+        )  # buffers drain without notice
         self._total_bytes[principal] = sum(account.values())
-        for one in sorted(account, key=account.__getitem__, reverse=True):
+        for member in sorted(account, key=account.__getitem__, reverse=True):
             # The largest is exempt, so that a single response of any size can be read.
-            if self._total_bytes[principal] - account[one] <= MAX_BUFFERED_BYTES:
+            if self._total_bytes[principal] - account[member] <= MAX_BUFFERED_BYTES:
                 return
-            self._abort(one, "memory")
+            self._abort(member, "memory")
 
     def _abort(self, connection: HttpConnection, limit: str) -> None:
         self._report(self.principals[connection], limit)

@@ -86,7 +86,7 @@ class SocketHolders:
                 cpu_s = 0.0
                 self._update_index()
                 if executors := self._without_address:
-                    connections = {_endpoints_of(one): one for one in batch if one.peer[0]}
+                    connections = {_endpoints_of(question): question for question in batch if question.peer[0]}
                     holders, cpu_s = await asyncio.to_thread(_timed_search, connections, executors, user)
                     self.found.update({connections[endpoints]: holder for endpoints, holder in holders.items()})
                 for then in batch.values():
@@ -110,7 +110,7 @@ def _timed_search(
     connections: Collection[Endpoints], executors: dict[ContainerId, int], user: int
 ) -> tuple[dict[Endpoints, ContainerId], float]:
     began_s = time.thread_time()
-    executors = dict(sorted(executors.items(), key=lambda one: _runs_as(one[1], user)))  # the last is searched first
+    executors = dict(sorted(executors.items(), key=lambda item: _runs_as(item[1], user)))  # the last is searched first
     return holders_of(connections, executors), time.thread_time() - began_s
 
 

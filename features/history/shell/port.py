@@ -404,7 +404,7 @@ class HistoryPort:
         if key in self._queries:
             return  # a client repeats its query until it has an answer
         query = _Query(request, self._pulls + 1, self._outlet.now_us())
-        own = sum(one.request.principal == request.principal for one in self._queries.values())
+        own = sum(query.request.principal == request.principal for query in self._queries.values())
         if own >= MAX_QUERIES_PER_PRINCIPAL or len(self._queries) >= MAX_QUERIES:
             text = f"{len(self._queries)} history queries are in progress, {own} of them yours; ask again later"
             self._outlet.send(MASTER, HistoryRead(*key, reason="full", text=text))

@@ -48,11 +48,13 @@ class Table:
         """The indexed expression by which the oldest rows are found."""
         values = self.columns[key_fields:]
         if newer:
-            changes = [*(f"{one} = excluded.{one}" for one in values), "source = excluded.source"]
+            changes = [*(f"{value} = excluded.{value}" for value in values), "source = excluded.source"]
         else:  # the result may be new to the row's source too
-            changes = [*(f"{one} = max({one}, excluded.{one})" for one in values), "source = ''"]
-            newer = " OR ".join(f"excluded.{one} > {one}" for one in values)
-        items = (f"CAST(json_extract(value, '$[{at}]') AS {_sql_type(one.type)})" for at, one in enumerate(self.fields))
+            changes = [*(f"{value} = max({value}, excluded.{value})" for value in values), "source = ''"]
+            newer = " OR ".join(f"excluded.{value} > {value}" for value in values)
+        items = (
+            f"CAST(json_extract(value, '$[{at}]') AS {_sql_type(field.type)})" for at, field in enumerate(self.fields)
+        )
         # The OFFSET keeps SQLite from flattening the subquery, which would render `value` again for every column.
         rows = "(SELECT key, value FROM json_each(:rows) LIMIT -1 OFFSET 0)"
         self.merge = (
@@ -118,7 +120,7 @@ class HistoryStore:
 
     def _create(self, table: Table) -> None:
         """Create the table, and add the columns of fields that are newer than the file."""
-        key = ", ".join(f"{one.name} {_sql_type(one.type)}" for one in table.fields[: len(table.key)])
+        key = ", ".join(f"{field.name} {_sql_type(field.type)}" for field in table.fields[: len(table.key)])
         self._db.execute(
             f"CREATE TABLE IF NOT EXISTS {table.name} "
             f"(position INTEGER PRIMARY KEY, source TEXT, {key}, UNIQUE ({', '.join(table.key)}))"
@@ -178,7 +180,7 @@ class HistoryStore:
         Returns the number of deleted rows."""
         deleted = sum(self._delete(table, where, {"before_us": before_us}) for table, where in EXPIRED.items())
         if not deleted and self._size_bytes() > max_bytes:
-            deleted = next(filter(None, (self._delete(*one, {}, max_bytes) for one in EVICTABLE.items())), 0)
+            deleted = next(filter(None, (self._delete(*item, {}, max_bytes) for item in EVICTABLE.items())), 0)
         self.size_bytes = self._size_bytes()
         return deleted
 
@@ -307,7 +309,7 @@ def _is_own(roles: Sequence[str] | None, parameter: str, values: dict[str, Any])
     """Return the condition that a row is the viewer's or of one of `roles` (None: all); add `parameter` to `values`."""
     if roles is None:
         return "true"
-    values[parameter] = json.dumps([one for one in roles if one != "*"])
+    values[parameter] = json.dumps([role for role in roles if role != "*"])
     return f"(principal = :viewer OR {_has_role(parameter)})"
 
 

@@ -33,7 +33,7 @@ class AgentEndpoints:
         view = self._view
         settings = self._view.settings
         frameworks = view.frameworks(request.principal)
-        allocated = total([one.resources for one in view.running()])
+        allocated = total([executor.resources for executor in view.running()])
         seen = redacted(view.resources.total, lambda role: view.workload.access.may_see_role(request.principal, role))
         reserved = by_role(seen)
         unreserved = seen.unreserved()
@@ -51,7 +51,7 @@ class AgentEndpoints:
             "reserved_resources_allocated": {
                 role: resources_json((some,)) for role, some in by_role(allocated).items()
             },
-            "unreserved_resources_allocated": resources_json(([one for one in allocated if one.role == "*"],)),
+            "unreserved_resources_allocated": resources_json(([entry for entry in allocated if entry.role == "*"],)),
             "resource_providers": [],
             "attributes": attributes_json(settings.attributes),
             **domain_field(settings.attributes),
@@ -59,8 +59,10 @@ class AgentEndpoints:
         if view.registration.connected:
             found["master_hostname"] = node_of(view.registration.master).removeprefix("tcp://").rpartition(":")[0]
         found["flags"] = view.flags(request)
-        found["frameworks"] = [self._framework(one) for one in frameworks if one.is_active]
-        found["completed_frameworks"] = [self._framework(one) for one in frameworks if not one.is_active]
+        found["frameworks"] = [self._framework(framework) for framework in frameworks if framework.is_active]
+        found["completed_frameworks"] = [
+            self._framework(framework) for framework in frameworks if not framework.is_active
+        ]
         return found
 
     def _framework(self, framework: FrameworkView) -> Json:
@@ -73,8 +75,10 @@ class AgentEndpoints:
             "checkpoint": True,
             "hostname": info.hostname,
             **({"roles": info.roles} if is_multi_role(info) else {"role": next(iter(info.roles), "*")}),
-            "executors": [self._executor(one) for one in framework.executors if one.is_running],
-            "completed_executors": [self._executor(one) for one in framework.executors if not one.is_running],
+            "executors": [self._executor(executor) for executor in framework.executors if executor.is_running],
+            "completed_executors": [
+                self._executor(executor) for executor in framework.executors if not executor.is_running
+            ],
         }
 
     def _executor(self, executor: ExecutorView) -> Json:
@@ -112,6 +116,8 @@ class AgentEndpoints:
             return {"container_id": executor.container_id, **found, "status": container_status(executor)}
 
         def then(ctx: Context, measured: list[tuple[ExecutorView, Json]]) -> None:
-            answer_json(ctx, request, [row(*one) for one in measured if wanted in (None, one[0].container_id)])
+            answer_json(
+                ctx, request, [row(*executor) for executor in measured if wanted in (None, executor[0].container_id)]
+            )
 
         self._measurements.containers(ctx, request.principal, then)

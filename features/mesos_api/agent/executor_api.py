@@ -135,8 +135,8 @@ class ExecutorApi:
 
     def _subscribe(self, ctx: Context, request: HttpRequest, executor: Executor, call: Json) -> None:
         media_type = accepted_kind(request)
-        updates = [status_of(one["status"], executor) for one in call.get("unacknowledged_updates", ())]
-        tasks = [TaskId(one["task_id"]["value"]) for one in call.get("unacknowledged_tasks", ())]
+        updates = [status_of(update["status"], executor) for update in call.get("unacknowledged_updates", ())]
+        tasks = [TaskId(task["task_id"]["value"]) for task in call.get("unacknowledged_tasks", ())]
         if (replaced := self._by_container.get(executor.container_id)) is not None:
             self._close(ctx, replaced)
         if not self._subscriptions:

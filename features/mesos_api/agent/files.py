@@ -83,7 +83,10 @@ class Files:
                 raise CallError(400, f"'{path}' is inaccessible.\n")
             then(ctx, found)
 
-        owners = [*(one.principal for one, _ in self._reads.values()), *(one[2] for one in self._downloads.values())]
+        owners = [
+            *(pending.principal for pending, _ in self._reads.values()),
+            *(download[2] for download in self._downloads.values()),
+        ]
         if self._view.workload.access.is_full_for(request.principal, len(owners), MAX_READS, owners):
             raise CallError(503, f"The agent is reading {len(owners)} files already; try again")
         self._reads[request.exchange] = (request, checked)
@@ -123,8 +126,8 @@ class Files:
 
         def then(ctx: Context, found: PathContents) -> None:
             infos = [
-                _file_info(path, one, one.mode, {"nanoseconds": min(max(0, one.modified_s), MAX_TIME_S) * 10**9})
-                for one in found.entries
+                _file_info(path, entry, entry.mode, {"nanoseconds": min(max(0, entry.modified_s), MAX_TIME_S) * 10**9})
+                for entry in found.entries
             ]
             reply(ctx, {"file_infos": infos} if infos else {})
 
@@ -145,7 +148,9 @@ class Files:
         path = _path_of(request)
 
         def then(ctx: Context, found: PathContents) -> None:
-            infos = [_file_info(path, one, stat.filemode(one.mode), float(one.modified_s)) for one in found.entries]
+            infos = [
+                _file_info(path, entry, stat.filemode(entry.mode), float(entry.modified_s)) for entry in found.entries
+            ]
             answer_json(ctx, request, infos)
 
         self._inspect(ctx, request, path, self._locate(request, path), then)

@@ -70,7 +70,7 @@ def snapshot(view: AgentView, updates: Mapping[str, int], now_us: int) -> Metric
         **{f"executors_{name}": executors[name] for name in EXECUTOR_STATES},
     }
     have = resources_json((view.settings.resources, view.workload.revocable))
-    used = resources_json(one.resources for one in view.running())
+    used = resources_json(executor.resources for executor in view.running())
     for name in (*RESOURCES, *(f"{name}_revocable" for name in RESOURCES)):
         total = have.get(name, 0)
         taken = used.get(name, 0)
@@ -85,15 +85,15 @@ def agent_series(view: AgentView, reports: StatusUpdates, conditions: Conditions
     live = [run for run in workload.runs() if not run.stream.terminal]
     tasks = Counter(run.stream.state for run in live)
     held = [((), run.task.resources) for run in live]
-    held += [((), one.info.resources) for one in workload.executors()]
-    started = sum(bool(one.pid) for one in workload.containers.values())
+    held += [((), executor.info.resources) for executor in workload.executors()]
+    started = sum(bool(container.pid) for container in workload.containers.values())
     return {
         series("agent_registered"): view.registration.connected,
-        **{series("agent_condition", one.kind): 1 for one in conditions.all},
+        **{series("agent_condition", condition.kind): 1 for condition in conditions.all},
         **resource_series("agent_resource_capacity", [((), view.settings.resources)]),
         **resource_series("agent_resource_allocated", held),
         **{series("agent_tasks", state.lower()): count for state, count in tasks.items()},
-        series("agent_unacknowledged_updates"): sum(len(one.pending) for one in reports.streams.streams.values()),
+        series("agent_unacknowledged_updates"): sum(len(stream.pending) for stream in reports.streams.streams.values()),
         series("agent_history_unconfirmed_tasks"): len(accountant.ended),
         series("agent_history_dropped_tasks"): accountant.dropped,
         series("launcher_containers", "starting"): len(workload.containers) - started,
@@ -168,9 +168,14 @@ class Measurements:
         """Call `then` with each running container that `reader` may see, and its statistics."""
 
         def measured(ctx: Context, usages: Mapping[ContainerId, Usage]) -> None:
-            visible = (one for one in self._view.running() if self._view.is_visible(reader, one))
+            visible = (executor for executor in self._view.running() if self._view.is_visible(reader, executor))
             then(
-                ctx, [(one, statistics(one, usages[one.container_id])) for one in visible if one.container_id in usages]
+                ctx,
+                [
+                    (executor, statistics(executor, usages[executor.container_id]))
+                    for executor in visible
+                    if executor.container_id in usages
+                ],
             )
 
         if not self._requests.measure(ctx, measured, reader):

@@ -102,8 +102,8 @@ class NativeExecutors:
             self._disconnect(ctx, peer)
 
     def _register(self, ctx: Context, executor: Executor, peer: str, sent: Json, is_first: bool) -> None:
-        updates = [_status(one, executor) for one in sent.get("updates", ())]
-        tasks = [TaskId(one["task_id"]["value"]) for one in sent.get("tasks", ())]
+        updates = [_status(update, executor) for update in sent.get("updates", ())]
+        tasks = [TaskId(task["task_id"]["value"]) for task in sent.get("tasks", ())]
         if self._peers.get(executor.container_id) != peer:
             if executor.container_id in self._peers or peer in self._peers.values():
                 raise CallError(409, f"Driver '{peer}' serves another executor, or this executor has another driver")
@@ -195,7 +195,7 @@ class NativeExecutors:
     def _disconnect(self, ctx: Context, peer: str) -> None:
         """Disconnect the driver's executor, and schedule a reconnection. It then gets the orders that it has missed."""
         self._drop_backlog(peer)
-        for container_id in [one for one, its_peer in self._peers.items() if its_peer == peer]:
+        for container_id in [key for key, its_peer in self._peers.items() if its_peer == peer]:
             executor = self._view.workload.containers.get(container_id)
             if isinstance(executor, Executor) and executor.address == CONNECTED:
                 self._executors.disconnect(ctx, executor)

@@ -163,7 +163,7 @@ class NestedContainers:
         self._sessions.forward(ctx, session.request.principal, ReadExec(NO_ID, session.name, session.read_bytes), then)
 
     def _launched_by(self, exchange: int) -> _Session | None:
-        return next((one for one in self._running.values() if one.request.exchange == exchange), None)
+        return next((session for session in self._running.values() if session.request.exchange == exchange), None)
 
     def on_drained(self, ctx: Context, exchange: int) -> None:
         """Continue the output of this exchange, if it is a session's."""
@@ -273,7 +273,10 @@ class NestedContainers:
             raise CallError(415, f"Expecting 'Message-Content-Type' of {JSON} or {PROTOBUF}")
         if len(self._inputs) >= MAX_INPUTS:
             raise CallError(503, f"{MAX_INPUTS} input streams are open already; try again")
-        if sum(one.request.principal == request.principal for one in self._inputs.values()) >= MAX_INPUTS_PER_PRINCIPAL:
+        if (
+            sum(pending.request.principal == request.principal for pending in self._inputs.values())
+            >= MAX_INPUTS_PER_PRINCIPAL
+        ):
             raise CallError(503, f"'{request.principal}' has {MAX_INPUTS_PER_PRINCIPAL} input streams open; close one")
         self._inputs[request.exchange] = _Input(request, RecordReader(MAX_INPUT_RECORD_BYTES))
         if not request.more:
@@ -351,7 +354,7 @@ class NestedContainers:
         session = self._running.get(name)
         if session is not None and session.input:
             return
-        for stream in [one for one in self._inputs.values() if one.name == name]:
+        for stream in [pending for pending in self._inputs.values() if pending.name == name]:
             if session is None or stream.is_complete:
                 self.on_gone(ctx, stream.request.exchange)
                 answer(ctx, stream.request, 200)

@@ -46,7 +46,7 @@ class AgentOperatorApi:
             "GET_FRAMEWORKS": lambda request: _frameworks(view.frameworks(request.principal)),
             "GET_AGENT": lambda _: {"agent_info": view.agent_info()},
             "GET_OPERATIONS": lambda request: operations_message(
-                one for one in view.resources.record.finished if may_act_for(one.principal, request.principal)
+                status for status in view.resources.record.finished if may_act_for(status.principal, request.principal)
             ),
             "GET_RESOURCE_PROVIDERS": lambda _: {},
         }
@@ -125,17 +125,17 @@ def _state(view: AgentView, frameworks: list[FrameworkView]) -> Json:
 
 def _tasks(view: AgentView, executors: list[ExecutorView]) -> Json:
     return {
-        f"{name}_tasks": [task_message(row, view.address) for one in executors for row in one.tasks[name]]
+        f"{name}_tasks": [task_message(row, view.address) for executor in executors for row in executor.tasks[name]]
         for name in TASK_LISTS
     }
 
 
 def _executors(executors: list[ExecutorView]) -> Json:
     found: Json = {"executors": [], "completed_executors": []}
-    for one in executors:
-        kind = {"type": "CUSTOM"} if one.is_custom else {"name": one.name, "source": one.source}
-        info = {**_executor_ids(one), **kind, "resources": plain(one.own_resources, one.role)}
-        found["executors" if one.is_running else "completed_executors"].append({"executor_info": info})
+    for executor in executors:
+        kind = {"type": "CUSTOM"} if executor.is_custom else {"name": executor.name, "source": executor.source}
+        info = {**_executor_ids(executor), **kind, "resources": plain(executor.own_resources, executor.role)}
+        found["executors" if executor.is_running else "completed_executors"].append({"executor_info": info})
     return found
 
 
@@ -145,7 +145,7 @@ def _executor_ids(executor: ExecutorView) -> Json:
 
 def _frameworks(frameworks: list[FrameworkView]) -> Json:
     found: Json = {"frameworks": [], "completed_frameworks": []}
-    for one in frameworks:
-        info = framework_info(one.framework_id, one.info)
-        found["frameworks" if one.is_active else "completed_frameworks"].append({"framework_info": info})
+    for framework in frameworks:
+        info = framework_info(framework.framework_id, framework.info)
+        found["frameworks" if framework.is_active else "completed_frameworks"].append({"framework_info": info})
     return found

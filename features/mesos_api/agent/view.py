@@ -125,8 +125,12 @@ class AgentView:
         """Return the executors that `principal` may see, ended ones first. An executor sees only itself."""
         # The asker pays for the time, so nothing is built for what it may not see.
         sees = cache(partial(may_see, self.workload, principal))
-        containers = (one for one in self.workload.containers.values() if sees(one.framework_id, one.container_id))
-        running = {one.container_id: _running(one) for one in containers}
+        containers = (
+            container
+            for container in self.workload.containers.values()
+            if sees(container.framework_id, container.container_id)
+        )
+        running = {container.container_id: _running(container) for container in containers}
         ended: dict[ContainerId, ExecutorView] = {}
         tasks = [
             ("completed", report) for report in self.workload.ended if sees(report.framework_id, report.container_id)

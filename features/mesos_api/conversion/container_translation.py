@@ -40,14 +40,16 @@ def in_container(command: Command, info: Json) -> Command:
     """Return `command` with the settings of a mesos.v1.ContainerInfo. Raises InvalidInput."""
     docker = info.get("type") == "DOCKER"
     own = info.get("docker", {}) if docker else info.get("mesos", {}).get("image", {}).get("docker", {})
-    parameters = {one["key"]: one["value"] for one in own.get("parameters", ())}
+    parameters = {parameter["key"]: parameter["value"] for parameter in own.get("parameters", ())}
     variables = (text.partition("=") for text in _repeated(info, "env"))
     network, ports = _network_of(info, own)
     spec = ContainerSpec(
         image=own.get("image" if docker else "name", ""),
         type="docker" if docker else "",
         volumes=tuple(
-            volume_of(one) for one in info.get("volumes", ()) if not (_group_volume_of(one) or is_secret_volume(one))
+            volume_of(volume)
+            for volume in info.get("volumes", ())
+            if not (_group_volume_of(volume) or is_secret_volume(volume))
         ),
         network=network,
         ports=ports,
@@ -72,7 +74,7 @@ def in_container(command: Command, info: Json) -> Command:
 
 def _repeated(info: Json, key: str) -> list[str]:
     """Return all values of one of Docker's parameters."""
-    return [one["value"] for one in info.get("docker", {}).get("parameters", ()) if one["key"] == key]
+    return [parameter["value"] for parameter in info.get("docker", {}).get("parameters", ()) if parameter["key"] == key]
 
 
 def _dropped_capabilities(info: Json) -> tuple[str, ...]:
@@ -87,11 +89,11 @@ def _dropped_capabilities(info: Json) -> tuple[str, ...]:
 def _rlimits_of(info: Json) -> tuple[RLimit, ...]:
     """Convert `rlimit_info` and Docker's `ulimit` parameters. As in Mesos, a limit without values means unlimited."""
     limits = []
-    for one in info.get("rlimit_info", {}).get("rlimits", ()):
-        kind = one.get("type", "").removeprefix("RLMT_").lower()
-        if ("soft" in one) != ("hard" in one):
+    for rlimit in info.get("rlimit_info", {}).get("rlimits", ()):
+        kind = rlimit.get("type", "").removeprefix("RLMT_").lower()
+        if ("soft" in rlimit) != ("hard" in rlimit):
             raise InvalidInput(f"Invalid resource limits: '{kind}' needs both 'soft' and 'hard', or neither")
-        limits.append(RLimit(kind, one.get("soft", UNLIMITED), one.get("hard", UNLIMITED)))
+        limits.append(RLimit(kind, rlimit.get("soft", UNLIMITED), rlimit.get("hard", UNLIMITED)))
     for text in _repeated(info, "ulimit"):
         found = re.fullmatch(r"([a-z]{1,16})=(-1|[0-9]{1,18})(?::(-1|[0-9]{1,18}))?", text)
         if found is None:
@@ -116,7 +118,7 @@ def _network_of(info: Json, docker: Json) -> tuple[str, tuple[PortMapping, ...]]
 
 def bridge_of(container: Json) -> Json | None:
     """Return the ContainerInfo's named NetworkInfo, if any. Raises InvalidInput unless that is the agent's bridge."""
-    named: list[Json] = [one for one in container.get("network_infos", ()) if "name" in one]
+    named: list[Json] = [network for network in container.get("network_infos", ()) if "name" in network]
     if named and (len(named) > 1 or named[0]["name"] not in BRIDGE_NAMES):
         name = named[-1]["name"]
         raise InvalidInput(f"Network '{name:.100}' of 'network_infos' is not supported: name only 'mesos-bridge'")
@@ -128,7 +130,10 @@ def port_mappings_of(network: Json) -> tuple[PortMapping, ...]:
     mappings = network.get("port_mappings", ())
     if len(mappings) > MAX_PORTS:
         raise InvalidInput(f"The network has {len(mappings)} 'port_mappings'; at most {MAX_PORTS} are accepted")
-    return tuple(PortMapping(one["host_port"], one["container_port"], one.get("protocol", "tcp")) for one in mappings)
+    return tuple(
+        PortMapping(mapping["host_port"], mapping["container_port"], mapping.get("protocol", "tcp"))
+        for mapping in mappings
+    )
 
 
 def _group_volume_of(info: Json) -> GroupVolume | None:
@@ -164,7 +169,7 @@ def ignored_fields(task: Json) -> str:
         image = container.get("mesos", {}).get("image", {}).get("docker", {})
         found += ["image.docker.credential"] if "credential" in image else []
         found += ["image.docker.config.value"] if "value" in image.get("config", {}) else []
-        keys = dict.fromkeys(one["key"] for one in docker.get("parameters", ()))
+        keys = dict.fromkeys(parameter["key"] for parameter in docker.get("parameters", ()))
         if all(name.upper().removeprefix("CAP_") in capabilities.DOCKER for name in _repeated(container, "cap-add")):
             keys.pop("cap-add", None)
         found += [f"docker.parameters[{key}]" for key in keys if key not in PARAMETERS]
@@ -220,22 +225,22 @@ def is_secret_volume(volume: Json) -> bool:
 def with_secrets(command: Command, info: Json, container: Json) -> Command:
     """Return `command` with the secrets of a mesos.v1.CommandInfo and its ContainerInfo. A reference names a secret of
     the task's role. A value that the message itself holds becomes an ordinary variable. Raises InvalidInput."""
-    variables = [one for one in info.get("environment", {}).get("variables", ()) if "secret" in one]
+    variables = [variable for variable in info.get("environment", {}).get("variables", ()) if "secret" in variable]
     volumes = list(filter(is_secret_volume, container.get("volumes", ())))
     if not (variables or volumes):
         return command
     env = dict(command.env)
     uses = []
-    for one in variables:
-        if "value" in one["secret"]:
+    for variable in variables:
+        if "value" in variable["secret"]:
             try:
-                env[one["name"]] = one["secret"]["value"]["data"].decode()
+                env[variable["name"]] = variable["secret"]["value"]["data"].decode()
             except UnicodeDecodeError:
-                raise InvalidInput(f"The secret of the variable '{one['name']:.100}' is not UTF-8 text") from None
+                raise InvalidInput(f"The secret of the variable '{variable['name']:.100}' is not UTF-8 text") from None
         else:
-            env.pop(one["name"], None)
-            uses.append(SecretUse(_name_of(one["secret"]), variable=one["name"]))
-    uses += (SecretUse(_name_of(one["source"]["secret"]), path=one["container_path"]) for one in volumes)
+            env.pop(variable["name"], None)
+            uses.append(SecretUse(_name_of(variable["secret"]), variable=variable["name"]))
+    uses += (SecretUse(_name_of(volume["source"]["secret"]), path=volume["container_path"]) for volume in volumes)
     names = tuple(dict.fromkeys(use.name for use in uses))
     if len(uses) > MAX_USES or any(len(use.variable + use.path) > MAX_ID_CHARS for use in uses):
         raise InvalidInput(f"Use secrets in at most {MAX_USES} variables and paths of up to {MAX_ID_CHARS} characters")

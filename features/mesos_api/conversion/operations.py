@@ -41,7 +41,7 @@ def operation_of(kind: Kind, call: Json, known: Resources, operation_id: str = "
     listed = [call["volume"]] if "volume" in call else [*call.get("resources", ()), *call.get("volumes", ())]
     resources = resources_of(listed)
     amount_milli = 0
-    if kind == "CREATE" and any(one.get("disk", {}).get("volume", {}).get("mode") == "RO" for one in listed):
+    if kind == "CREATE" and any(resource.get("disk", {}).get("volume", {}).get("mode") == "RO" for resource in listed):
         raise InvalidInput("Read-only persistent volume not supported")
     if kind != "CREATE":
         resources = _existing(resources, known)
@@ -62,7 +62,11 @@ def operation_of(kind: Kind, call: Json, known: Resources, operation_id: str = "
 
 def _existing(resources: Resources, known: Resources) -> Resources:
     """`resources`, with the path and principal that each of its volumes has in `known`."""
-    volumes = {(one.role, one.volume_id): one.details.volume for one in known if one.details and one.volume_id}
+    volumes = {
+        (volume.role, volume.volume_id): volume.details.volume
+        for volume in known
+        if volume.details and volume.volume_id
+    }
 
     def corrected(entry: Resource) -> Resource:
         volume = volumes.get((entry.role, entry.volume_id))
@@ -86,9 +90,9 @@ def with_volumes(task: Task, info: Json, known: Resources) -> Task:
 
 def _mounted(command: Command, listed: list[Json], known: Resources) -> tuple[Command, Resources]:
     mounts = tuple(
-        mount_of(volume, read_only=one["disk"]["volume"]["mode"] == "RO")
-        for one in listed
-        for volume in resources_of([one]).volumes()
+        mount_of(volume, read_only=resource["disk"]["volume"]["mode"] == "RO")
+        for resource in listed
+        for volume in resources_of([resource]).volumes()
     )
     own = Resources(tuple(entry for entry in resources_of(listed) if not entry.is_shared))
     return replace(command, mounts=mounts), _existing(own, known)
@@ -129,11 +133,11 @@ def status_event(status: OperationStatus) -> Json:
 def operations_message(statuses: Iterable[OperationStatus]) -> Json:
     """A GetOperations: those that are pending or wait for an acknowledgement. `info` has only the type and the id."""
     found = []
-    for one in statuses:
-        if one.framework_id or one.state == "PENDING":
-            latest = status_json(one)
-            own = {"framework_id": {"value": one.framework_id}} if one.framework_id else {}
-            info = {"type": one.kind} | ({"id": latest["operation_id"]} if one.operation_id else {})
+    for status in statuses:
+        if status.framework_id or status.state == "PENDING":
+            latest = status_json(status)
+            own = {"framework_id": {"value": status.framework_id}} if status.framework_id else {}
+            info = {"type": status.kind} | ({"id": latest["operation_id"]} if status.operation_id else {})
             ids = {"agent_id": latest["agent_id"], "uuid": latest["uuid"]}
             found.append(own | ids | {"info": info, "latest_status": latest, "statuses": [latest]})
     return {"operations": found} if found else {}

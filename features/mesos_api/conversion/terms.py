@@ -98,12 +98,12 @@ def reason_of(reason: str) -> str:
 def transitions(history: Sequence[Transition]) -> list[Transition]:
     """Return the transitions that Mesos lists: the newest for each state, without the launch."""
     found: list[Transition] = []
-    for one in history:
-        if one[1] == TaskState.STAGING:
+    for step in history:
+        if step[1] == TaskState.STAGING:
             continue
-        if found and found[-1][1] == one[1]:
+        if found and found[-1][1] == step[1]:
             found.pop()
-        found.append(one)
+        found.append(step)
     return found
 
 
@@ -123,7 +123,9 @@ def _sum(bundles: list[Resources]) -> Resources:
         return bundles[0] if bundles else Resources()
     # Most of a framework's thousands of tasks and offers have equal resources.
     counted = Counter(bundles).items()
-    return Resources(summed(replace(one, scalar=one.scalar * count) for bundle, count in counted for one in bundle))
+    return Resources(
+        summed(replace(entry, scalar=entry.scalar * count) for bundle, count in counted for entry in bundle)
+    )
 
 
 def executors_for(framework: MirroredFramework, reader: Principal) -> list[ExecutorRow]:

@@ -91,7 +91,7 @@ class Capabilities(NamedTuple):
 
 def capabilities_of(info: Json) -> Capabilities:
     """Return the capabilities in a mesos.v1.FrameworkInfo."""
-    has = {one.get("type") for one in info.get("capabilities", ())}
+    has = {capability.get("type") for capability in info.get("capabilities", ())}
     return Capabilities(*(name.upper() in has for name in Capabilities._fields))
 
 
@@ -107,7 +107,9 @@ def framework_info(info: Json, principal: str) -> FrameworkInfo:
         webui_url=info.get("webui_url", ""),
         labels=dict(labels_of(info)),
         principal=Principal(principal),
-        capabilities=tuple(dict.fromkeys(one["type"] for one in info.get("capabilities", ()) if "type" in one)),
+        capabilities=tuple(
+            dict.fromkeys(capability["type"] for capability in info.get("capabilities", ()) if "type" in capability)
+        ),
     )
 
 
@@ -118,7 +120,7 @@ def present(**fields: object) -> Json:
 
 def labels_of(message: Json) -> tuple[tuple[str, str], ...]:
     """Return the keys and values of a message's `labels`. A key may repeat."""
-    return tuple((one["key"], one.get("value", "")) for one in message.get("labels", {}).get("labels", ()))
+    return tuple((label["key"], label.get("value", "")) for label in message.get("labels", {}).get("labels", ()))
 
 
 def labels_json(labels: Iterable[tuple[str, str]]) -> Json:
@@ -131,12 +133,14 @@ def labels_json(labels: Iterable[tuple[str, str]]) -> Json:
 
 def resources_json(resources: Resources, role: str, has: Capabilities) -> list[Json]:
     """Convert resources allocated to `role` to mesos.v1.Resource messages, without those that `has` cannot express."""
-    entries = sorted(resources, key=lambda one: (one.role != "*", ORDER.get(one.name, len(ORDER))))
+    entries = sorted(resources, key=lambda entry: (entry.role != "*", ORDER.get(entry.name, len(ORDER))))
     found = []
-    for one in entries:
-        if (one.is_shared and not has.shared_resources) or (is_refined(one.details) and not has.reservation_refinement):
+    for resource in entries:
+        if (resource.is_shared and not has.shared_resources) or (
+            is_refined(resource.details) and not has.reservation_refinement
+        ):
             continue
-        entry = json_of(one, "new" if has.reservation_refinement else "old")
+        entry = json_of(resource, "new" if has.reservation_refinement else "old")
         if has.multi_role:
             entry["allocation_info"] = {"role": role}
         found.append(entry)
@@ -153,14 +157,16 @@ def resources_of(entries: Iterable[Json]) -> Resources:
 def _resources_in(packed: bytes) -> Resources:
     entries: list[Json] = msgspec.msgpack.decode(packed)
     found = []
-    for one in entries:
-        value = one.get("scalar", {}).get("value", 1.0)
+    for resource in entries:
+        value = resource.get("scalar", {}).get("value", 1.0)
         if value < 0 or value != value:
-            raise InvalidInput(f"Resource '{one['name']}:{value:g}' is invalid: Invalid scalar resource: value <= 0")
-        entry = {name: field for name, field in one.items() if name not in UNUSED_RESOURCE_FIELDS}
+            raise InvalidInput(
+                f"Resource '{resource['name']}:{value:g}' is invalid: Invalid scalar resource: value <= 0"
+            )
+        entry = {name: field for name, field in resource.items() if name not in UNUSED_RESOURCE_FIELDS}
         if "scalar" in entry:
             entry["scalar"] = {"value": round(value, 3)}  # as Mesos does; Toil asks for bytes divided by 2**20
-        if one.get("reservations"):
+        if resource.get("reservations"):
             entry.pop("role", None)
         found.append(entry)
     return Resources.from_json(found)
@@ -168,14 +174,14 @@ def _resources_in(packed: bytes) -> Resources:
 
 def attributes_json(attributes: Attributes) -> list[Json]:
     found = []
-    for one in attributes:
-        if one.scalar is not None:
-            value: Json = {"type": "SCALAR", "scalar": {"value": one.scalar / MILLI}}
-        elif one.ranges:
-            value = {"type": "RANGES", "ranges": {"range": [{"begin": b, "end": e} for b, e in one.ranges]}}
+    for attribute in attributes:
+        if attribute.scalar is not None:
+            value: Json = {"type": "SCALAR", "scalar": {"value": attribute.scalar / MILLI}}
+        elif attribute.ranges:
+            value = {"type": "RANGES", "ranges": {"range": [{"begin": b, "end": e} for b, e in attribute.ranges]}}
         else:
-            value = {"type": "TEXT", "text": {"value": one.text}}
-        found.append({"name": one.name, **value})
+            value = {"type": "TEXT", "text": {"value": attribute.text}}
+        found.append({"name": attribute.name, **value})
     return found
 
 
@@ -251,7 +257,7 @@ def task_of(info: Json) -> Task:
 
 def limits_of(limits: Json) -> TaskLimits:
     """Convert TaskInfo.limits, in which infinity means no limit. Raises InvalidInput."""
-    values = {name: one["value"] for name, one in limits.items()}
+    values = {name: limit["value"] for name, limit in limits.items()}
     if values.keys() - {"cpus", "mem"} or not all(value > 0 for value in values.values()):
         raise InvalidInput("Only cpus and mem may be included in a task's resource limits, and must be positive")
     cpus = values.get("cpus", MAX_LIMIT)
@@ -294,12 +300,14 @@ def command_of(info: Json, container: Json | None) -> Command:
     # Except with Docker, Mesos' `arguments` include argv[0]; this cluster always uses the program's path for it.
     first = 0 if container is not None and container.get("type") == "DOCKER" else 1
     argv = (info["value"],) if shell else ((value, *arguments[first:]) if value is not None else tuple(arguments))
-    variables = {one["name"]: one.get("value", "") for one in info.get("environment", {}).get("variables", ())}
+    variables = {
+        variable["name"]: variable.get("value", "") for variable in info.get("environment", {}).get("variables", ())
+    }
     command = Command(
         argv=argv,
         shell=shell,
         env=variables,
-        uris=tuple(uri_of(one) for one in info.get("uris", ())),
+        uris=tuple(uri_of(uri) for uri in info.get("uris", ())),
         user=info.get("user", ""),
     )
     return with_secrets(command if container is None else in_container(command, container), info, container or {})
@@ -503,7 +511,11 @@ def _command_fields(info: Json, noun: str) -> Json:
         raise InvalidInput(f"Command {noun} must contain '{'shell command' if shell else 'executable path'}'")
     argv = (*_SHELL, info["value"]) if shell else (info["value"], *info.get("arguments", ())[1:])
     variables = info.get("environment", {}).get("variables", ())
-    return {"kind": COMMAND, "argv": argv, "env": tuple((one["name"], one.get("value", "")) for one in variables)}
+    return {
+        "kind": COMMAND,
+        "argv": argv,
+        "env": tuple((variable["name"], variable.get("value", "")) for variable in variables),
+    }
 
 
 def _schedule_fields(info: Json) -> Json:

@@ -116,7 +116,7 @@ def check_post(request: HttpRequest) -> None:
 def accepted_kind(request: HttpRequest) -> str:
     """Return the response's media type: JSON if `Accept` allows it, else protobuf. Raises CallError for neither."""
     wanted = [part.partition(";")[0].strip() for part in request.headers.get("accept", "*/*").split(",")]
-    if any(one in ("*/*", "application/*", JSON) for one in wanted):
+    if any(media_type in ("*/*", "application/*", JSON) for media_type in wanted):
         return JSON
     if PROTOBUF in wanted:
         return PROTOBUF

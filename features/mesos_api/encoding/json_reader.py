@@ -100,10 +100,12 @@ def _message(message: Message, value: dict[str, Any], depth: int) -> dict[str, A
         if field is None or item is None:
             continue
         if field.is_map and isinstance(item, dict):
-            read: Any = {key: one for key, inner in item.items() if (one := _value(field, inner, depth)) is not _ABSENT}
+            read: Any = {
+                key: decoded for key, inner in item.items() if (decoded := _value(field, inner, depth)) is not _ABSENT
+            }
         elif field.repeated:
             items = item if isinstance(item, list) else [item]
-            read = [one for inner in items if (one := _value(field, inner, depth)) is not _ABSENT]
+            read = [decoded for inner in items if (decoded := _value(field, inner, depth)) is not _ABSENT]
         else:
             read = _value(field, item, depth)
         if read is not _ABSENT:
@@ -178,6 +180,6 @@ def _missing(message: Message, value: dict[str, Any], prefix: str) -> Iterator[s
         if field.name in value and isinstance(field.target, Message):
             item = value[field.name]
             path = prefix + field.name
-            for index, one in enumerate(item.values() if field.is_map else item if field.repeated else [item]):
+            for index, element in enumerate(item.values() if field.is_map else item if field.repeated else [item]):
                 place = f"[{index}].value" if field.is_map else f"[{index}]" * field.repeated
-                yield from _missing(field.target, one, f"{path}{place}.")
+                yield from _missing(field.target, element, f"{path}{place}.")

@@ -76,8 +76,8 @@ def definition(name: str) -> Message | Enum:
         fields = list(map(_field, POOL.FindMessageTypeByName(name).fields))
     except KeyError:
         values = POOL.FindEnumTypeByName(name).values
-        return Enum({one.name: one.number for one in values}, {one.number: one.name for one in values})
-    return Message(name, {one.name: one for one in fields}, {one.number: one for one in fields})
+        return Enum({value.name: value.number for value in values}, {value.number: value.name for value in values})
+    return Message(name, {field.name: field for field in fields}, {field.number: field for field in fields})
 
 
 def _field(field: Any) -> Field:

@@ -53,7 +53,9 @@ def _as_dict(kind: Message, decoded: Any) -> dict[str, Any]:
         if field.is_map:
             found[field.name] = {key: _value(field, value[key]) for key in sorted(value, key=repr)}
         else:
-            found[field.name] = [_value(field, one) for one in value] if field.repeated else _value(field, value)
+            found[field.name] = (
+                [_value(field, element) for element in value] if field.repeated else _value(field, value)
+            )
     return found
 
 

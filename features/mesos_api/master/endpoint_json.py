@@ -48,9 +48,9 @@ COUNTED = ("STAGING", "STARTING", "RUNNING", "KILLING", "FINISHED", "KILLED", "F
 """Task states that summaries count."""
 
 
-def more(one: bytes, others: Json) -> bytes:
+def more(encoded: bytes, others: Json) -> bytes:
     """Return the encoded object `one` with the fields `others` appended."""
-    return one[:-1] + b"," + encode(others)[1:]
+    return encoded[:-1] + b"," + encode(others)[1:]
 
 
 # -- resources --------------------------------------------------------------------------------------------------------
@@ -61,11 +61,11 @@ def resources_json(bundles: Iterable[Iterable[Resource]]) -> Json:
     scalars = dict.fromkeys(SCALARS, 0)
     others: dict[str, list[Resource]] = {}
     for bundle in bundles:
-        for one in bundle:
-            if one.scalar:
-                scalars[one.kind_name] = scalars.get(one.kind_name, 0) + one.scalar
+        for entry in bundle:
+            if entry.scalar:
+                scalars[entry.kind_name] = scalars.get(entry.kind_name, 0) + entry.scalar
             else:
-                others.setdefault(one.name, []).append(one)
+                others.setdefault(entry.name, []).append(entry)
     found: Json = {name: milli / MILLI for name, milli in scalars.items()}
     for name in sorted(others):
         found[name] = _text_of(others[name])
@@ -79,7 +79,7 @@ def _bundle_json(resources: Resources) -> msgspec.Raw:
 
 def _text_of(entries: list[Resource]) -> str:
     if entries[0].ranges:
-        return _ranges(ranges.canonical([one for entry in entries for one in entry.ranges]))
+        return _ranges(ranges.canonical([span for entry in entries for span in entry.ranges]))
     return "{" + ", ".join(sorted({item for entry in entries for item in entry.items})) + "}"
 
 
@@ -90,27 +90,31 @@ def _ranges(found: Iterable[tuple[int, int]]) -> str:
 def attributes_json(attributes: Attributes) -> Json:
     """Return each attribute as a number or a string."""
     return {
-        one.name: one.scalar / MILLI if one.scalar is not None else _ranges(one.ranges) if one.ranges else one.text
-        for one in attributes
+        attribute.name: attribute.scalar / MILLI
+        if attribute.scalar is not None
+        else _ranges(attribute.ranges)
+        if attribute.ranges
+        else attribute.text
+        for attribute in attributes
     }
 
 
 def by_role(resources: Iterable[Resource]) -> dict[str, list[Resource]]:
     """Return the reserved resources, by role."""
     found: dict[str, list[Resource]] = {}
-    for one in resources:
-        if one.role != "*":
-            found.setdefault(one.role, []).append(one)
+    for entry in resources:
+        if entry.role != "*":
+            found.setdefault(entry.role, []).append(entry)
     return found
 
 
 def full(resources: Iterable[Resource], role: str = "") -> list[Json]:
     """Return Resource messages in both reservation formats, allocated to `role`."""
     found = []
-    for one in resources:
-        entry = json_of(one, "both")
-        if one.scalar:
-            entry["scalar"] = {"value": one.scalar / MILLI}
+    for resource in resources:
+        entry = json_of(resource, "both")
+        if resource.scalar:
+            entry["scalar"] = {"value": resource.scalar / MILLI}
         if role:
             entry["allocation_info"] = {"role": role}
         found.append(entry)
@@ -152,7 +156,7 @@ def _description(agent: MirroredAgent) -> tuple[bytes, bytes]:
     before["resources"] = _bundle_json(resources)
     behind = {
         "reserved_resources": {role: resources_json((own,)) for role, own in by_role(resources).items()},
-        "unreserved_resources": _bundle_json(Resources(tuple(one for one in resources if one.role == "*"))),
+        "unreserved_resources": _bundle_json(Resources(tuple(entry for entry in resources if entry.role == "*"))),
         "active": is_active(row),
         **cordon_fields(row, v0=True),
         "version": MESOS_VERSION,
@@ -178,7 +182,7 @@ def agent_in_full(agent: MirroredAgent) -> bytes:
     resources = agent.row.total
     details = {
         "reserved_resources_full": {role: full(own) for role, own in by_role(resources).items()},
-        "unreserved_resources_full": full(one for one in resources if one.role == "*"),
+        "unreserved_resources_full": full(entry for entry in resources if entry.role == "*"),
         "used_resources_full": full_by_role(agent.allocated()),
         "offered_resources_full": full_by_role(agent.offered()),
     }
@@ -269,7 +273,7 @@ class EndpointJson:
             "unreachable_tasks": json_list(map(self.task, framework.unreachable.values())),
             "completed_tasks": json_list(map(self.task, framework.ended.values())),
             "offers": json_list(map(self.offers.text, framework.offers, framework.offers.values())),
-            "executors": json_list(encode(executor_json(one)) for one in executors_for(framework, reader)),
+            "executors": json_list(encode(executor_json(executor)) for executor in executors_for(framework, reader)),
             "offer_constraints": {},
         }
         return encode(summary | labels_json(row.info.labels.items()))

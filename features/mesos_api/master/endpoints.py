@@ -126,7 +126,7 @@ class Endpoints:
             "pid": master["pid"],
             "hostname": master["hostname"],
             **self._facts.domain,
-            "capabilities": [one["type"] for one in master["capabilities"] if one],
+            "capabilities": [capability["type"] for capability in master["capabilities"] if capability],
             "activated_slaves": float(active),
             "deactivated_slaves": float(len(agents) - active),
             "unreachable_slaves": float(self._census()["unreachable"]),
@@ -135,8 +135,10 @@ class Endpoints:
             "flags": self._facts.flags(request),
             "slaves": json_list(map(agent_json, agents)),
             "recovered_slaves": self._recovered(),
-            "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
-            "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
+            "frameworks": json_list(self._json.framework(framework, request.principal) for framework in frameworks),
+            "completed_frameworks": json_list(
+                self._json.framework(framework, request.principal) for framework in completed
+            ),
             "orphan_tasks": (),
             "unregistered_frameworks": (),
         }
@@ -162,10 +164,10 @@ class Endpoints:
             for agent in self._agents()
         )
         summaries = (
-            framework_summary(one, used_by(one), offered_by(one))
-            | states_json(one.states)
-            | {"slave_ids": sorted(with_agents[one.row.framework_id])}
-            for one in frameworks
+            framework_summary(framework, used_by(framework), offered_by(framework))
+            | states_json(framework.states)
+            | {"slave_ids": sorted(with_agents[framework.row.framework_id])}
+            for framework in frameworks
         )
         hostname = self._facts.master(request.here)["hostname"]
         return {"hostname": hostname, "slaves": json_list(slaves), "frameworks": list(summaries)}
@@ -173,14 +175,16 @@ class Endpoints:
     def _slaves(self, request: HttpRequest) -> Json:
         wanted = query_of(request).get("slave_id")
         agents = [agent for agent in self._agents() if wanted in (None, agent.row.agent_id)]
-        recovered = [one for one in self._recovered() if wanted in (None, one["id"])]
+        recovered = [agent for agent in self._recovered() if wanted in (None, agent["id"])]
         return {"slaves": json_list(map(agent_in_full, agents)), "recovered_slaves": recovered}
 
     def _frameworks(self, request: HttpRequest) -> Json:
         frameworks, completed = self._known_frameworks(query_of(request).get("framework_id"))
         return {
-            "frameworks": json_list(self._json.framework(one, request.principal) for one in frameworks),
-            "completed_frameworks": json_list(self._json.framework(one, request.principal) for one in completed),
+            "frameworks": json_list(self._json.framework(framework, request.principal) for framework in frameworks),
+            "completed_frameworks": json_list(
+                self._json.framework(framework, request.principal) for framework in completed
+            ),
             "unregistered_frameworks": (),
         }
 
@@ -199,8 +203,8 @@ class Endpoints:
     def _roles(self, request: HttpRequest) -> Json:
         state = self._facts.state
         held = held_by_role(state)
-        entries = (one for agent in self._agents() for one in agent.row.total)
-        reserved = {role: total(Resources((one,)) for one in own) for role, own in by_role(entries).items()}
+        entries = (entry for agent in self._agents() for entry in agent.row.total)
+        reserved = {role: total(Resources((entry,)) for entry in own) for role, own in by_role(entries).items()}
         none = (Resources(), Resources())
         found = []
         roles = roles_of(state)
@@ -243,9 +247,9 @@ def _number(text: str | None, otherwise: int) -> int:
 def _amounts(resources: Resources) -> dict[str, float]:
     """Return amounts for `/roles`, where a range or set counts as its size."""
     found: dict[str, float] = {}
-    for one in resources:
-        amount = one.scalar / MILLI if one.scalar else float(ranges.size(one.ranges) or len(one.items))
-        found[one.name] = found.get(one.name, 0.0) + amount
+    for entry in resources:
+        amount = entry.scalar / MILLI if entry.scalar else float(ranges.size(entry.ranges) or len(entry.items))
+        found[entry.name] = found.get(entry.name, 0.0) + amount
     return found
 
 

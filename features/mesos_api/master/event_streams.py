@@ -49,7 +49,7 @@ class EventStreams:
         """Open a stream. `state` is the encoded GetState to which later events apply."""
         if len(self.open) >= MAX_STREAMS:
             ((largest, _),) = Counter(self._principals.values()).most_common(1)
-            self._end(ctx, next(one for one, name in self._principals.items() if name == largest))
+            self._end(ctx, next(stream for stream, name in self._principals.items() if name == largest))
         self._end_outdated(ctx)
         if not self.open:
             ctx.set_timer("listeners", HEARTBEAT_US)
@@ -103,8 +103,8 @@ class EventStreams:
         write = self.open[exchanges[0]].write
         try:
             with only_reading():
-                messages = (self._message(one, reader) for one in events if self._is_visible(one, reader))
-                records = tuple(record(write("master.Event", one)) for one in messages if one)
+                messages = (self._message(event, reader) for event in events if self._is_visible(event, reader))
+                records = tuple(record(write("master.Event", message)) for message in messages if message)
         except Defect as error:
             log_defect(ctx, error)
             for exchange in exchanges:

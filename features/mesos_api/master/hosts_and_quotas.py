@@ -76,7 +76,7 @@ def _window(window: Json) -> MaintenanceWindow:
 
 
 def _machines(machines: Iterable[Json]) -> tuple[MachineId, ...]:
-    return tuple(MachineId(one.get("hostname", ""), one.get("ip", "")) for one in machines)
+    return tuple(MachineId(machine.get("hostname", ""), machine.get("ip", "")) for machine in machines)
 
 
 # -- quotas ------------------------------------------------------------------------------------------------------------
@@ -99,8 +99,10 @@ def quota_order(state: MirroredState, kind: str, call: Json) -> UpdateQuotas:
     if len(configs) > MAX_FEW:
         raise CallError(400, f"{INVALID}{len(configs)} configs are too many; send at most {MAX_FEW} in one call")
     quotas = tuple(
-        _checked(Quota(Role(one["role"]), _milli(one.get("guarantees", {})), _milli(one.get("limits", {}))), INVALID)
-        for one in configs
+        _checked(
+            Quota(Role(config["role"]), _milli(config.get("guarantees", {})), _milli(config.get("limits", {}))), INVALID
+        )
+        for config in configs
     )
     return UpdateQuotas(_NO_ID, quotas, call.get("force", False))
 
@@ -111,21 +113,21 @@ def _set_quota(state: MirroredState, request: Json) -> UpdateQuotas:
     scalars = {}
     if problem := role_error(role):
         raise CallError(400, f"{_SET_FAILED}QuotaInfo with invalid role: {problem}")
-    for one in request.get("guarantee", ()):
-        if one.keys() & {"reservation", "reservations", "disk", "revocable"} or one.get("role", "*") != "*":
+    for resource in request.get("guarantee", ()):
+        if resource.keys() & {"reservation", "reservations", "disk", "revocable"} or resource.get("role", "*") != "*":
             raise CallError(400, f"{_SET_FAILED}QuotaInfo must contain only plain, unreserved resources")
-        if "scalar" not in one:
+        if "scalar" not in resource:
             raise CallError(400, f"{_SET_FAILED}QuotaInfo must not include non-scalar resources")
-        if one["name"] in scalars:
-            raise CallError(400, f"{_SET_FAILED}QuotaInfo contains duplicate resource name '{one['name']}'")
-        scalars[one["name"]] = one["scalar"]
+        if resource["name"] in scalars:
+            raise CallError(400, f"{_SET_FAILED}QuotaInfo contains duplicate resource name '{resource['name']}'")
+        scalars[resource["name"]] = resource["scalar"]
     if not scalars:
         raise CallError(400, f"{_SET_FAILED}QuotaInfo with empty 'guarantee'")
     if role in state.quotas:
         raise CallError(400, f"{_SET_FAILED}Cannot set quota for role '{role}' which already has quota")
     quota = _checked(Quota(role, _milli(scalars), _milli(scalars)), _SET_FAILED)
     force = request.get("force", False)
-    total = capacity(one.row.total for one in state.agents.values() if one.row.state not in COUNTED_OUT)
+    total = capacity(agent.row.total for agent in state.agents.values() if agent.row.state not in COUNTED_OUT)
     if not force and (text := overcommitment(updated(state.quotas, (quota,)).values(), total)):
         raise CallError(
             409, f"Quota guarantees overcommit the cluster (use 'force' to bypass this check): Total {text}"
@@ -186,10 +188,10 @@ def schedule_json(state: MirroredState) -> Json:
     """A mesos.v1.maintenance.Schedule."""
     windows = [
         {
-            "machine_ids": msgspec.to_builtins(list(one.machines)),
-            "unavailability": unavailability_json(one.unavailability),
+            "machine_ids": msgspec.to_builtins(list(window.machines)),
+            "unavailability": unavailability_json(window.unavailability),
         }
-        for one in _maintenance(state).windows
+        for window in _maintenance(state).windows
     ]
     return present(windows=windows)
 
@@ -199,13 +201,13 @@ def cluster_status_json(state: MirroredState) -> Json:
     statuses: dict[MachineId, list[Json]] = {}
     for agent in state.agents.values():
         for framework_id, answer, time_us in agent.row.answers:
-            one = {
+            status = {
                 "status": answer,
                 "framework_id": {"value": framework_id},
                 "timestamp": {"nanoseconds": time_us * 1_000},
             }
             for machine in machine_ids(agent.row.info):
-                statuses.setdefault(machine, []).append(one)
+                statuses.setdefault(machine, []).append(status)
     maintenance = _maintenance(state)
     down = set(map(canonical, maintenance.down))
     draining = [

@@ -37,13 +37,13 @@ class PartWriter:
         data = self.write(kind, simple)
         if self.media_type == JSON:
             found = decode(data, type=dict[str, Raw])
-            found |= {name: Raw(one) if isinstance(one, bytes) else json_list(one) for name, one in parts.items()}
+            found |= {name: Raw(part) if isinstance(part, bytes) else json_list(part) for name, part in parts.items()}
             return encode({name: found[name] for name in fields if name in found})
         pieces = [data]
         for name, part in parts.items():
             tag = _varint(fields[name].number << 3 | BYTES)
-            for one in (part,) if isinstance(part, bytes) else part:
-                pieces += (tag, _varint(len(one)), one)
+            for piece in (part,) if isinstance(part, bytes) else part:
+                pieces += (tag, _varint(len(piece)), piece)
         return b"".join(pieces)
 
 

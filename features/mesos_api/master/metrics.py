@@ -112,7 +112,7 @@ def snapshot(state: MirroredState, counts: Counts, listeners: int, elected: bool
 def _measured(state: MirroredState) -> Iterator[MirroredFramework]:
     """Yield the frameworks that have metrics of their own."""
     size_bytes = 0
-    for framework in (one for one in state.frameworks.values() if not one.row.unregistered_us):
+    for framework in (framework for framework in state.frameworks.values() if not framework.row.unregistered_us):
         roles = framework.row.info.roles
         count = len(COUNTERS) + len(ENDS) + len(GOING_ON) + len(roles)
         size_bytes += count * (len(encode(_prefix(framework))) + SUFFIX_BYTES) + len(encode(roles))
@@ -274,14 +274,14 @@ FAMILIES = (
 def exposition(metrics: Metrics, open_metrics: bool, prefix: str, families: Sequence[Family]) -> str:
     """Format `metrics` in Prometheus' text format, or in OpenMetrics."""
     lines: list[str] = []
-    for one in families:
-        family = f"mesos_{prefix}_{one.name}"
-        total = "_total" if one.kind == "counter" else ""
-        lines += heading(family, one.kind, one.help, open_metrics)
-        for suffix in one.suffixes:
-            labels = f'{{{one.label}="{one.renamed.get(suffix, suffix)}"}}' if one.label else ""
-            if one.metric + suffix in metrics:
-                lines.append(f"{family}{total}{labels} {metrics[one.metric + suffix]!r}")
+    for declared in families:
+        family = f"mesos_{prefix}_{declared.name}"
+        total = "_total" if declared.kind == "counter" else ""
+        lines += heading(family, declared.kind, declared.help, open_metrics)
+        for suffix in declared.suffixes:
+            labels = f'{{{declared.label}="{declared.renamed.get(suffix, suffix)}"}}' if declared.label else ""
+            if declared.metric + suffix in metrics:
+                lines.append(f"{family}{total}{labels} {metrics[declared.metric + suffix]!r}")
     for name in MEASURED:
         family = f"mesos_{prefix}_{name}"
         lines += [f"# TYPE {family} gauge", f"# HELP {family} Free and used {name}; mem and disk in MiB."]
@@ -344,7 +344,7 @@ def of_quotas(state: MirroredState) -> Metrics:
     if not state.quotas:
         return {}
     totals = (agent.row.total for agent in state.agents.values() if is_listed(agent.row))
-    consumed = consumption(state.quotas, ((one.role, one.resources) for one in _holders(state)), totals)
+    consumed = consumption(state.quotas, ((holder.role, holder.resources) for holder in _holders(state)), totals)
     found: Metrics = {}
     for role, quota in state.quotas.items():
         used = {name: consumed[role][name] for name in (*quota.guarantees, *quota.limits, *consumed[role])}
@@ -358,10 +358,10 @@ def of_quotas(state: MirroredState) -> Metrics:
 def allocated(state: MirroredState) -> dict[tuple[str, ...], int]:
     """Return the thousandths that tasks and executors hold, by (role, resource). Each agent's sums are kept until the
     agent changes, because a scrape would otherwise visit every task."""
-    found = scalar_sums(((one.role,), one.resources) for one in state.executors.values())
+    found = scalar_sums(((executor.role,), executor.resources) for executor in state.executors.values())
     for agent in state.agents.values():
         if (own := agent.made.get("scalars")) is None:
-            live = (((one.role,), one.resources) for one in agent.tasks.values() if one.state not in TERMINAL)
+            live = (((task.role,), task.resources) for task in agent.tasks.values() if task.state not in TERMINAL)
             own = agent.made["scalars"] = scalar_sums(live)
         for key, milli in own.items():
             found[key] = found.get(key, 0) + milli
@@ -387,7 +387,9 @@ def _members(state: MirroredState) -> Metrics:
     rows = [agent.row for agent in state.agents.values()]
     agents = Counter(map(_agent_state, rows))
     conditions = Counter(condition.kind for row in rows for condition in row.conditions)
-    connected = Counter(one.row.connected for one in state.frameworks.values() if not one.row.unregistered_us)
+    connected = Counter(
+        framework.row.connected for framework in state.frameworks.values() if not framework.row.unregistered_us
+    )
     return {
         **{series("agents", name): agents[name] for name in AGENT_STATES},
         **{series("agent_conditions", kind): count for kind, count in conditions.items()},
@@ -402,5 +404,5 @@ def _work(state: MirroredState) -> Metrics:
     return {
         **{series("tasks", role, name.lower()): count for (role, name), count in tasks.items()},
         **amount_series("resource_allocated", allocated(state)),
-        **resource_series("resource_offered", (((one.role,), one.resources) for one in state.offers.values())),
+        **resource_series("resource_offered", (((offer.role,), offer.resources) for offer in state.offers.values())),
     }

@@ -153,7 +153,7 @@ class OperatorApi:
 
     def _get_operations(self, _request: HttpRequest) -> Json:
         states = (agent.row.resource_state for agent in self._facts.state.agents.values())
-        return operations_message(one for state in states if state is not None for one in state.finished)
+        return operations_message(status for state in states if state is not None for status in state.finished)
 
 
 def no_file(_ctx: Context, _request: HttpRequest, _call: Json) -> None:

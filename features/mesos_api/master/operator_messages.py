@@ -133,7 +133,7 @@ def framework_message(framework: MirroredFramework, agents: Mapping[Any, Mirrore
     if framework.row.unregistered_us:
         found["unregistered_time"] = time_info(framework.row.unregistered_us)
     held = present(
-        offers=[offer_message(one, agents[one.agent_id].row, framework) for one in framework.offers.values()],
+        offers=[offer_message(offer, agents[offer.agent_id].row, framework) for offer in framework.offers.values()],
         allocated_resources=full_by_role(framework.allocated()),
         offered_resources=full_by_role(framework.offered()),
     )
@@ -185,7 +185,7 @@ def task_message(row: TaskRow, agent_address: str, history: Sequence[Transition]
     if row.executor_id:
         found["executor_id"] = {"value": row.executor_id}
     if known:
-        found["statuses"] = [status_message(row, agent_address, one) for one in known]
+        found["statuses"] = [status_message(row, agent_address, framework) for framework in known]
         found["status_update_state"] = f"TASK_{known[-1][1]}"
         if history is None and row.healthy is not None:
             found["statuses"][-1]["healthy"] = row.healthy
@@ -284,9 +284,14 @@ class OperatorReads:
         state = self._mirror.state
 
         def written(is_completed: bool) -> Iterable[bytes]:
-            found = (one for one in state.frameworks.values() if bool(one.row.unregistered_us) == is_completed)
+            found = (
+                framework
+                for framework in state.frameworks.values()
+                if bool(framework.row.unregistered_us) == is_completed
+            )
             return (
-                self.writer.write(f"{GETS}Frameworks.Framework", framework_message(one, state.agents)) for one in found
+                self.writer.write(f"{GETS}Frameworks.Framework", framework_message(entry, state.agents))
+                for entry in found
             )
 
         return self.writer.joined(
@@ -295,7 +300,7 @@ class OperatorReads:
 
     def executors(self, reader: Principal) -> bytes:
         """A GetExecutors."""
-        rows = (row for one in self._mirror.state.frameworks.values() for row in executors_for(one, reader))
+        rows = (row for framework in self._mirror.state.frameworks.values() for row in executors_for(framework, reader))
         written = (self.writer.write(f"{GETS}Executors.Executor", executor_message(row)) for row in rows)
         return self.writer.joined(f"{GETS}Executors", {"executors": written})
 
@@ -304,7 +309,7 @@ def roles_of(state: MirroredState) -> dict[Role, list[str]]:
     """Return the framework ids of each role that has a framework, weight, quota or reservation, sorted by role."""
     found: dict[Role, list[str]] = {role: [] for role in (*state.weights, *state.quotas)}
     for agent in state.agents.values():
-        found |= {Role(one.role): [] for one in agent.row.total if one.role not in ("*", *found)}
+        found |= {Role(entry.role): [] for entry in agent.row.total if entry.role not in ("*", *found)}
     for framework in state.frameworks.values():
         if not framework.row.unregistered_us:
             for role in framework.row.info.roles:
@@ -327,7 +332,7 @@ def roles_message(state: MirroredState) -> Json:
     held = held_by_role(state)
     found = []
     for role, frameworks in roles_of(state).items():
-        ids = [{"value": one} for one in frameworks]
+        ids = [{"value": framework} for framework in frameworks]
         resources = plain(total(held.get(role, ())))
         found.append({"name": role, "weight": weight_of(state, role), **present(frameworks=ids, resources=resources)})
     return present(roles=found)

@@ -416,7 +416,7 @@ class HttpFramework(Actor):
             self.unchecked.pop(offer_id, None)
         known = [offer_id for offer_id in offer_ids if self.offers.pop(offer_id, None) is not None]
         if known and self.open:
-            self.events(ctx, *({"type": "RESCIND", "rescind": {"offer_id": {"value": one}}} for one in known))
+            self.events(ctx, *({"type": "RESCIND", "rescind": {"offer_id": {"value": status}}} for status in known))
 
     @handles(Update, sender=Sender.ANYBODY)
     def on_update(self, ctx: Context, sender: Address, message: Update) -> None:
@@ -598,10 +598,10 @@ class Calls:
 
     def _accept(self, ctx: Context, call: Json) -> None:
         """Forward the valid tasks and operations, report the others as errors, and decline the unused resources."""
-        ids = tuple(OfferId(one["value"]) for one in call.get("offer_ids", ()))
+        ids = tuple(OfferId(offer_id["value"]) for offer_id in call.get("offer_ids", ()))
         filters = _filters(call)
-        unknown = [OfferId(one[:MAX_NAME_CHARS]) for one in ids if one not in self.proxy.offers]
-        offers = [offer for one in ids if (offer := self.proxy.offers.pop(one, None)) is not None]
+        unknown = [OfferId(offer_id[:MAX_NAME_CHARS]) for offer_id in ids if offer_id not in self.proxy.offers]
+        offers = [offer for offer_id in ids if (offer := self.proxy.offers.pop(offer_id, None)) is not None]
         known = offers[0] if offers else None
         if known is not None and len(offers) > 1:
             known = replace(known, resources=total(offer.resources for offer in offers))
@@ -701,9 +701,9 @@ class Calls:
             return None
 
     def _decline(self, ctx: Context, call: Json) -> None:
-        ids = tuple(OfferId(one["value"]) for one in call.get("offer_ids", ()))
-        for one in ids:
-            self.proxy.offers.pop(one, None)
+        ids = tuple(OfferId(offer_id["value"]) for offer_id in call.get("offer_ids", ()))
+        for offer_id in ids:
+            self.proxy.offers.pop(offer_id, None)
         if ids:
             self.proxy.tell(ctx, Decline(self.proxy.framework_id, ids, _filters(call)))
 
@@ -723,8 +723,8 @@ class Calls:
 
     def _reconcile(self, ctx: Context, call: Json) -> None:
         tasks = tuple(
-            (TaskId(one["task_id"]["value"]), AgentId(one.get("agent_id", {}).get("value", "")))
-            for one in call.get("tasks", ())
+            (TaskId(task["task_id"]["value"]), AgentId(task.get("agent_id", {}).get("value", "")))
+            for task in call.get("tasks", ())
         )
         self.proxy.tasks.reconciled([task_id for task_id, _ in tasks])
         self.proxy.tell(ctx, Reconcile(self.proxy.framework_id, tasks))
@@ -736,8 +736,8 @@ class Calls:
 
     def _reconcile_operations(self, ctx: Context, call: Json) -> None:
         asked = [
-            (OperationId(one["operation_id"]["value"]), AgentId(one.get("agent_id", {}).get("value", "")))
-            for one in call.get("operations", ())
+            (OperationId(operation["operation_id"]["value"]), AgentId(operation.get("agent_id", {}).get("value", "")))
+            for operation in call.get("operations", ())
         ]
         for at in range(0, len(asked) or 1, MAX_FEW):
             self.proxy.tell(ctx, ReconcileOperations(self.proxy.framework_id, tuple(asked[at : at + MAX_FEW])))

@@ -81,11 +81,15 @@ class LiveTasks:
 
     def sweep(self) -> None:
         """Mark tasks as unconfirmed whose launch or kill has shown no effect since the previous sweep."""
-        slow = [one for one, (_, state) in self._tasks.items() if state is TaskState.STAGING or one in self._kills]
-        self._unconfirmed |= dict.fromkeys(one for one in slow if one in self._slow)
+        slow = [
+            task_id
+            for task_id, (_, state) in self._tasks.items()
+            if state is TaskState.STAGING or task_id in self._kills
+        ]
+        self._unconfirmed |= dict.fromkeys(task_id for task_id in slow if task_id in self._slow)
         self._slow = set(slow)
         self.client_reconciles = False
-        self._asked = {one: sweep for one, sweep in self._asked.items() if sweep == self._sweeps}
+        self._asked = {task_id: sweep for task_id, sweep in self._asked.items() if sweep == self._sweeps}
         self._sweeps += 1
         if self._sweeps % SWEEPS_PER_FULL == 0:
             self.doubt()

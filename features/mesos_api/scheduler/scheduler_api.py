@@ -98,7 +98,7 @@ class SchedulerApi:
         if "mesos-stream-id" in request.headers:
             raise CallError(400, "Subscribe calls should not include the 'Mesos-Stream-Id' header")
         info = call["subscribe"]["framework_info"]
-        here, inside = (one.get("value", "") for one in (call.get("framework_id", {}), info.get("id", {})))
+        here, inside = (given.get("value", "") for given in (call.get("framework_id", {}), info.get("id", {})))
         if here != inside:
             text = "'framework_id' differs from 'subscribe.framework_info.id'"
             raise CallError(400, f"Failed to validate scheduler::Call: {text}")
@@ -153,7 +153,7 @@ class SchedulerApi:
         if self._mailboxes.pop(exchange, None) is not None:
             streams = any(known.exchange == exchange for known in self._open.values())
             ctx.send(HTTP, HttpChunks(exchange, last=True) if streams else HttpResponse(exchange, 503))
-        for framework_id in [one for one, known in self._open.items() if known.exchange == exchange]:
+        for framework_id in [stream for stream, known in self._open.items() if known.exchange == exchange]:
             del self._open[framework_id]
 
     def on_gone(self, ctx: Context, gone: HttpGone) -> None:

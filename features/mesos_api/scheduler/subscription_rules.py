@@ -99,7 +99,9 @@ def update_error(before: Json, owner: Principal, framework_id: str, update: Json
     if (info.get("principal") or owner) != owner:
         return "FrameworkInfo update is not valid: Changing framework's principal is not allowed."
     for name in ("user", "checkpoint"):
-        old, new = (one[name] if name == "user" else str(one.get(name, False)).lower() for one in (before, info))
+        old, new = (
+            version[name] if name == "user" else str(version.get(name, False)).lower() for version in (before, info)
+        )
         if old != new:
             return (
                 f"FrameworkInfo update is not valid: Updating 'FrameworkInfo.{name}' is unsupported; attempted to "
@@ -177,11 +179,11 @@ class OfferConstraints:
             if self.count > MAX_CONSTRAINTS:
                 raise InvalidInput(f"At most {MAX_CONSTRAINTS} 'attribute_constraints' are accepted")
             try:
-                self._groups[role] = [[_Constraint(one, patterns) for one in group] for group in groups]
+                self._groups[role] = [[_Constraint(constraint, patterns) for constraint in group] for group in groups]
             except InvalidInput as error:
                 raise InvalidInput(f"A role {role} has an invalid 'AttributeConstraint': {error}") from None
 
     def excludes(self, offer: Offer) -> bool:
         """Return whether the framework must not see the offer."""
         groups = self._groups.get(offer.role)
-        return groups is not None and not any(all(one.is_met(offer) for one in group) for group in groups)
+        return groups is not None and not any(all(constraint.is_met(offer) for constraint in group) for group in groups)

@@ -42,15 +42,15 @@ def _on_network_of(executor: Json, network: Json | None, tasks: list[Task]) -> l
     by the task that holds it. Raises InvalidInput."""
     if network is None or not tasks:
         return tasks
-    ports = resources_of(one for one in executor.get("resources", ()) if one["name"] == "ports")
+    ports = resources_of(resource for resource in executor.get("resources", ()) if resource["name"] == "ports")
     left = list(port_mappings_of(network))
     bridged = []
     for task in (replace(tasks[0], resources=tasks[0].resources + ports), *tasks[1:]):
         if task.command is None:
             raise InvalidInput(f"Task '{task.task_id}' is invalid: A task of a group needs a command")
         held = task.resources.ranges("ports")
-        own = tuple(one for one in left if any(first <= one.host_port <= last for first, last in held))
-        left = [one for one in left if one not in own]
+        own = tuple(mapping for mapping in left if any(first <= mapping.host_port <= last for first, last in held))
+        left = [mapping for mapping in left if mapping not in own]
         container = replace(task.command.container or ContainerSpec(), network=BRIDGE, ports=own)
         bridged.append(replace(task, command=replace(task.command, container=container)))
     if left:

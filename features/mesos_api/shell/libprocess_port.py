@@ -152,7 +152,7 @@ class LibprocessPort:
         self._behind_bytes += len(data)
         peer.write(data)
         if self._behind_bytes > MAX_TOTAL_BYTES:  # buffers drain without notice
-            self._behind = {one: one.unsent_bytes for one in self._behind if one.unsent_bytes}
+            self._behind = {peer: peer.unsent_bytes for peer in self._behind if peer.unsent_bytes}
             self._behind_bytes = sum(self._behind.values())
         while self._behind_bytes > MAX_TOTAL_BYTES:
             next(iter(self._behind)).close()

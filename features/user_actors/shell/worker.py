@@ -112,14 +112,14 @@ class WorkerPlatform(ThreadPlatform):
         """Flush all files of this process. The collector of cycles may close a file before its buffer is written."""
         written = set(filter(_is_written_file, map(int, os.listdir("/dev/fd"))))  # noqa: PTH208
         # The search takes milliseconds, and a shared worker may end thousands of actors.
-        for one in gc.get_objects() if written - {1, 2} else (sys.stdout, sys.stderr):
-            if type(one) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
+        for stream in gc.get_objects() if written - {1, 2} else (sys.stdout, sys.stderr):
+            if type(stream) in (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom):
                 try:
                     with contextlib.suppress(ValueError, AttributeError):  # closed, or without a descriptor
-                        if one.fileno() in written:
-                            one.flush()
+                        if stream.fileno() in written:
+                            stream.flush()
                 except OSError as error:
-                    self.log(f"cannot flush {one!r}: {error}")
+                    self.log(f"cannot flush {stream!r}: {error}")
 
     def read_output(self) -> tuple[bytes, bytes]:
         return self._output.read()

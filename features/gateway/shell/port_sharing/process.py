@@ -94,9 +94,9 @@ class SharingProcess:
         #: Number of closed newcomers by reason, for the next report.
         self._closed: Counter[str] = Counter()
         self._report_s = 0.0
-        for one in (public, gateways, control):
-            one.setblocking(False)
-            self._epoll.register(one, select.EPOLLIN)
+        for channel in (public, gateways, control):
+            channel.setblocking(False)
+            self._epoll.register(channel, select.EPOLLIN)
 
     def run(self) -> None:
         """Run until the master has exited and its output is flushed."""
@@ -323,11 +323,11 @@ class SharingProcess:
 
     def _finish(self) -> None:
         """Release the port after the master has exited, then flush the relays."""
-        for one in (self._public, self._gateways_in, self._control):
+        for channel in (self._public, self._gateways_in, self._control):
             with contextlib.suppress(FileNotFoundError):  # the port is unregistered while accepting is paused
-                self._epoll.unregister(one)
-        for one in (self._public, self._gateways_in, *self._gateways.values()):
-            one.close()
+                self._epoll.unregister(channel)
+        for channel in (self._public, self._gateways_in, *self._gateways.values()):
+            channel.close()
         for newcomer in list(self._newcomers.values()):
             self._forget(newcomer).close()
         self._requests.expire(float("inf"))
@@ -348,8 +348,8 @@ def main() -> None:
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     public, gateways, control = (socket.socket(fileno=int(text)) for text in sys.argv[1:4])
-    for one in (public, gateways, control):
-        os.set_inheritable(one.fileno(), False)
+    for channel in (public, gateways, control):
+        os.set_inheritable(channel.fileno(), False)
     gc.freeze()
     limit = resource.getrlimit(resource.RLIMIT_NOFILE)[0]
     counters = shared_counters(int(sys.argv[4]))

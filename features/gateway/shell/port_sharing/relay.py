@@ -60,10 +60,10 @@ class Relay:
         self._epoll = epoll
         self._buffer = memoryview(bytearray(CHUNK_BYTES))
 
-    def join(self, one: socket.socket, other: socket.socket, to_one: bytes = b"", to_other: bytes = b"") -> None:
+    def join(self, client: socket.socket, other: socket.socket, to_one: bytes = b"", to_other: bytes = b"") -> None:
         """Relay between two non-blocking connections until both directions have ended, then close them. Each is first
         sent the given bytes, and may still be connecting then."""
-        first = End(one)
+        first = End(client)
         second = End(other)
         first.pending = to_one
         second.pending = to_other
@@ -180,8 +180,8 @@ class Relay:
         end.events = events
 
     def _close(self, end: End) -> None:
-        for one in (end, end.peer):
-            if self.ends.pop(one.socket.fileno(), None) is not None:
-                one.ended = one.gone = True
-                one.pending = b""
-                one.socket.close()
+        for side in (end, end.peer):
+            if self.ends.pop(side.socket.fileno(), None) is not None:
+                side.ended = side.gone = True
+                side.pending = b""
+                side.socket.close()

@@ -94,7 +94,7 @@ class RelayRequests:
             return len(self._origins) + self._counts[origin] < self._most
 
         if not fits():
-            self._origins = {one: known for one, known in self._origins.items() if one.fileno() >= 0}
+            self._origins = {origin: known for origin, known in self._origins.items() if origin.fileno() >= 0}
             self._counts = Counter(self._origins.values())
         return fits()
 

@@ -117,7 +117,7 @@ class SharedPort:
         self._control.setblocking(False)
         if self._pass:
             self._control.send(f"pass {self._pass}".encode())
-        descriptors = [one.fileno() for one in (self._public, self._gateways, theirs, self._counters)]
+        descriptors = [inherited.fileno() for inherited in (self._public, self._gateways, theirs, self._counters)]
         packages = str(Path(mesos_actor.__file__).parents[1])
         program = f"import sys; sys.path.append({packages!r}); from {__package__}.process import main; main()"
         command = [sys.executable, "-I", "-S", "-X", "utf8", "-c", program, *map(str, descriptors), self._name]

@@ -15,4 +15,7 @@ What happens to one task:
                   ◀─ Acknowledge ─ ─ AcknowledgeUpdate ─▶ agent_parts/status_updates
 
 Read `actor`, then `master`, `agent` and `framework`, each with the folder of its parts.
+
+The master's folders stand on each other in this order: `allocator`, `tables`, `access`, `inspection`, `problems`,
+`master_parts`, `sharing`. Above them all, `leader_term` puts the parts together.
 """

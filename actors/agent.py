@@ -40,14 +40,15 @@ from ..protocol.sandbox_age import allowed_age_ms
 from ..protocol.senders import Sender
 from ..protocol.task_state import Reason
 from ..protocol.validation.task_queue import array_error
-from .access.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
-from .access.exec_audit import ExecAudit
 from .actor import Actor, Context, anybody, handles
+from .agent_parts.agent_access import ACCESS_KEY, CLIENTS_KEY, AgentAccess, AgentKeys
+from .agent_parts.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .agent_parts.arrays import delete_ended
 from .agent_parts.checks import Checks
 from .agent_parts.client_requests import SANDBOX, ClientRequests
 from .agent_parts.configuration import Configuration
 from .agent_parts.disk_pressure import DiskPressure
+from .agent_parts.exec_audit import ExecAudit
 from .agent_parts.exec_sessions import ExecSessions
 from .agent_parts.executors import Executors
 from .agent_parts.launches import CONTAINERIZER
@@ -62,7 +63,6 @@ from .agent_parts.workload import Workload
 from .composition import Composition, Extensions, timer
 from .conditions import Conditions
 from .live_settings import apply_settings
-from .reservations.agent_resources import RESOURCES_KEY, AgentResources, VolumeSizes
 from .settings import AgentSettings
 from .sharing.oversubscription import Oversubscription
 

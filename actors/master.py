@@ -1,6 +1,6 @@
 """The master: leads the cluster, or redirects to the leader.
 
-A leader's state and logic are in a `LeaderTerm` (master_parts/leader_term.py). It is created when the registry reports
+A leader's state and logic are in a `LeaderTerm` (leader_term.py). It is created when the registry reports
 that this master leads, and discarded when leadership is lost. State that must outlive the term is stored in the
 registry, or reported again by agents and frameworks.
 """
@@ -22,18 +22,18 @@ from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import id_key
 from ..protocol.senders import Sender
 from .access.auditor import AuditRelay
-from .access.key_table import KeyFiles
-from .access.secret_store import ClusterKeys
 from .actor import SECOND_US, Actor, Context, handles
 from .allocator.interface import Allocator
 from .composition import marked
+from .leader_term import PARTS, LeaderTerm
 from .live_settings import apply_settings
-from .master_parts.leader_term import PARTS, LeaderTerm
-from .master_parts.registry_client import REGISTRY
-from .master_parts.tables.cluster_state import ClusterState
-from .master_parts.tables.offer_table import OfferTable
-from .master_parts.tables.term_tables import Replies, TermFacts
+from .registry_client import REGISTRY
 from .settings import MasterSettings
+from .tables.cluster_state import ClusterState
+from .tables.key_table import KeyFiles
+from .tables.offer_table import OfferTable
+from .tables.secret_store import ClusterKeys
+from .tables.term_tables import Replies, TermFacts
 
 ASK_REGISTRY_US = SECOND_US
 """Interval at which a master polls a registry that has not replied yet."""

@@ -23,11 +23,11 @@ from ...protocol.ownership import INVITED_PRINCIPAL
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
-from ..master_parts.registry_client import Operation, RegistryClient, request_of
-from ..master_parts.tables.term_tables import TermPart, TermTables
+from ..registry_client import Operation, RegistryClient, request_of
+from ..tables.key_table import KeyFiles
+from ..tables.term_tables import TermPart, TermTables
 from .authorizer import MAX_NAME_CHARS, MAX_PUSHED_BYTES
 from .job_keys import JobKeys
-from .key_table import KeyFiles
 
 NO_AGENTS_KEY = "The leading master lacks the key with which agents listen; rotate the cluster's key, and try again"
 

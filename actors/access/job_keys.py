@@ -16,9 +16,9 @@ from ...protocol.messages.registry import AddJobKey, RemoveKeys
 from ...protocol.ownership import TRUSTED
 from ..actor import SECOND_US, Context
 from ..composition import timer
-from ..master_parts.registry_client import RegistryClient
-from ..master_parts.tables.entries import FrameworkEntry
-from ..master_parts.tables.term_tables import TermPart, TermTables
+from ..registry_client import RegistryClient
+from ..tables.entries import FrameworkEntry
+from ..tables.term_tables import TermPart, TermTables
 
 CHECK_US = SECOND_US
 MAX_WRITES = 64

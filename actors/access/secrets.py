@@ -14,8 +14,8 @@ from ...protocol.senders import Sender
 from ...protocol.validation.secrets import secrets_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..master_parts.registry_client import Operation, RegistryClient, request_of
-from ..master_parts.tables.term_tables import TermPart, TermTables
+from ..registry_client import Operation, RegistryClient, request_of
+from ..tables.term_tables import TermPart, TermTables
 
 MAX_PENDING = 32
 """Writes of one principal that wait for the registry. Each holds a value."""

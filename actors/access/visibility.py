@@ -21,8 +21,8 @@ from ...protocol.messages.registry import FrameworkRecord
 from ...protocol.messages.watching import AgentRow, Changes, UsageRow
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import redacted
-from ..master_parts.tables.cluster_state import ClusterState
-from ..master_parts.tables.entries import FrameworkEntry
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import FrameworkEntry
 
 Row = dict[str, Any]
 

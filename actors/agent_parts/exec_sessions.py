@@ -40,10 +40,10 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import DOCKER
 from ...protocol.validation.templates import MAX_SIGNAL
-from ..access.exec_audit import ExecAudit
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
 from ..settings import AgentSettings
+from .exec_audit import ExecAudit
 from .launches import as_user, with_mesos_environment
 from .registration import Registration
 from .shares import with_share

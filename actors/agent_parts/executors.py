@@ -43,8 +43,8 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TELLABLE, Reason, Source, TaskState
 from ..actor import Context, handles
 from ..composition import timer
-from ..reservations.agent_resources import AgentResources
 from ..settings import AgentSettings
+from .agent_resources import AgentResources
 from .launches import (
     CONTAINERIZER,
     TaskOutcome,

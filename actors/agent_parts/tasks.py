@@ -30,8 +30,8 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
 from ..composition import timer
-from ..reservations.agent_resources import AgentResources
 from ..settings import AgentSettings
+from .agent_resources import AgentResources
 from .executors import Executors
 from .launches import (
     CONTAINERIZER,

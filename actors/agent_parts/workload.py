@@ -41,10 +41,10 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.resources.entry import Resource
 from ...protocol.resources.ranges import Ranges, canonical, subtract
 from ...protocol.validation.limits import Total
-from ..access.agent_access import ports_of, with_team_defaults
 from ..actor import Context
 from ..settings import AgentSettings
 from ..task_history import brief
+from .agent_access import ports_of, with_team_defaults
 from .arrays import Array, Keeper
 from .launches import TaskOutcome
 from .update_streams import Stream

@@ -1,5 +1,5 @@
-"""Parts of the master (master.py), one per subject: leadership, agents, frameworks, offers, launches, kills, operators.
+"""Parts of the master (master.py), one per subject: agents, frameworks, offers, launches, kills, operators.
 
-`cluster_state` holds the shared tables, and `entries` defines their rows. `leader_term` creates them for each term:
+They share the tables in actors/tables/. actors/leader_term.py creates tables and parts for each term:
 only the leader has state. State that outlives the leader is stored in the registry (raft/).
 """

@@ -37,17 +37,17 @@ from ...protocol.ownership import TRUSTED, id_token, may_act_for
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation import rules as validation
+from ..access.principal_limits import items_error
 from ..actor import SECOND_US, Context, handles
 from ..composition import after_commit, after_refusal, recovers, timer
-from ..sharing.principal_limits import items_error
+from ..registry_client import Operation, RegistryClient, Request, request_of
+from ..tables.entries import FrameworkEntry
+from ..tables.term_tables import TermPart, TermTables
 from .offers import Offers
 from .operators import Operators
 from .portions import TIMED_OUT, PortionedWork, Portions
 from .reconciliation import Reconciling
-from .registry_client import Operation, RegistryClient, Request, request_of
 from .sessions import Sessions
-from .tables.entries import FrameworkEntry
-from .tables.term_tables import TermPart, TermTables
 
 RECORD_AFTER_US = 10 * SECOND_US
 """Delay before a failover deadline is persisted: most frameworks find a new leader sooner, and cost no write."""

@@ -22,10 +22,10 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TaskState
 from ..actor import Context, handles
 from ..composition import timer
+from ..tables.cluster_state import MAX_KILLS
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.term_tables import TermPart, TermTables
 from .reconciliation import explicit
-from .tables.cluster_state import MAX_KILLS
-from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from .tables.term_tables import TermPart, TermTables
 
 MAX_ORDERS = 1_000
 """Limit on pending orders; further ones are refused. A client gets half of what others leave."""

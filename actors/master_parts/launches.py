@@ -21,6 +21,7 @@ from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.history import LaunchOrigin
+from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
 from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
 from ...protocol.resources import ranges
@@ -34,14 +35,13 @@ from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_er
 from ..access.job_keys import JobKeys
 from ..actor import Context, Send, handles
 from ..allocator.interface import Allocation
-from ..reservations.master_operations import ResourceOperations, shared_volumes_error
-from ..sharing.victims import KIND_LABEL
+from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from ..tables.offer_table import offers_error
+from ..tables.term_tables import TermPart, TermTables
 from .offers import Offers
 from .reconciliation import known
+from .resource_operations import ResourceOperations, shared_volumes_error
 from .sessions import PartialLaunch, Sessions
-from .tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from .tables.offer_table import offers_error
-from .tables.term_tables import TermPart, TermTables
 
 TASKS_PER_TURN = 250
 """Tasks of one accept that are validated and launched in one turn."""

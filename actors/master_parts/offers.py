@@ -12,25 +12,26 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
-from ...protocol.messages.bounds import MAX_FEW
+from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
-from ...protocol.messages.values import DEFAULT_REFUSE_MS, Offer
+from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Offer
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
+from ..access.principal_limits import PrincipalLimits, take_demand_room
 from ..actor import Context, handles
 from ..allocator.agent_pool import NOTHING
 from ..allocator.interface import Allocation
 from ..allocator.state import state_of
 from ..composition import timer
-from ..sharing.principal_limits import PrincipalLimits, take_demand_room
-from ..sharing.victims import constraints_error
+from ..constraints import parse_constraint
+from ..tables.entries import AgentEntry, FrameworkEntry
+from ..tables.offer_table import Outstanding
+from ..tables.term_tables import TermPart, TermTables
 from .sessions import Sessions
-from .tables.entries import AgentEntry, FrameworkEntry
-from .tables.offer_table import Outstanding
-from .tables.term_tables import TermPart, TermTables
 
 MAX_OFFERS_PER_MESSAGE = 500
 MAX_RESERVED_OFFERS_PER_MESSAGE = 100
@@ -254,7 +255,7 @@ class Offers(TermPart):
         return sum(1 for agent_id in agents if state.suitability.exclusion(wanted, agent_id))
 
     def _without_withheld(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
-        """Give back the allocations of agents that fail their framework's tasks (problems/quarantine.py)."""
+        """Give back the allocations of agents that fail their framework's tasks (master_parts/quarantine.py)."""
         kept = []
         for allocation in allocations:
             if allocation.framework_id not in self.cluster.withheld.get(allocation.agent_id, ()):
@@ -476,3 +477,16 @@ class Offers(TermPart):
     def _confirm(self, ctx: Context, sender: Address, message: Revive | Suppress | RequestDemand) -> None:
         if message.operation_id:
             ctx.send(sender, OperationResult(message.operation_id, ok=True))
+
+
+def constraints_error(demands: Sequence[Demand]) -> str | None:
+    """Why the constraints of these demands are invalid, or None."""
+    texts = dict.fromkeys(text for demand in demands for text in demand.constraints)
+    if len(texts) > MAX_DEMAND_CONSTRAINTS:
+        return f"Demands have {len(texts)} different constraints; at most {MAX_DEMAND_CONSTRAINTS} are accepted"
+    try:
+        for text in texts:
+            parse_constraint(text)
+    except InvalidInput as error:
+        return f"Demand's 'constraints' are invalid: {error}"
+    return None

@@ -14,18 +14,19 @@ from ...protocol.messages.registry import Committed, SetWeight, WeightRecord
 from ...protocol.messages.scheduler import Instruction, InstructionDone, OperationResult
 from ...protocol.senders import Sender
 from ..access.authorizer import is_control, is_read
+from ..access.principal_limits import frameworks_of_team
 from ..access.visibility import Viewer
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..conditions import Conditions
-from ..sharing.principal_limits import frameworks_of_team
-from .inspection import endpoints, explanations, queries
-from .inspection.held_queries import HeldQueries
+from ..inspection import endpoints, queries
+from ..inspection.held_queries import HeldQueries
+from ..problems import explanations
+from ..registry_client import Operation, RegistryClient, request_of
+from ..tables.entries import AgentEntry, FrameworkEntry
+from ..tables.term_tables import TermPart, TermTables
 from .membership.agent_failures import AgentFailures
 from .offers import Offers
-from .registry_client import Operation, RegistryClient, request_of
-from .tables.entries import AgentEntry, FrameworkEntry
-from .tables.term_tables import TermPart, TermTables
 
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""

@@ -20,10 +20,10 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, Reason, Source, TaskState
 from ..actor import Context, handles
 from ..composition import timer
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import FrameworkEntry, TaskEntry
+from ..tables.term_tables import TermPart, TermTables
 from ..task_history import EVICTIONS
-from .tables.cluster_state import ClusterState
-from .tables.entries import FrameworkEntry, TaskEntry
-from .tables.term_tables import TermPart, TermTables
 
 MAX_QUESTIONS = 100_000
 """Limit on tasks per framework that wait for explicit reconciliation; further requests are refused."""

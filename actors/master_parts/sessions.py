@@ -33,10 +33,10 @@ from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
 from ...protocol.senders import Sender
 from ..actor import Context, handles
 from ..composition import timer
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.term_tables import TermPart, TermTables
 from .portions import PortionedWork
 from .reconciliation import MAX_QUESTIONS
-from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from .tables.term_tables import TermPart, TermTables
 
 MAX_WAITING = 10_000
 """Messages of one framework that may wait; one more is refused as `full`."""

@@ -23,13 +23,13 @@ from ...protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
 from ...protocol.validation import rules as validation
 from ...protocol.validation.task_queue import indexes_error
 from ..actor import Context, handles
-from ..problems.quarantine import Quarantine
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
+from ..tables.event_journal import UNFINISHED
+from ..tables.term_tables import TermPart, TermTables
 from ..task_history import brief, complete, covers_update, note
-from .inspection.event_journal import UNFINISHED
 from .offers import Offers
+from .quarantine import Quarantine
 from .sessions import Sessions
-from .tables.entries import AgentEntry, FrameworkEntry, TaskEntry, update_bytes
-from .tables.term_tables import TermPart, TermTables
 
 MAX_WAITING = 32
 """Unacknowledged updates cached per task, for replay when its framework reconnects. The agent retries the others."""

@@ -4,6 +4,6 @@
     agents' conditions, the masters' conditions ────────────┴─▶ listing ─▶ the queries `problems` and `status`
 
 `problem` has the row. `listing` derives the rows from the leader's tables when asked, so a problem ends with its cause
-and nothing is stored. `quarantine` sets aside hosts that fail every task, on the evidence that `suspects` weighs.
+and nothing is stored. `explanations` answers `why`.
 `addresses` doubts what agents announce, and counts the breaks of their links.
 """

@@ -8,8 +8,8 @@ from functools import partial
 from ...protocol.ids import host_of
 from ...protocol.validation.network import is_loopback
 from ..actor import SECOND_US
-from ..master_parts.inspection.queries import View
-from ..master_parts.tables.entries import MAX_BREAKS, AgentEntry
+from ..inspection.queries import View
+from ..tables.entries import MAX_BREAKS, AgentEntry
 from .problem import Problem, command, named
 
 SHOWN_US = 300 * SECOND_US

@@ -19,8 +19,8 @@ from ...protocol.validation.quotas import lineage
 from ..actor import SECOND_US
 from ..allocator.demand import WORK_PER_PATTERN, is_pattern
 from ..constraints import KEEPS_LIMITS, Constraint, is_one_per_agent, parse_constraint
-from ..master_parts.inspection.queries import Candidate, View, agent_mode
-from ..master_parts.tables.entries import AgentEntry
+from ..inspection.queries import Candidate, View, agent_mode
+from ..tables.entries import AgentEntry
 from .problem import command, quoted
 
 MAX_WORK = 200_000

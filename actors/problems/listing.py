@@ -18,13 +18,13 @@ from ...protocol.messages.values import Condition
 from ...protocol.task_state import NEVER_RAN, TaskState
 from ..actor import SECOND_US
 from ..conditions import lasting
-from ..master_parts.inspection.queries import Candidate, Row, Sources, View, number_place, status_row
-from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
-from ..sharing.consumption import limit_in_the_way
+from ..inspection.consumption import limit_in_the_way
+from ..inspection.queries import Candidate, Row, Sources, View, number_place, status_row
+from ..tables.entries import AgentEntry, FrameworkEntry
+from ..tables.suspects import Suspect
 from .addresses import of_addresses
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
-from .suspects import Suspect
 
 SUSPICIOUS_FRAMEWORKS = 3
 """A streak with tasks of this many frameworks is reported even without a comparison, which short batches never give."""

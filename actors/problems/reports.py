@@ -5,8 +5,8 @@ from __future__ import annotations
 from ...protocol.messages.jobs import Progress, ReportProgress
 from ...protocol.senders import Sender
 from ..actor import Context, handles
-from ..master_parts.tables.entries import FrameworkEntry
-from ..master_parts.tables.term_tables import TermPart
+from ..tables.entries import FrameworkEntry
+from ..tables.term_tables import TermPart
 
 
 class ProgressReports(TermPart):

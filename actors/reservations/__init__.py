@@ -1,6 +1,6 @@
-"""Dynamic reservations and persistent volumes: the parts of master and agent that apply resource operations.
+"""Dynamic reservations and persistent volumes: what master, agent and clients share.
 
-The arithmetic is in protocol/resources/operations.py. `master_operations` applies an operation at once to the agent's
-`ledger`, and sends it to the agent. `agent_resources` checkpoints it, keeps the volumes' directories and enforces their
-sizes. `listings` has the queries, and `plans` builds operations for the CLI and for services.
+The arithmetic is in protocol/resources/operations.py. master_parts/resource_operations.py applies an operation at once
+to the agent's `ledger`, and sends it to the agent. agent_parts/agent_resources.py checkpoints it, keeps the volumes'
+directories and enforces their sizes. `plans` builds operations for the CLI and for services.
 """

@@ -1,7 +1,6 @@
 """Parts that share the cluster among teams, beyond the allocator's fair order. See docs/operate/quotas.md.
 
-`quotas` takes operators' orders and passes them to the allocator; `consumption` adds up what roles consume.
-`preemption` makes room for waiting tasks: `victims` plans whom it ends. `gang_launches`
-launches all or nothing, and `principal_limits` bounds what one key has in the leader. `oversubscription` is the agent's
-part that lends unused resources.
+`quotas` takes operators' orders and passes them to the allocator. `preemption` makes room for waiting tasks: `victims`
+plans whom it ends. `gang_launches` launches all or nothing. `oversubscription` is the agent's part that lends unused
+resources.
 """

@@ -17,9 +17,9 @@ from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
 from ..master_parts.launches import Launches
-from ..master_parts.tables.entries import FrameworkEntry
-from ..master_parts.tables.offer_table import offers_error
-from ..master_parts.tables.term_tables import TermPart, TermTables
+from ..tables.entries import FrameworkEntry
+from ..tables.offer_table import offers_error
+from ..tables.term_tables import TermPart, TermTables
 
 MAX_ADDED_BYTES = 4 << 20
 """The lists of addresses in all tasks for one agent, which must fit in a message."""

@@ -29,11 +29,11 @@ from ..allocator.run import starving_clients
 from ..allocator.state import AllocatorState, PriorityRanges
 from ..allocator.vectors import Vector
 from ..composition import timer
+from ..inspection.consumption import in_offers
 from ..master_parts.kills import Kills
 from ..master_parts.offers import CLAIMS_PASS_US, Offers
-from ..master_parts.tables.entries import ExecutorEntry, TaskEntry
-from ..master_parts.tables.term_tables import TermPart, TermTables
-from .consumption import in_offers
+from ..tables.entries import ExecutorEntry, TaskEntry
+from ..tables.term_tables import TermPart, TermTables
 from .victims import Holding, Need, Planner, Site, Sites, has_not_ended, is_ending, tasks_of, unplaceable_clients
 
 VICTIMS_PER_PASS = 2_000

@@ -15,10 +15,10 @@ from ...protocol.validation.quotas import INVALID, amounts_text, excess, lineage
 from ..actor import Context, handles
 from ..allocator.state import state_of
 from ..composition import after_commit, recovers, timer
+from ..inspection.consumption import capacity, consumed
 from ..master_parts.offers import Offers
-from ..master_parts.registry_client import Operation, RegistryClient, request_of
-from ..master_parts.tables.term_tables import TermPart, TermTables
-from .consumption import capacity, consumed
+from ..registry_client import Operation, RegistryClient, request_of
+from ..tables.term_tables import TermPart, TermTables
 
 RECOVERY_CHECK_US = 50_000
 """Interval at which a new leader checks whether all agents have reported their tasks."""

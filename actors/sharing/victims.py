@@ -20,9 +20,8 @@ from typing import NamedTuple
 
 import msgspec
 
-from ...protocol.errors import InvalidInput
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
-from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
+from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.values import Demand, Offer
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
@@ -32,15 +31,14 @@ from ..allocator.quota_book import Account, Meter
 from ..allocator.state import AllocatorState
 from ..allocator.vectors import Vector
 from ..constraints import first_unmet, is_one_per_agent, parse_constraint
-from ..master_parts.tables.entries import AgentEntry, ExecutorEntry, TaskEntry
-from ..master_parts.tables.term_tables import TermTables
+from ..tables.entries import AgentEntry, ExecutorEntry, TaskEntry
+from ..tables.term_tables import TermTables
 
 STREAK_PER_VICTIM = 4
 """After each so many victims in a row, a plan tries one more at once. One at a time, thousands of small tasks would
 take longer than the election timeout."""
 Holder = tuple[RoleMember, bool]
 """A client, and whether its offers are meant or its tasks and executors."""
-KIND_LABEL = "mesos-actor/kind"
 MAX_WORK = 20_000
 """Agents and constraints that one search examines. Other demand counts as placeable."""
 
@@ -333,19 +331,6 @@ class Planner:
 
     def _is_above(self, meter: Meter, by_use: bool) -> bool:
         return meter.consumed - meter.guarantee > (self._offered(meter) + self._promised[meter] if by_use else 0)
-
-
-def constraints_error(demands: Sequence[Demand]) -> str | None:
-    """Why the constraints of these demands are invalid, or None."""
-    texts = dict.fromkeys(text for demand in demands for text in demand.constraints)
-    if len(texts) > MAX_DEMAND_CONSTRAINTS:
-        return f"Demands have {len(texts)} different constraints; at most {MAX_DEMAND_CONSTRAINTS} are accepted"
-    try:
-        for text in texts:
-            parse_constraint(text)
-    except InvalidInput as error:
-        return f"Demand's 'constraints' are invalid: {error}"
-    return None
 
 
 def is_ending(agent: AgentEntry, task: TaskEntry) -> bool:

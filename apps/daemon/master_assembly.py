@@ -13,12 +13,12 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-from ...actors.access.key_table import KeyFiles
 from ...actors.allocator.drf_allocator import DrfAllocator
 from ...actors.allocator.interface import Allocation
 from ...actors.master import Master
-from ...actors.master_parts.registry_client import MAX_SAMPLES
 from ...actors.metrics.series import Histogram
+from ...actors.registry_client import MAX_SAMPLES
+from ...actors.tables.key_table import KeyFiles
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.gateway.metrics.metered_master import MeteredMaster
 from ...features.gateway.shell.port_sharing.relay_port import RelayPort

@@ -20,9 +20,9 @@ from typing import TYPE_CHECKING
 
 from mesos_actor._version import __version__
 
+from ...actors.agent_parts.agent_resources import RESOURCES_KEY
 from ...actors.agent_parts.registration import IDENTITY_KEY
 from ...actors.problems.problem import counted
-from ...actors.reservations.agent_resources import RESOURCES_KEY
 from ...isolation.disk.space import DiskSpacePort
 from ...protocol.errors import ConfigError, DiskFull, InternalError, MasterRemoved, SecurityError, StorageError
 from ...protocol.ids import Address, local

@@ -9,9 +9,8 @@ from collections import deque
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import on_event, timer
-from ...actors.master_parts.leader_term import LeaderTerm
-from ...actors.master_parts.tables.entries import AgentEntry
-from ...actors.sharing.victims import KIND_LABEL
+from ...actors.leader_term import LeaderTerm
+from ...actors.tables.entries import AgentEntry
 from ...protocol.ids import Address, AgentId, local
 from ...protocol.messages.bounds import MAX_ID_CHARS
 from ...protocol.messages.clients import QueryResult
@@ -27,6 +26,7 @@ from ...protocol.messages.history import (
     ReportHistory,
     StoreHistory,
 )
+from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.registry import (
     AdmitFramework,
     ClusterRecords,

@@ -11,16 +11,9 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
 
-from ...actors.master_parts.inspection.queries import (
-    TASKS_PER_CANDIDATE,
-    Candidate,
-    Row,
-    View,
-    is_stopping,
-    number_place,
-)
-from ...actors.master_parts.leader_term import LeaderTerm
-from ...actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
+from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, Row, View, is_stopping, number_place
+from ...actors.leader_term import LeaderTerm
+from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import id_number
 from ...protocol.messages.registry import FrameworkRecord

@@ -45,8 +45,8 @@ import os
 from typing import Any
 
 from ..inside import ROOT_LINKS, closed_after, open_inside
-from ..launcher.spawn import SpawnError, step
 from ..privacy import hiding
+from ..spawn_errors import SpawnError, step
 from . import mounts, namespaces, privileges, terminal
 from .syscalls import processor_error
 

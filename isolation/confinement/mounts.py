@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from typing import Any
 
 from ..inside import INNER_LINKS, ROOT_LINKS, closed_after, make_inside, open_inside
-from ..launcher.spawn import SpawnError
+from ..spawn_errors import SpawnError
 from . import syscalls as linux_calls
 from .syscalls import MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY
 

@@ -28,8 +28,8 @@ from collections.abc import Callable, Sequence
 from typing import NoReturn
 
 from ..launcher.cgroup_members import write_file
-from ..launcher.spawn import SpawnError, step
 from ..portable_calls import pidfd_open
+from ..spawn_errors import SpawnError, step
 from . import syscalls as linux_calls
 from .wait_loops import FAILED, PASSED_ON, run_init, run_waiter
 

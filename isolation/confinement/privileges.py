@@ -12,8 +12,8 @@ import os
 import resource
 from typing import Any
 
-from ..launcher.spawn import step
 from ..privacy.hiding import enter_landlock_domain
+from ..spawn_errors import step
 from . import syscalls as linux_calls
 
 MAX_CAPABILITIES = 64

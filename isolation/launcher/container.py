@@ -24,9 +24,9 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
+from ..spawn_errors import SpawnError
 from . import process_tree as tree
 from .exit_log import records_of
-from .spawn import SpawnError
 from .stopping import is_any_alive
 from .wire import LOG_NAME
 

@@ -9,15 +9,15 @@ from __future__ import annotations
 
 import contextlib
 import errno
-import importlib
 import os
 import resource
 import signal
 import stat
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any, NoReturn
 
 from ..portable_calls import spawn_in_session
+from ..spawn_errors import SpawnError, error_text, step
 from .cgroup_members import write_file
 
 _RESET = [signal.SIGPIPE, signal.SIGXFSZ, signal.SIGINT, signal.SIGQUIT, signal.SIGHUP, signal.SIGTERM, signal.SIGCHLD]
@@ -29,24 +29,6 @@ DEFAULT_PATH = "/usr/local/bin:/usr/bin:/bin"
 """Where programs are looked for when the container has no PATH."""
 UMASK = 0o022
 """The file mode creation mask of tasks and exec sessions, whatever the agent's is."""
-
-
-class SpawnError(Exception):
-    """The program did not start. `reason` is a ContainerFailed reason."""
-
-    def __init__(self, reason: str, text: str) -> None:
-        super().__init__(text)
-        self.reason = reason
-        self.text = text
-
-
-@contextlib.contextmanager
-def step(what: str, reason: str = "spawn") -> Iterator[None]:
-    """Turn an OSError or ValueError into a SpawnError that says "cannot `what`"."""
-    try:
-        yield
-    except (OSError, ValueError) as error:
-        raise SpawnError(reason, f"cannot {what}: {_words(error)}") from None
 
 
 class Program:
@@ -140,7 +122,7 @@ def spawn(program: Program) -> tuple[int, int]:
     try:
         os.chdir(program.cwd)
     except (OSError, ValueError) as error:
-        raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {_words(error)}") from None
+        raise SpawnError("sandbox", f"cannot enter the sandbox {program.cwd!r}: {error_text(error)}") from None
     path = program.env.get("PATH") or DEFAULT_PATH
     if (
         program.confine
@@ -201,7 +183,7 @@ def _vfork(file: str, argv: list[str], program: Program) -> int | None:
     try:
         return vfork.start(file, argv, program.env, program.cgroup_directory, files, program.limits, _RESET)
     except vfork.CgroupRefused as error:
-        raise SpawnError("spawn", f"cannot enter the cgroup by {program.cgroup}: {_words(error)}") from None
+        raise SpawnError("spawn", f"cannot enter the cgroup by {program.cgroup}: {error_text(error)}") from None
 
 
 def _is_for_the_shell(file: str) -> bool:
@@ -221,17 +203,13 @@ def execute(file: str, argv: list[str], env: dict[str, str]) -> NoReturn:
         raise
 
 
-def _words(error: Exception) -> str:
-    return error.strerror or str(error) if isinstance(error, OSError) else str(error)
-
-
 def _explained(error: Exception, file: str, program: Program) -> SpawnError:
     """Determine which step between fork and exec failed; posix_spawn returns only an errno."""
     if isinstance(error, ValueError):
         return SpawnError("spawn", f"cannot execute {file!r}: {error}")
     number = error.errno if isinstance(error, OSError) else None
     if number in _FULL:
-        return SpawnError("full", f"no space for {program.out} and {program.err} in {program.cwd}: {_words(error)}")
+        return SpawnError("full", f"no space for {program.out} and {program.err} in {program.cwd}: {error_text(error)}")
     if number == errno.EPERM and (raised := _raised(program)):
         return SpawnError("spawn", f"cannot set the resource limits {raised}: above what this host lets us set")
     if number == errno.ENOEXEC:
@@ -251,8 +229,8 @@ def _explained(error: Exception, file: str, program: Program) -> SpawnError:
             return SpawnError("spawn", f"cannot execute {file!r}: the interpreter that it names does not exist")
         return SpawnError("spawn", f"no such program: {file!r}")
     if number == errno.EACCES and not os.access(".", os.W_OK):
-        return SpawnError("sandbox", f"cannot create {program.out} in {program.cwd}: {_words(error)}")
-    return SpawnError("spawn", f"cannot execute {file!r}: {_words(error)}")
+        return SpawnError("sandbox", f"cannot create {program.out} in {program.cwd}: {error_text(error)}")
+    return SpawnError("spawn", f"cannot execute {file!r}: {error_text(error)}")
 
 
 def _raised(program: Program) -> str:
@@ -288,7 +266,7 @@ def _fork(program: Program, path: str) -> tuple[int, int]:
     if program.confine:
         _confinement()  # import before the fork, or every child would import it again
     if program.output_files:
-        importlib.import_module(".output_files", __package__)  # a confined child cannot import
+        from . import output_files  # noqa: F401 - for the child, which cannot import once it is confined
     identity = None if _is_own_user(program.user) else _user(program.user)
     if identity is not None and os.geteuid() != 0:
         raise SpawnError("spawn", f"user: only an agent run by root can start a command as {program.user!r}")
@@ -299,7 +277,7 @@ def _fork(program: Program, path: str) -> tuple[int, int]:
     except OSError as error:
         for descriptor in pipe:
             os.close(descriptor)
-        raise SpawnError("spawn", f"cannot start a process: {_words(error)}") from None
+        raise SpawnError("spawn", f"cannot start a process: {error_text(error)}") from None
     reader, writer = pipe
     if pid == 0:
         _become(program, path, identity, writer)
@@ -326,10 +304,9 @@ def close_descriptors(*kept: int) -> None:
 def _confinement() -> Callable[[dict[str, Any]], None]:
     """Import the confinement function lazily, because most launchers never need it."""
     try:
-        module = importlib.import_module("mesos_actor.isolation.confinement.entry")
+        from ..confinement.entry import enter
     except ImportError as error:
         raise SpawnError("spawn", f"confine: this launcher cannot confine a command: {error}") from None
-    enter: Callable[[dict[str, Any]], None] = module.enter
     return enter
 
 
@@ -359,7 +336,7 @@ def _limit(program: Program) -> None:
             resource.setrlimit(limited, limit)
     except (OSError, ValueError) as error:
         raised = _raised(program) or str(dict(program.limits))
-        raise SpawnError("spawn", f"cannot set the resource limits {raised}: {_words(error)}") from None
+        raise SpawnError("spawn", f"cannot set the resource limits {raised}: {error_text(error)}") from None
 
 
 def _become(program: Program, path: str, identity: tuple[int, int, str] | None, writer: int) -> NoReturn:
@@ -406,6 +383,6 @@ def _become(program: Program, path: str, identity: tuple[int, int, str] | None, 
     except SpawnError as error:
         told = f"{error.reason}\0{error.text}"
     except Exception as error:  # noqa: BLE001 - whatever it is, the parent must hear of it and this process must end
-        told = f"spawn\0cannot start {program.argv[0]!r}: {_words(error)}"
+        told = f"spawn\0cannot start {program.argv[0]!r}: {error_text(error)}"
     os.write(writer, told.encode(errors="replace")[:4096])
     os._exit(127)

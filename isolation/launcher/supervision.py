@@ -29,12 +29,13 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ..spawn_errors import SpawnError
 from . import cgroup_members
 from . import process_tree as tree
 from .adoption import Adoption
 from .container import ENDED_WITH_LAUNCHER, NO_INPUT, Container, InputPipe, replay, signal_one
 from .exit_log import COMPACT_ABOVE_BYTES, DAMAGED, ExitLog, LogSync
-from .spawn import Program, SpawnError, read_report
+from .spawn import Program, read_report
 from .stopping import helpers_and_command, receivers
 from .wire import MAX_CONTAINERS
 from .zygotes import Zygotes

@@ -19,8 +19,9 @@ from collections.abc import Callable, Set
 
 from ...protocol.environment import FORKABLE, PYTHON
 from ..portable_calls import pidfd_open, spawn_in_session
+from ..spawn_errors import SpawnError, step
 from ..zygote import request_fork, serve, show_as
-from .spawn import OUTPUT_FLAGS, Program, SpawnError, enter_cgroup, spawn, step
+from .spawn import OUTPUT_FLAGS, Program, enter_cgroup, spawn
 from .wire import pack, unpacker
 
 MAX_ZYGOTES = 8

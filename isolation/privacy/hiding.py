@@ -16,7 +16,7 @@ from typing import Any
 
 from ..confinement import syscalls as linux_calls
 from ..inside import make_inside, open_inside
-from ..launcher.spawn import SpawnError, step
+from ..spawn_errors import SpawnError, step
 
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _CREATE_RULESET = 444

@@ -28,7 +28,7 @@ def hiding_error(directory: Path) -> str:
 def main() -> None:
     """Take the steps of a private launch (plan.py) for the directory in `sys.argv[1]`, and print what fails."""
     from ..confinement import entry
-    from ..launcher.spawn import SpawnError
+    from ..spawn_errors import SpawnError
 
     found = Path(sys.argv[1]).stat()
     user_id = os.geteuid()

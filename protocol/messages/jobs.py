@@ -23,6 +23,7 @@ MAX_SUBMITTED_CHUNKS = 30
 MAX_CHUNKS = 4_000
 """The chunks in the log of one job."""
 
+KIND_LABEL = "mesos-actor/kind"
 JobKind = Literal["batch", "service", "cron", "actors"]
 Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
 

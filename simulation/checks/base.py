@@ -15,7 +15,7 @@ from ...actors.agent_parts.arrays import with_stand_ins
 from ...actors.agent_parts.workload import TaskRun as AgentRun
 from ...actors.agent_parts.workload import acknowledged_streams
 from ...actors.master import Master
-from ...actors.master_parts.tables.entries import AgentEntry
+from ...actors.tables.entries import AgentEntry
 from ...protocol import arrays
 from ...protocol.errors import DiskFull, InternalError
 from ...protocol.ids import Address, AgentId, FrameworkId, TaskId

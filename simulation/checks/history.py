@@ -6,7 +6,7 @@ from itertools import islice
 
 from ...actors.master import Master
 from ...actors.master_parts.membership.history import SAME_CLOCK_US
-from ...actors.master_parts.tables.entries import TaskEntry
+from ...actors.tables.entries import TaskEntry
 from ...features.history.shell.store import TASKS
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
 from ...protocol.messages.agents import AcknowledgeUpdate, Pong, RegisterAgent

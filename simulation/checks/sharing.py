@@ -13,11 +13,11 @@ from ...actors.allocator.nodes import RoleMember
 from ...actors.allocator.run import STARVATION_RUNS
 from ...actors.allocator.state import AllocatorState, state_of
 from ...actors.constraints import first_unmet, parse_constraint
+from ...actors.inspection.consumption import consumed as in_use
+from ...actors.inspection.consumption import consumption
 from ...actors.master import Master
-from ...actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
-from ...actors.master_parts.tables.offer_table import Outstanding
-from ...actors.sharing.consumption import consumed as in_use
-from ...actors.sharing.consumption import consumption
+from ...actors.tables.entries import FrameworkEntry, TaskEntry
+from ...actors.tables.offer_table import Outstanding
 from ...protocol.environment import GANG_HOSTS, GANG_RANK, TASK_ID
 from ...protocol.ids import address, host_of
 from ...protocol.messages.base import Message

@@ -6,7 +6,7 @@ from collections import Counter
 
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.master import Master
-from ...actors.master_parts.tables.entries import TaskEntry
+from ...actors.tables.entries import TaskEntry
 from ...protocol.ids import Address, AgentId, ContainerId, FrameworkId, TaskId, Term
 from ...protocol.messages.agents import RegisterAgent, RunTasks
 from ...protocol.messages.base import Message

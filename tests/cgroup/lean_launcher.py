@@ -17,7 +17,7 @@ import msgpack
 
 from mesos_actor.isolation.confinement import entry as confinement
 from mesos_actor.isolation.confinement import syscalls as linux_calls
-from mesos_actor.isolation.launcher.spawn import SpawnError
+from mesos_actor.isolation.spawn_errors import SpawnError
 
 
 def start(order: dict[str, Any]) -> dict[str, Any]:

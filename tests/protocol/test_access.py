@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.agent_access import with_team_defaults
+from mesos_actor.actors.agent_parts.agent_access import with_team_defaults
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.access import RIGHTS, Access
 from mesos_actor.protocol.errors import InvalidInput

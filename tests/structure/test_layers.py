@@ -6,11 +6,13 @@ import ast
 import functools
 import subprocess
 import sys
+from graphlib import CycleError, TopologicalSorter
 from importlib.util import resolve_name
 from pathlib import Path
 
 import pytest
 
+from mesos_actor.apps.cli.commands import COMMANDS
 from tests.structure.sources import ROOT, modules, nodes, tree
 
 MAY_IMPORT = {
@@ -141,18 +143,59 @@ def test_imports_inside_the_product_are_relative() -> None:
     assert absolute == []
 
 
-def test_no_modules_import_each_other() -> None:
-    graph = {}
-    for path in modules(*MAY_IMPORT):
-        graph[_name(path)] = {imported for imported, _ in _imports(path)} - {_name(path)}
-    left = set(graph)
-    while free := {name for name in left if not graph[name] & left}:
-        left -= free
+def _imported_by_name() -> dict[str, set[str]]:
+    """Each module that calls `import_module`, with all of our modules that it can load that way."""
+    commands = {entry.target.rpartition(".")[0] for entry in COMMANDS.values()}
+    slurm_shell = {_name(path) for path in modules("features/slurm/shell")}
+    return {
+        "mesos_actor.apps.cli.commands": {f"mesos_actor.apps.cli.{module}" for module in commands},
+        "mesos_actor.features.slurm.shell.main": slurm_shell,
+    }
 
-    # What is left imports itself by way of others, or imports what does.
-    while idle := {name for name in left if not any(name in graph[other] for other in left)}:
-        left -= idle
-    assert sorted(left) == []
+
+def _may_import_ours(call: ast.AST) -> bool:
+    """Whether this is an import by a call, other than of a library that it spells out."""
+    if not isinstance(call, ast.Call) or not _called(call.func).endswith(("import_module", "__import__")):
+        return False
+    name = call.args[0]
+    return not isinstance(name, ast.Constant) or str(name.value).startswith((".", "mesos_actor"))
+
+
+def test_no_import_is_hidden_from_these_tests() -> None:
+    callers = {_name(path) for path in modules(*MAY_IMPORT) if any(map(_may_import_ours, nodes(path)))}
+
+    assert callers == set(_imported_by_name())
+
+
+def _circle_in(graph: dict[str, set[str]]) -> list[str]:
+    """Return the members of one circle, or nothing."""
+    try:
+        TopologicalSorter({name: others - {name} for name, others in graph.items()}).prepare()
+    except CycleError as error:
+        return list(error.args[1])
+    return []
+
+
+def test_no_modules_import_each_other() -> None:
+    graph = {_name(path): {imported for imported, _ in _imports(path)} for path in modules(*MAY_IMPORT)}
+    for name, imported in _imported_by_name().items():
+        graph[name] |= imported
+
+    assert _circle_in(graph) == []
+
+
+@pytest.mark.parametrize("depth", [3, 4])
+def test_no_folders_of_the_actors_import_each_other(depth: int) -> None:
+    """A folder counts as one module: first those in actors/, then those within them."""
+
+    def folder_of(module: str) -> str:
+        return ".".join(module.split(".")[:depth])
+
+    graph: dict[str, set[str]] = {}
+    for path in modules("actors"):
+        graph.setdefault(folder_of(_name(path)), set()).update(folder_of(name) for name, _ in _imports(path))
+
+    assert _circle_in(graph) == []
 
 
 def test_pure_modules_import_nothing_that_touches_the_world() -> None:

@@ -9,7 +9,7 @@ from typing import get_args
 import pytest
 
 from mesos_actor.actors.composition import marked
-from mesos_actor.actors.master_parts.leader_term import PARTS
+from mesos_actor.actors.leader_term import PARTS
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.protocol.access import ORDER_RIGHTS
 from mesos_actor.protocol.messages import MESSAGES, RECORDS

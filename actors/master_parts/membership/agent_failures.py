@@ -20,14 +20,14 @@ from ....protocol.task_state import TERMINAL, Reason, TaskState
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, timer
 from ...conditions import bounded, obstacles
+from ...registry_client import Operation, RegistryClient, request_of
+from ...tables.entries import AgentEntry, TaskEntry
+from ...tables.failure_detector import SLICES
+from ...tables.term_tables import TermPart, TermTables
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
 from ..reconciliation import explicit, status_of
-from ..registry_client import Operation, RegistryClient, request_of
 from ..sessions import Sessions
-from ..tables.entries import AgentEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
-from .failure_detector import SLICES
 from .history import History
 
 STAGING_DOUBT_US = 10_000_000

@@ -32,16 +32,16 @@ from ....protocol.validation.network import is_loopback
 from ...access.authorizer import Authorizer
 from ...actor import Context, handles
 from ...composition import after_commit, after_refusal, recovers
-from ...reservations.master_operations import ResourceOperations
+from ...registry_client import Operation, RegistryClient, Request
+from ...tables.cluster_state import ClusterState
+from ...tables.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from ...tables.term_tables import TermPart, TermTables
 from ...task_history import Change, missed, note
 from ..offers import Offers
 from ..portions import PortionedWork, Portions
 from ..reconciliation import status_of
-from ..registry_client import Operation, RegistryClient, Request
+from ..resource_operations import ResourceOperations
 from ..sessions import Sessions
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import MAX_BREAKS, AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
 from .agent_failures import GONE, MACHINE_DOWN, AgentFailures
 from .history import History, shift_us, shifted
 

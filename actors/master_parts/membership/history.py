@@ -15,10 +15,10 @@ from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL
 from ...actor import Context, handles
 from ...composition import timer
+from ...tables.cluster_state import ClusterState
+from ...tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ...tables.term_tables import TermPart, TermTables
 from ...task_history import Change
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..tables.term_tables import TermPart, TermTables
 
 SAME_CLOCK_US = 1_000_000
 """Smaller clock offsets are ignored: they are mostly message latency."""

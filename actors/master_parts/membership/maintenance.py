@@ -35,12 +35,12 @@ from ....protocol.senders import Sender
 from ....protocol.task_state import TERMINAL
 from ...actor import Context, handles
 from ...composition import after_commit, recovers, timer
-from ...problems.quarantine import Quarantine
+from ...registry_client import Operation, RegistryClient, request_of
+from ...tables.entries import AgentEntry, FrameworkEntry
+from ...tables.term_tables import TermPart, TermTables
 from ..kills import Kills
 from ..offers import Offers
-from ..registry_client import Operation, RegistryClient, request_of
-from ..tables.entries import AgentEntry, FrameworkEntry
-from ..tables.term_tables import TermPart, TermTables
+from ..quarantine import Quarantine
 from .agent_failures import MACHINE_DOWN, AgentFailures
 
 PASS_US = 500_000

@@ -8,13 +8,13 @@ from itertools import islice
 
 from ....actors.actor import SECOND_US, Context
 from ....actors.allocator.interface import Allocator
+from ....actors.leader_term import LeaderTerm
 from ....actors.master import Master
-from ....actors.master_parts.leader_term import LeaderTerm
-from ....actors.master_parts.registry_client import MAX_SAMPLES
 from ....actors.master_parts.term_metrics import FrameworkCounts, timer_metrics
 from ....actors.metrics.series import Histogram, Metrics, series
 from ....actors.problems.listing import problems
 from ....actors.problems.problem import Problem
+from ....actors.registry_client import MAX_SAMPLES
 from ....actors.settings import MasterSettings
 from ....protocol.ids import Address, Node
 from ....protocol.messages.base import Message

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 
 from ....actors.actor import SECOND_US, Context, handles
 from ....actors.composition import on_event, timer
-from ....actors.master_parts.leader_term import LeaderTerm
-from ....actors.master_parts.tables.entries import FrameworkEntry
+from ....actors.leader_term import LeaderTerm
+from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import Address, Principal, address, local, node_of
 from ....protocol.messages.jobs import (
     AssignJobs,

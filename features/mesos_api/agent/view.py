@@ -12,10 +12,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from ....actors.agent_parts.agent_resources import AgentResources
 from ....actors.agent_parts.client_requests import may_see
 from ....actors.agent_parts.registration import Registration
 from ....actors.agent_parts.workload import Executor, TaskRun, Workload
-from ....actors.reservations.agent_resources import AgentResources
 from ....actors.settings import AgentSettings
 from ....protocol.ids import AgentId, ContainerId, ExecutorId, FrameworkId, Principal, TaskId, node_of
 from ....protocol.messages.http import HttpRequest

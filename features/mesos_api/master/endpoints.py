@@ -15,7 +15,7 @@ from urllib.parse import parse_qsl
 from msgspec.json import encode
 
 from ....actors.actor import Context
-from ....actors.sharing.consumption import consumption
+from ....actors.inspection.consumption import consumption
 from ....protocol.ids import AgentId
 from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.quotas import Quota

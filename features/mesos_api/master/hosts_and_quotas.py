@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from ....actors.sharing.consumption import capacity
+from ....actors.inspection.consumption import capacity
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import AgentId, OperationId, Role, role_error
 from ....protocol.messages.bounds import MAX_FEW

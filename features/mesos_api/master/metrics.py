@@ -12,6 +12,7 @@ from typing import NamedTuple
 from msgspec.json import encode
 
 from ....actors.actor import SECOND_US
+from ....actors.inspection.consumption import consumption
 from ....actors.metrics.mesos_names import MESSAGE_METRICS
 from ....actors.metrics.series import (
     UNITS,
@@ -24,7 +25,6 @@ from ....actors.metrics.series import (
     series,
     series_lines,
 )
-from ....actors.sharing.consumption import consumption
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.http import HostLoad
 from ....protocol.messages.watching import AgentRow, ExecutorRow, TaskRow

@@ -6,6 +6,8 @@ import os
 import sys
 
 COMMANDS = ("sbatch", "srun", "squeue", "sacct", "scancel", "scontrol", "sinfo", "sacctmgr")
+SLURM_VERSION = "22.05.8"
+"""The release that the commands follow. Open MPI and others choose their options by it."""
 _MARK = b"# One of Slurm's commands, for mesos-actor.\n"
 _MAX_LINE_BYTES = 127
 """Of a `#!` line, before Linux 5.1."""

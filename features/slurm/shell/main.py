@@ -7,10 +7,8 @@ import os
 import sys
 
 from ....protocol.errors import MesosActorError
-from .commands import COMMANDS
+from .commands import COMMANDS, SLURM_VERSION
 
-SLURM_VERSION = "22.05.8"
-"""The release that the commands follow. Open MPI and others choose their options by it."""
 INTERNAL = {"node": "node.main", "step": "step.main", "enter": "srun.enter"}
 
 

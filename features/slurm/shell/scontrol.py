@@ -18,8 +18,8 @@ from ..listing import LIVE, RUNNING, Entry, parse_ids
 from ..options import Options, count, limit_s
 from ..request import MAX_ARRAY_TASKS
 from . import cluster, formats, sinfo, squeue
+from .commands import SLURM_VERSION
 from .formats import NULL, date, duration
-from .main import SLURM_VERSION
 
 OPTIONS = "all|a clusters|M= details|d local oneliner|o quiet|Q"
 VERBS = "show, hold, release, requeue, requeuehold, update and ping"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.access.agent_access import with_team_defaults
+from mesos_actor.actors.agent_parts.agent_access import with_team_defaults
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.resources.bundle import Resources

@@ -11,7 +11,7 @@ from mesos_actor.actors.allocator import run
 from mesos_actor.actors.allocator.agent_pool import Claim
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.sharing.consumption import consumption
+from mesos_actor.actors.inspection.consumption import consumption
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.quotas import Quota
 from mesos_actor.protocol.messages.values import Demand

@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master_parts.membership.agent_failures import GONE
-from mesos_actor.actors.master_parts.membership.failure_detector import FailureDetector
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.actors.tables.failure_detector import FailureDetector
 from mesos_actor.protocol.durations import MAX_DURATION_MS
 from mesos_actor.protocol.ids import AgentId, ClusterId, ContainerId, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.agents import (

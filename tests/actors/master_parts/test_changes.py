@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.master_parts.change_feed import changes
-from mesos_actor.actors.master_parts.change_feed import changes as change_rows
+from mesos_actor.actors.master_parts import changes
+from mesos_actor.actors.master_parts import changes as change_rows
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import OperationId, Term
 from mesos_actor.protocol.messages.access import AccessTable

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.master_parts.inspection import held_queries
+from mesos_actor.actors.inspection import held_queries
 from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.agents import Pong
 from mesos_actor.protocol.messages.questions import MAX_HOLD_MS, Query, QueryResult, Refused

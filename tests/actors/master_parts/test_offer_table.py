@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.master_parts.tables.offer_table import MAX_VOIDED, OfferTable, offers_error
+from mesos_actor.actors.tables.offer_table import MAX_VOIDED, OfferTable, offers_error
 from mesos_actor.protocol.ids import (
     Address,
     AgentId,

@@ -8,9 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
-from mesos_actor.actors.master_parts.inspection import queries
-from mesos_actor.actors.master_parts.tables.entries import MAX_WHY
+from mesos_actor.actors.inspection import queries
 from mesos_actor.actors.settings import MasterSettings
+from mesos_actor.actors.tables.entries import MAX_WHY
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId
 from mesos_actor.protocol.messages.clients import Instruct, Query
 from mesos_actor.protocol.messages.scheduler import (

@@ -6,11 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.master_parts import reconciliation as reconcile
-from mesos_actor.actors.master_parts.membership.failure_detector import FailureDetector
 from mesos_actor.actors.master_parts.reconciliation import Backlog
-from mesos_actor.actors.master_parts.registry_client import MAX_REQUESTS, Pending, Request
 from mesos_actor.actors.master_parts.sessions import Postponed
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.registry_client import MAX_REQUESTS, Pending, Request
+from mesos_actor.actors.tables.entries import FrameworkEntry, TaskEntry
+from mesos_actor.actors.tables.failure_detector import FailureDetector
 from mesos_actor.actors.task_history import MAX_HISTORY, note
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, Node, OperationId, Principal, Role, TaskId

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.access import visibility as client_changes
-from mesos_actor.actors.master_parts.change_feed import changes
+from mesos_actor.actors.master_parts import changes
 from mesos_actor.features.page import budget, server, views
 from mesos_actor.features.page.tiles import Tiles
 from mesos_actor.features.page.visibility import Visibility

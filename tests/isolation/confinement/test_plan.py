@@ -17,7 +17,7 @@ from mesos_actor.isolation.confinement.plan import (
     fields_of,
 )
 from mesos_actor.isolation.confinement.seccomp import default_program
-from mesos_actor.isolation.launcher.spawn import SpawnError
+from mesos_actor.isolation.spawn_errors import SpawnError
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.validation import capabilities
 

@@ -17,7 +17,7 @@ import pytest
 from mesos_actor.isolation.confinement import entry, syscalls
 from mesos_actor.isolation.confinement.wait_loops import INPUT
 from mesos_actor.isolation.launcher.process_tree import children_of, descendants_of, kill_descendants, stat_of
-from mesos_actor.isolation.launcher.spawn import SpawnError
+from mesos_actor.isolation.spawn_errors import SpawnError
 from tests.cluster.real_cluster import until
 
 CHILD = """

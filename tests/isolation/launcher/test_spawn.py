@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.isolation.launcher.spawn import Program, SpawnError, read_report, resolve
+from mesos_actor.isolation.launcher.spawn import Program, read_report, resolve
 from mesos_actor.isolation.launcher.spawn import spawn as begin
+from mesos_actor.isolation.spawn_errors import SpawnError
 
 # The other thread is pytest's watchdog; a launcher has none.
 pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.endpoint_list import EndpointList
-from mesos_actor.actors.master_parts.inspection import endpoints
+from mesos_actor.actors.inspection import endpoints
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec

@@ -12,13 +12,13 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.actors.access import principal_limits
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import recovery
 from mesos_actor.actors.agent_parts.workload import acknowledged_streams
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts import operators, term_metrics
-from mesos_actor.actors.sharing import principal_limits
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message

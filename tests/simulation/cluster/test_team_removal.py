@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import command_task, executor_task
-from mesos_actor.actors.master_parts.registry_client import MAX_REQUESTS
+from mesos_actor.actors.registry_client import MAX_REQUESTS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, PutSecret, SecretValue

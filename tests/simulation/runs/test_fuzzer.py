@@ -13,7 +13,7 @@ from hypothesis.stateful import run_state_machine_as_test
 from msgspec.structs import replace
 
 from mesos_actor.actors.framework import Framework, command_task
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
+from mesos_actor.actors.tables.entries import AgentEntry
 from mesos_actor.simulation.runs import failure_report as diagram
 from mesos_actor.simulation.runs import fuzzer as swarm
 from mesos_actor.simulation.runs.failure_report import Told, _excerpt, concerning, first_difference, subjects

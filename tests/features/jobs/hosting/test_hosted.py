@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.master_parts.tables.entries import FrameworkEntry
+from mesos_actor.actors.tables.entries import FrameworkEntry
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
 from mesos_actor.features.jobs.hosting.pools import MAX_STARTING, SchedulerPools

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.master_parts.tables.entries import AgentEntry
+from mesos_actor.actors.tables.entries import AgentEntry
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.actors.master_parts.change_feed import changes as change_rows
+from mesos_actor.actors.master_parts import changes as change_rows
 from tests.features.mesos_api.mesos_client import add_gateway
 from tests.simulation.checks.test_sharing import submit
 from tests.simulation.cluster.test_competing_teams import among_teams

@@ -10,9 +10,8 @@ from ...protocol.messages.registry import AgentRecord
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.entry import json_of
-from ..master_parts.inspection.queries import Candidate, Row, View, amounts
-from ..master_parts.tables.entries import AgentEntry
-from .master_operations import users_of
+from ..tables.entries import AgentEntry, users_of
+from .queries import Candidate, Row, View, amounts
 
 MAX_USERS = 100
 """Tasks named in the row of a shared volume."""

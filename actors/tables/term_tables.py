@@ -6,20 +6,20 @@ from collections import defaultdict
 
 import msgspec
 
-from ....protocol.ids import Address, ClusterId, MasterId, OperationId, Term
-from ....protocol.messages.base import Message
-from ....protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
-from ....protocol.ownership import TRUSTED
-from ...actor import Context
-from ...allocator.interface import Allocator
-from ...allocator.offer_backoff import OfferBackoff
-from ...settings import MasterSettings
-from ..change_feed.change_log import ChangeLog
-from ..inspection.event_journal import EventJournal
-from ..membership.failure_detector import FailureDetector
-from ..timers import Timers
+from ...protocol.ids import Address, ClusterId, MasterId, OperationId, Term
+from ...protocol.messages.base import Message
+from ...protocol.messages.scheduler import ASK_ELSEWHERE, OTHER_TERM, Refused
+from ...protocol.ownership import TRUSTED
+from ..actor import Context
+from ..allocator.interface import Allocator
+from ..allocator.offer_backoff import OfferBackoff
+from ..settings import MasterSettings
+from .change_log import ChangeLog
 from .cluster_state import ClusterState
+from .event_journal import EventJournal
+from .failure_detector import FailureDetector
 from .offer_table import OfferTable
+from .timers import Timers
 
 
 class Replies:

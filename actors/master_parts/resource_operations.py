@@ -8,7 +8,7 @@ out nothing that follows a lost operation. Source: Mesos src/master/master.cpp `
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from functools import partial
 
 from msgspec.structs import replace
@@ -30,19 +30,19 @@ from ...protocol.messages.operations import (
     ResourceState,
 )
 from ...protocol.messages.scheduler import OperationResult, Refused
-from ...protocol.messages.values import FrameworkInfo, Task, VolumeMount
+from ...protocol.messages.values import FrameworkInfo, Task
 from ...protocol.ownership import may_act_for
-from ...protocol.resources.bundle import MIB, Resource, Resources
+from ...protocol.resources.bundle import MIB, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.operations import ResourceOperation, apply, redacted
 from ...protocol.senders import Sender
 from ...protocol.validation.mounts import shared_mounts
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
-from ..master_parts.offers import Offers
-from ..master_parts.tables.entries import AgentEntry, FrameworkEntry
-from ..master_parts.tables.term_tables import TermPart, TermTables
-from .ledger import Ledger, Pending, remembered
+from ..reservations.ledger import Ledger, Pending, remembered
+from ..tables.entries import AgentEntry, FrameworkEntry, users_of
+from ..tables.term_tables import TermPart, TermTables
+from .offers import Offers
 
 REPEAT_US = 10 * SECOND_US
 """Interval at which outcomes are repeated until acknowledged, and the time that an agent has to confirm an operation.
@@ -86,24 +86,6 @@ def principal_error(operation: ResourceOperation, principal: Principal) -> str |
         if named and not may_act_for(Principal(named), principal):
             return f"{entry} names the principal '{named}', but the operation comes from '{principal}'"
     return None
-
-
-def users_of(agent: AgentEntry, volume: Resource) -> Iterator[tuple[str, str]]:
-    """The tasks and executors that use `volume`, each as (its framework, its id)."""
-
-    def uses(resources: Resources, mounts: Sequence[VolumeMount]) -> bool:
-        own = any(entry.volume_id == volume.volume_id and entry.role == volume.role for entry in resources)
-        return own or any(mount.volume_id == volume.volume_id and mount.role == volume.role for mount in mounts)
-
-    for task in agent.tasks:
-        if task.held and uses(task.resources, task.summary.mounts):
-            yield task.framework_id, task.task_id
-    for framework_id, executors in agent.executors.items():
-        yield from (
-            (framework_id, name)
-            for name, executor in executors.items()
-            if uses(executor.info.resources, executor.info.command.mounts)
-        )
 
 
 def in_use_error(agent: AgentEntry, consumed: Resources) -> str | None:

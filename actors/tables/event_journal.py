@@ -7,14 +7,14 @@ from collections.abc import Callable, Iterable, Mapping
 from heapq import merge
 from operator import attrgetter
 
-from ....protocol.ids import AgentId, FrameworkId, Term
-from ....protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
-from ....protocol.task_state import TERMINAL, TaskState
-from ....protocol.validation.task_queue import is_queue_drop
-from ...actor import Context
-from ..tables.cluster_state import ClusterState
-from ..tables.entries import AgentEntry, TaskEntry
-from ..timers import Timers
+from ...protocol.ids import AgentId, FrameworkId, Term
+from ...protocol.messages.events import EVENT_KINDS, MAX_EVENTS, TOPIC_OF, ClusterEvent, newest_events
+from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.validation.task_queue import is_queue_drop
+from ..actor import Context
+from .cluster_state import ClusterState
+from .entries import AgentEntry, TaskEntry
+from .timers import Timers
 
 MAX_CHARS = 300
 """Longer causes and task ids are truncated."""

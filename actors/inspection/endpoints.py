@@ -17,14 +17,14 @@ from functools import partial
 from itertools import chain, islice
 from typing import Any
 
-from ....protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
-from ....protocol.messages.values import NamedPort
-from ....protocol.resources.entry import MAX_ROLE_CHARS
-from ....protocol.task_state import TaskState
-from ...access.framework_index import ending_of
-from ...access.visibility import Viewer
+from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
+from ...protocol.messages.values import NamedPort
+from ...protocol.resources.entry import MAX_ROLE_CHARS
+from ...protocol.task_state import TaskState
+from ..access.visibility import Viewer
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import FrameworkEntry, TaskEntry
+from ..tables.framework_index import ending_of
 
 ALL = "all"
 MAX_PORTS = 100

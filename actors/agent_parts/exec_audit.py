@@ -12,9 +12,9 @@ from ...protocol.messages.access import ContainersEntered, OrderServed
 from ...protocol.messages.bounds import MAX_FEW
 from ...protocol.messages.exec_sessions import AttachContainer, SignalContainer, StartExec
 from ..actor import SECOND_US, Context
-from ..agent_parts.registration import Registration
-from ..agent_parts.workload import Workload
 from ..composition import timer
+from .registration import Registration
+from .workload import Workload
 
 TIMER = "exec-audit"
 MAX_HELD = 50

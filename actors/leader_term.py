@@ -7,46 +7,46 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from ...protocol.errors import InternalError
-from ...protocol.ids import Address, Node
-from ...protocol.messages.base import Message
-from ...protocol.messages.registry import Leading, ProposalRefused
-from ...protocol.messages.scheduler import Refused
-from ...protocol.senders import Sender
-from ..access.auditor import Auditor
-from ..access.authorizer import Authorizer
-from ..access.invitations import Invitations
-from ..access.job_keys import JobKeys
-from ..access.secrets import Secrets
-from ..actor import Actor, Context
-from ..allocator.interface import Allocator
-from ..composition import Composition, Extensions
-from ..problems.quarantine import Quarantine
-from ..problems.reports import ProgressReports
-from ..reservations.master_operations import ResourceOperations
-from ..settings import MasterSettings
-from ..sharing.gang_launches import GangLaunches
-from ..sharing.preemption import Preemption
-from ..sharing.quotas import Quotas
-from .change_feed.changes import Watchers
-from .frameworks import Frameworks
+from ..protocol.errors import InternalError
+from ..protocol.ids import Address, Node
+from ..protocol.messages.base import Message
+from ..protocol.messages.registry import Leading, ProposalRefused
+from ..protocol.messages.scheduler import Refused
+from ..protocol.senders import Sender
+from .access.auditor import Auditor
+from .access.authorizer import Authorizer
+from .access.invitations import Invitations
+from .access.job_keys import JobKeys
+from .access.secrets import Secrets
+from .actor import Actor, Context
+from .allocator.interface import Allocator
+from .composition import Composition, Extensions
 from .inspection.journal_writer import JournalWriter
-from .kills import Kills
-from .launches import Launches
-from .membership.agent_failures import AgentFailures
-from .membership.agents import Agents, RegistrationParts
-from .membership.history import History
-from .membership.maintenance import Drains, Hosts
-from .offers import Offers
-from .operators import Operators
-from .portions import PortionedWork
-from .reconciliation import Reconciling
+from .master_parts.changes import Watchers
+from .master_parts.frameworks import Frameworks
+from .master_parts.kills import Kills
+from .master_parts.launches import Launches
+from .master_parts.membership.agent_failures import AgentFailures
+from .master_parts.membership.agents import Agents, RegistrationParts
+from .master_parts.membership.history import History
+from .master_parts.membership.maintenance import Drains, Hosts
+from .master_parts.offers import Offers
+from .master_parts.operators import Operators
+from .master_parts.portions import PortionedWork
+from .master_parts.quarantine import Quarantine
+from .master_parts.reconciliation import Reconciling
+from .master_parts.resource_operations import ResourceOperations
+from .master_parts.sessions import Sessions
+from .master_parts.tasks import Tasks
+from .master_parts.term_metrics import TermMetrics
+from .problems.reports import ProgressReports
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
-from .sessions import Sessions
+from .settings import MasterSettings
+from .sharing.gang_launches import GangLaunches
+from .sharing.preemption import Preemption
+from .sharing.quotas import Quotas
 from .tables.consistency import contradictions
 from .tables.term_tables import Replies, TermFacts, TermPart, TermTables
-from .tasks import Tasks
-from .term_metrics import TermMetrics
 
 PARTS: tuple[type, ...] = tuple(TermPart.__subclasses__())
 """The classes of the kernel's parts, all of which are imported above."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from itertools import islice, takewhile
 
-from ....protocol.ids import AgentId
+from ...protocol.ids import AgentId
 
 SLICES = 10
 """Ticks in one ping interval."""

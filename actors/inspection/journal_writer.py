@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from ....protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
-from ...actor import Context
-from ...composition import after_commit, after_refusal, recovers, timer
+from ...protocol.messages.registry import AppendEvents, Committed, EventsRecord, ProposalRefused
+from ..actor import Context
+from ..composition import after_commit, after_refusal, recovers, timer
 from ..registry_client import Operation, RegistryClient
 from ..tables.term_tables import TermPart, TermTables
 

@@ -6,14 +6,15 @@ Source: Mesos src/master/master.hpp `struct Slave`, `struct Framework`.
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Iterator, Sequence
 
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.access import Access
-from ....protocol.decoded_size import OBJECT_BYTES, decoded_bytes
-from ....protocol.errors import LocalError
-from ....protocol.ids import (
+from ...protocol.access import Access
+from ...protocol.decoded_size import OBJECT_BYTES, decoded_bytes
+from ...protocol.errors import LocalError
+from ...protocol.ids import (
     Address,
     AgentId,
     ContainerId,
@@ -26,11 +27,11 @@ from ....protocol.ids import (
     Term,
     UpdateId,
 )
-from ....protocol.messages.agents import UpdateAccess
-from ....protocol.messages.hosts import Cordon, Drain
-from ....protocol.messages.jobs import Job, Progress
-from ....protocol.messages.registry import FrameworkRecord
-from ....protocol.messages.values import (
+from ...protocol.messages.agents import UpdateAccess
+from ...protocol.messages.hosts import Cordon, Drain
+from ...protocol.messages.jobs import Job, Progress
+from ...protocol.messages.registry import FrameworkRecord
+from ...protocol.messages.values import (
     AgentInfo,
     Condition,
     Demand,
@@ -41,16 +42,17 @@ from ....protocol.messages.values import (
     TaskReport,
     TaskSummary,
     Unavailability,
+    VolumeMount,
 )
-from ....protocol.ownership import may_act_for
-from ....protocol.resources.bundle import Resources
-from ....protocol.resources.ranges import Ranges, canonical, subtract
-from ....protocol.task_state import TERMINAL, TaskState
-from ....protocol.validation.network import MAX_PORT
-from ...access.key_table import KeyTable
-from ...actor import Context
-from ...reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
-from ...task_history import Change, brief, with_killer
+from ...protocol.ownership import may_act_for
+from ...protocol.resources.bundle import Resource, Resources
+from ...protocol.resources.ranges import Ranges, canonical, subtract
+from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.validation.network import MAX_PORT
+from ..actor import Context
+from ..reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
+from ..task_history import Change, brief, with_killer
+from .key_table import KeyTable
 
 MAX_REFUSALS = 100
 """Refused launches remembered for a framework; the oldest is forgotten."""
@@ -390,7 +392,7 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     demands: tuple[Demand, ...] = ()
     #: the IP address from which its scheduler is connected; empty if unknown
     origin: str = ""
-    #: what they count towards their team's bound (sharing/principal_limits.py)
+    #: what they count towards their team's bound (access/principal_limits.py)
     extra_demand_bytes: int = 0
     #: shared by its owner's frameworks; None if the owner has the cluster's key, and so no limits
     usage: PrincipalUsage | None = None
@@ -435,3 +437,21 @@ class FrameworkEntry(msgspec.Struct, eq=False):
             self.declines[agent_id] = why[:MAX_WHY]
             if len(self.declines) > MAX_DECLINES:
                 del self.declines[next(iter(self.declines))]
+
+
+def users_of(agent: AgentEntry, volume: Resource) -> Iterator[tuple[str, str]]:
+    """The tasks and executors that use `volume`, each as (its framework, its id)."""
+
+    def uses(resources: Resources, mounts: Sequence[VolumeMount]) -> bool:
+        own = any(entry.volume_id == volume.volume_id and entry.role == volume.role for entry in resources)
+        return own or any(mount.volume_id == volume.volume_id and mount.role == volume.role for mount in mounts)
+
+    for task in agent.tasks:
+        if task.held and uses(task.resources, task.summary.mounts):
+            yield task.framework_id, task.task_id
+    for framework_id, executors in agent.executors.items():
+        yield from (
+            (framework_id, name)
+            for name, executor in executors.items()
+            if uses(executor.info.resources, executor.info.command.mounts)
+        )

@@ -13,10 +13,10 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role
-from ....protocol.messages.operations import ResourceState
-from ....protocol.messages.scheduler import Refused
-from ....protocol.messages.watching import (
+from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, OfferId, OperationId, Role
+from ...protocol.messages.operations import ResourceState
+from ...protocol.messages.scheduler import Refused
+from ...protocol.messages.watching import (
     AgentRow,
     Changes,
     ExecutorRow,
@@ -27,18 +27,18 @@ from ....protocol.messages.watching import (
     TaskRow,
     Watch,
 )
-from ....protocol.ownership import TRUSTED
-from ....protocol.senders import Sender
-from ....protocol.task_state import TaskState
-from ...access.visibility import for_client
-from ...actor import SECOND_US, Context, handles
-from ...composition import timer
-from ...conditions import Conditions
+from ...protocol.ownership import TRUSTED
+from ...protocol.senders import Sender
+from ...protocol.task_state import TaskState
+from ..access.visibility import for_client
+from ..actor import SECOND_US, Context, handles
+from ..composition import timer
+from ..conditions import Conditions
 from ..inspection.queries import agent_state
-from ..operators import Operators
+from ..tables.change_log import Changed
 from ..tables.entries import TaskEntry
 from ..tables.term_tables import TermPart, TermTables
-from .change_log import Changed
+from .operators import Operators
 
 MAX_ROWS = 400
 """Rows of one message: about a millisecond's work."""

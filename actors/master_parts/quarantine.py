@@ -16,10 +16,10 @@ from ...protocol.ids import AgentId, FrameworkId
 from ...protocol.messages.values import Condition
 from ..actor import SECOND_US, Context
 from ..composition import timer
-from ..master_parts.offers import Offers
-from ..master_parts.tables.entries import AgentEntry, FrameworkEntry, TaskEntry
-from ..master_parts.tables.term_tables import TermPart, TermTables
-from .suspects import MAX_STREAK, Blame, Failure, Suspect, hosts_at_fault, quick_failure_us, successes, worked
+from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.suspects import MAX_STREAK, Blame, Failure, Suspect, hosts_at_fault, quick_failure_us, successes, worked
+from ..tables.term_tables import TermPart, TermTables
+from .offers import Offers
 
 CONDITION = "quarantine"
 JUDGE_INTERVAL_US = 250_000

@@ -33,13 +33,13 @@ from ...protocol.resources.operations import apply, as_declared, checkpointed
 from ...protocol.senders import Sender
 from ...protocol.validation.mounts import mounts_of
 from ..actor import SECOND_US, Context, handles
-from ..agent_parts.launches import CONTAINERIZER
-from ..agent_parts.registration import Registration
-from ..agent_parts.workload import Executor, HostedFramework, TaskRun, Workload
 from ..composition import timer
 from ..conditions import Conditions
+from ..reservations.ledger import remembered
 from ..settings import AgentSettings
-from .ledger import remembered
+from .launches import CONTAINERIZER
+from .registration import Registration
+from .workload import Executor, HostedFramework, TaskRun, Workload
 
 VOLUMES = local("volumes")
 REST_TIMER = "volume-rest:"

@@ -8,24 +8,20 @@ from functools import partial
 
 from msgspec.structs import asdict, replace
 
-from ....protocol.ids import AgentId, FrameworkId, Role
-from ....protocol.messages.access import AuditLine
-from ....protocol.messages.events import ClusterEvent
-from ....protocol.messages.hosts import HANDLES_DRAINS, MachineId
-from ....protocol.resources.bundle import MILLI, Resources, total
-from ....protocol.task_state import TERMINAL
-from ....protocol.validation.hosts import canonical, machine_ids
-from ...allocator.interface import Refusal
-from ...allocator.quota_rules import KEPT_FOR
-from ...conditions import obstacles
-from ...problems import listing
-from ...problems.problem import counted
-from ...reservations import listings
-from ...sharing.consumption import limit_in_the_way, quota_rows
-from ...sharing.principal_limits import PrincipalLimits
-from ..tables.entries import AgentEntry, FrameworkEntry
-from . import queries
-from .queries import (
+from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.messages.access import AuditLine
+from ...protocol.messages.events import ClusterEvent
+from ...protocol.messages.hosts import HANDLES_DRAINS, MachineId
+from ...protocol.resources.bundle import MILLI, Resources, total
+from ...protocol.task_state import TERMINAL
+from ...protocol.validation.hosts import canonical, machine_ids
+from ..access.principal_limits import PrincipalLimits
+from ..allocator.interface import Refusal
+from ..allocator.quota_rules import KEPT_FOR
+from ..conditions import obstacles
+from ..inspection import queries, reservations
+from ..inspection.consumption import limit_in_the_way, quota_rows
+from ..inspection.queries import (
     Candidate,
     Row,
     View,
@@ -37,6 +33,9 @@ from .queries import (
     task_groups,
     task_row,
 )
+from ..tables.entries import AgentEntry, FrameworkEntry
+from . import listing
+from .problem import counted
 
 MAX_HOLDERS = 3
 MAX_SHAPES = 10
@@ -382,7 +381,7 @@ SOURCES: queries.Sources = {
     "cluster-keys": (_cluster_keys, str),
     "maintenance": (_maintenance, number_place),
     "quotas": (quota_rows, str),
-    "resources": (listings.resources, listings.position),
-    "volumes": (listings.volumes, listings.position),
+    "resources": (reservations.resources, reservations.position),
+    "volumes": (reservations.volumes, reservations.position),
 }
 """All queries of a master."""

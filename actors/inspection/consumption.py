@@ -11,9 +11,9 @@ from ...protocol.resources.details import REVOCABLE
 from ...protocol.resources.text import scalar_text
 from ...protocol.validation.quotas import lineage
 from ..allocator.quota_book import Meter, QuotaBook
-from ..master_parts.inspection.queries import Candidate, View
-from ..master_parts.tables.cluster_state import ClusterState
-from ..master_parts.tables.offer_table import OfferTable
+from ..tables.cluster_state import ClusterState
+from ..tables.offer_table import OfferTable
+from .queries import Candidate, View
 
 Holding = tuple[str, Resources]
 """A role, and resources that it holds."""

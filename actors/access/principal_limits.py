@@ -11,9 +11,9 @@ from ...protocol.ids import Principal
 from ...protocol.messages.values import Demand, FrameworkInfo
 from ...protocol.ownership import TRUSTED
 from ..allocator.interface import Allocation
-from ..master_parts.tables.cluster_state import ClusterState
-from ..master_parts.tables.entries import FrameworkEntry
-from ..master_parts.tables.offer_table import OfferTable
+from ..tables.cluster_state import ClusterState
+from ..tables.entries import FrameworkEntry
+from ..tables.offer_table import OfferTable
 
 NO_LIMIT = 1 << 62
 FREE_ITEMS = 50

@@ -11,11 +11,11 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from ....protocol.fair_bounds import is_full_for
-from ....protocol.ids import Address, FrameworkId, Node, node_of
-from ....protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
-from ...actor import Context
-from ...composition import timer
+from ...protocol.fair_bounds import is_full_for
+from ...protocol.ids import Address, FrameworkId, Node, node_of
+from ...protocol.messages.questions import CONDITIONS, MAX_HOLD_MS, Query, QueryResult, Refused
+from ..actor import Context
+from ..composition import timer
 from ..tables.term_tables import TermPart, TermTables
 
 MAX_HELD = 10_000

@@ -15,7 +15,7 @@ from ...protocol.ids import AgentId, FrameworkId
 from ...protocol.ownership import TRUSTED
 from ...protocol.task_state import Reason, TaskState
 from ..actor import SECOND_US
-from ..master_parts.tables.entries import FrameworkEntry, TaskEntry
+from .entries import FrameworkEntry, TaskEntry
 
 QUICK_US = 30 * SECOND_US
 """A task that fails later than this after its launch has had a working host."""

@@ -12,12 +12,12 @@ from itertools import islice, takewhile
 
 import msgspec
 
-from ....protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
-from ....protocol.messages.values import AgentInfo, Offer, Unavailability
-from ....protocol.resources.bundle import Resources
-from ....protocol.validation.task_queue import MAX_QUEUED
-from ...allocator.interface import Allocation
-from ..change_feed.change_log import ChangeLog
+from ...protocol.ids import AgentId, ExecutorId, FrameworkId, MasterId, OfferId, offer_id
+from ...protocol.messages.values import AgentInfo, Offer, Unavailability
+from ...protocol.resources.bundle import Resources
+from ...protocol.validation.task_queue import MAX_QUEUED
+from ..allocator.interface import Allocation
+from .change_log import ChangeLog
 
 MAX_VOIDED = 10_000
 """Rescinded offers remembered with their reason, so that a late accept is told why; the oldest is forgotten."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ..tables.entries import TaskEntry
+from .entries import TaskEntry
 
 Changed = TaskEntry | int | str | tuple[str, ...]
 """A task; the number of a forgotten task; an offer id; `("agent", id)`, `("framework", id)`, `("executor", agent,

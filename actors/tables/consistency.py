@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from ....protocol.decoded_size import decoded_bytes
-from ....protocol.ids import FrameworkId, Role, node_of
-from ....protocol.resources.bundle import Resources, total
+from ...protocol.decoded_size import decoded_bytes
+from ...protocol.ids import FrameworkId, Role, node_of
+from ...protocol.resources.bundle import Resources, total
 from .cluster_state import ClusterState
 from .entries import AgentEntry, FrameworkEntry, update_bytes
 from .offer_table import OfferTable

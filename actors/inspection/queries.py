@@ -19,22 +19,22 @@ from typing import Any
 import msgspec
 from msgspec.structs import asdict
 
-from ....protocol.errors import InvalidInput
-from ....protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, id_number
-from ....protocol.messages.clients import MAX_PAGE, Query, QueryResult
-from ....protocol.messages.registry import AgentRecord, FrameworkRecord
-from ....protocol.messages.values import Condition, TaskSummary
-from ....protocol.resources.bundle import MILLI, Resources, total
-from ....protocol.task_state import TaskState
-from ...access.visibility import Viewer
-from ...allocator.interface import Allocator
-from ...allocator.offer_backoff import OfferBackoff
-from ...conditions import lasting
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, id_number
+from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
+from ...protocol.messages.registry import AgentRecord, FrameworkRecord
+from ...protocol.messages.values import Condition, TaskSummary
+from ...protocol.resources.bundle import MILLI, Resources, total
+from ...protocol.task_state import TaskState
+from ..access.visibility import Viewer
+from ..allocator.interface import Allocator
+from ..allocator.offer_backoff import OfferBackoff
+from ..conditions import lasting
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
+from ..tables.event_journal import EventJournal
 from ..tables.offer_table import OfferTable
 from . import endpoints
-from .event_journal import EventJournal
 
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""

@@ -11,29 +11,25 @@ from collections import deque
 from collections.abc import Callable
 from typing import TypeVar
 
-from ....protocol.access import Access
-from ....protocol.decoded_size import decoded_bytes
-from ....protocol.fair_bounds import evicted
-from ....protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, id_error, node_of
-from ....protocol.messages.hosts import MachineId, Maintenance
-from ....protocol.messages.quotas import Quota
-from ....protocol.messages.registry import AgentRecord, FrameworkRecord
-from ....protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
-from ....protocol.ownership import TRUSTED
-from ....protocol.priorities import REVOCABLE_LABEL, priority_of
-from ....protocol.resources.bundle import Resources, total
-from ....protocol.task_state import TERMINAL, Reason, TaskState
-from ....protocol.validation.hosts import canonical, machine_ids
-from ...access.audit_log import AuditLog
-from ...access.framework_index import FrameworkIndex
-from ...access.key_table import KeyTable
-from ...access.secret_store import SecretStore
-from ...allocator.interface import Allocator
-from ...allocator.state import state_of
-from ...problems.suspects import Suspect
-from ...settings import MasterSettings
-from ...task_history import note
-from ..change_feed.change_log import ChangeLog
+from ...protocol.access import Access
+from ...protocol.decoded_size import decoded_bytes
+from ...protocol.fair_bounds import evicted
+from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, id_error, node_of
+from ...protocol.messages.hosts import MachineId, Maintenance
+from ...protocol.messages.quotas import Quota
+from ...protocol.messages.registry import AgentRecord, FrameworkRecord
+from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
+from ...protocol.ownership import TRUSTED
+from ...protocol.priorities import REVOCABLE_LABEL, priority_of
+from ...protocol.resources.bundle import Resources, total
+from ...protocol.task_state import TERMINAL, Reason, TaskState
+from ...protocol.validation.hosts import canonical, machine_ids
+from ..allocator.interface import Allocator
+from ..allocator.state import state_of
+from ..settings import MasterSettings
+from ..task_history import note
+from .audit_log import AuditLog
+from .change_log import ChangeLog
 from .entries import (
     AgentEntry,
     ExecutorEntry,
@@ -44,6 +40,10 @@ from .entries import (
     text_bytes,
     update_bytes,
 )
+from .framework_index import FrameworkIndex
+from .key_table import KeyTable
+from .secret_store import SecretStore
+from .suspects import Suspect
 
 MAX_AWAITED = 10_000
 """Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state

@@ -1,0 +1,31 @@
+"""Why a program did not start. Standard library only: the launcher imports this."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+
+class SpawnError(Exception):
+    """The program did not start. `reason` is a ContainerFailed reason."""
+
+    def __init__(self, reason: str, text: str) -> None:
+        super().__init__(text)
+        self.reason = reason
+        self.text = text
+
+
+@contextlib.contextmanager
+def step(what: str, reason: str = "spawn") -> Iterator[None]:
+    """Turn an OSError or ValueError into a SpawnError that says "cannot `what`"."""
+    try:
+        yield
+    except (OSError, ValueError) as error:
+        raise SpawnError(reason, f"cannot {what}: {error_text(error)}") from None
+
+
+def error_text(error: Exception) -> str:
+    """Return an error's text, without the number and the file name of an OSError."""
+    if isinstance(error, OSError) and error.strerror:
+        return error.strerror
+    return str(error)

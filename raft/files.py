@@ -20,7 +20,7 @@ from typing import NoReturn, Protocol
 
 from ..protocol.errors import DiskFull, StorageError
 from ..runtime.file_names import LOCK_NAME, MARK_NAME, TEMPORARY, checked_name, error_text, is_name
-from ..runtime.reserve import FULL, REFUSED
+from ..runtime.storage.reserve import FULL, REFUSED
 from ..runtime.store import lock_directory, sync_directory
 from ..transport.descriptors import reserved
 

@@ -23,8 +23,8 @@ from msgspec import Struct
 
 from ..protocol.errors import InternalError, LocalError, StorageError
 from ..protocol.messages.records import Location
-from ..runtime.checksummed import Newer, Unusable, seal, unseal
-from ..runtime.high_water import decode_mark, encode_mark
+from ..runtime.storage.checksummed import Newer, Unusable, seal, unseal
+from ..runtime.storage.high_water import decode_mark, encode_mark
 from .files import Files
 from .segment import (
     MAX_COMMAND_BYTES,

@@ -24,7 +24,7 @@ from typing import NoReturn
 import msgspec
 
 from ..protocol.errors import LocalError, StorageError
-from ..runtime.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
+from ..runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, seal, unseal
 from .files import SECTOR_BYTES
 
 Entry = tuple[bytes, int, int]

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Iterator
 import msgspec
 
 from ..protocol.errors import InternalError, LocalError, PeerError, StorageError
-from ..runtime.checksummed import HEAD_BYTES, Newer, Unusable, running_headers, seal, unseal
+from ..runtime.storage.checksummed import HEAD_BYTES, Newer, Unusable, running_headers, seal, unseal
 from .files import Files
 from .segment import REPAIR
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from typing import TypeVar
 
-from ..protocol.backoff import Backoff
+from ..actors.file_cursor import PIECE_BYTES, FileCursor
 from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
 from ..protocol.ids import Address, FrameworkId
 from ..protocol.messages.base import Message
@@ -15,10 +15,6 @@ from ..protocol.messages.scheduler import Refused
 from ..protocol.task_state import TERMINAL, TaskState
 from .client import Client, Row, new_id
 
-CHUNK_BYTES = 256 * 1024
-FOLLOW_LEAST_S = 0.05
-FOLLOW_MOST_S = 1.0
-"""Bounds of the polling interval for a file that is not growing."""
 MAX_SILENCES = 3
 """A client with a failover timeout asks a silent agent so often. After a short outage, two requests can be lost."""
 
@@ -67,7 +63,7 @@ class SandboxClient:
             raise NotFound(f"{request.path or '.'} of {self.task_id}: {answer.error}")
         return answer
 
-    async def read(self, path: str, offset_bytes: int, length_bytes: int = CHUNK_BYTES) -> FileData:
+    async def read(self, path: str, offset_bytes: int, length_bytes: int = PIECE_BYTES) -> FileData:
         """Return part of a file; a negative offset counts from the end."""
         where = self._task["container_id"], self.framework_id
         return await self._ask(ReadFile(*where, path, offset_bytes, length_bytes, new_id()), FileData)
@@ -90,7 +86,7 @@ class SandboxClient:
             return size_bytes
         end = size_bytes - 1  # a final newline begins no line
         while end > 0:
-            start = max(0, end - CHUNK_BYTES)
+            start = max(0, end - PIECE_BYTES)
             piece = await self.read(path, start, end - start)
             head, *last = piece.data[: max(0, end - piece.offset_bytes)].rsplit(b"\n", lines)
             lines -= len(last)
@@ -112,30 +108,28 @@ class SandboxClient:
         """Yield a file's content from an offset on; with `follow`, until the task has ended. `on_dropped` gets the
         number of bytes in a gap that rotation has left. `on_truncated` is called before a file that has shrunk is read
         again from its start."""
-        waits_s = Backoff(FOLLOW_LEAST_S, FOLLOW_MOST_S)
-        ended = not follow or self._task["state"] in TERMINAL
-        end_bytes = 0
+        cursor = FileCursor(offset_bytes)
+        is_last_round = not follow or self._task["state"] in TERMINAL
+        first_size_bytes = 0
         while True:
-            piece = await self.read(path, offset_bytes)
-            end_bytes = end_bytes or piece.size_bytes
+            answer = await self.read(path, cursor.offset_bytes)
+            first_size_bytes = first_size_bytes or answer.size_bytes
+            piece = cursor.advance(answer)
+            if piece.skipped_bytes:
+                on_dropped(piece.skipped_bytes)
+
             if piece.data:
-                if 0 <= offset_bytes < piece.offset_bytes:
-                    on_dropped(piece.offset_bytes - offset_bytes)
-                offset_bytes = piece.offset_bytes + len(piece.data)
-                waits_s.reset()
                 yield piece.data
-                if not follow and offset_bytes >= end_bytes:
+                if not follow and cursor.offset_bytes >= first_size_bytes:
                     return  # a file that keeps growing has no other end
-            elif piece.offset_bytes > piece.size_bytes:
+            elif piece.was_truncated:
                 on_truncated()
-                offset_bytes = 0
-            elif ended:
+            elif is_last_round:
                 return
             else:
-                offset_bytes = max(offset_bytes, piece.offset_bytes)
                 await self._refresh()
-                ended = self._task["state"] in TERMINAL
-                await self.client.sleep(0 if ended else waits_s.next())
+                is_last_round = self._task["state"] in TERMINAL
+                await self.client.sleep(0 if is_last_round else cursor.next_pause_s())
 
 
 async def send_signal(client: Client, task: Row, number: int) -> None:

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from ..protocol.errors import LocalError
-from .reserve import remedy
+from .storage.reserve import remedy
 
 MAX_NAME_CHARS = 100
 LOCK_NAME = "lock"

@@ -7,7 +7,7 @@ transaction and one sync, which was measured to double an agent's throughput.
 SQLite detects a broken B-tree, but not a changed byte in a record or a truncated log, with which it silently returns
 old records. So each record has a checksum that also covers its store, actor and key. Each transaction adds a summary:
 transaction count, record count and sum of checksums. After each commit, the transaction number is written to the
-high-water mark (runtime/high_water.py); a lost or outdated mark is harmless.
+high-water mark (runtime/storage/high_water.py); a lost or outdated mark is harmless.
 
 A full disk is recoverable: a piece of the reserve is released (reserve.py). If that does not help, `commit` raises
 DiskFull, keeps the pending writes, and is retried later. Any other disk failure is a StorageError and stops the process
@@ -29,8 +29,8 @@ from typing import Any, Protocol
 from ..protocol.errors import DiskFull, LocalError, StorageError
 from ..protocol.messages.base import Record
 from ..transport.codec import decode_record, encode_record
-from .high_water import MARK_BYTES, decode_mark, encode_mark
-from .reserve import REFUSED, is_full, is_read_only, remedy
+from .storage.high_water import MARK_BYTES, decode_mark, encode_mark
+from .storage.reserve import REFUSED, is_full, is_read_only, remedy
 
 SCHEMA_VERSION = 2
 APPLICATION_ID = 0x6D616374

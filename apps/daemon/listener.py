@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from ...protocol.errors import ConfigError
 from ...protocol.ids import node_of
 from ...protocol.validation.network import is_loopback
-from ...runtime.checksummed import Unusable, seal_line, unseal_line
 from ...runtime.config_values import host_and_port, master_addresses
 from ...runtime.logs import Level, Log
-from ...runtime.reserve import Reserve
+from ...runtime.storage.checksummed import Unusable, seal_line, unseal_line
+from ...runtime.storage.reserve import Reserve
 from ...transport.invitations import has_joined
 from ...transport.own_host import bracketed, every_interface, is_ip
 from ...transport.security import Keys, load_keys, user_key, user_key_dir

@@ -35,7 +35,7 @@ from ...raft.node import RegistryPort
 from ...raft.node_settings import NodeSettings
 from ...runtime.logs import Log
 from ...runtime.loop import Runtime
-from ...runtime.reserve import Reserve
+from ...runtime.storage.reserve import Reserve
 from ...runtime.work_directory import REGISTRY_DIRECTORY, location_of
 from ...transport import master_list
 from ...transport.security import Keys, published_text

@@ -30,8 +30,8 @@ from ...runtime.credentials import DEFAULT_MASTERS, LOCAL_CONTEXT, current_conte
 from ...runtime.logs import Level, Log
 from ...runtime.loop import Runtime, RuntimeSettings
 from ...runtime.loop_signals import loop_signals
-from ...runtime.reserve import REFUSED, Reserve, remedy
 from ...runtime.standard_streams import say
+from ...runtime.storage.reserve import REFUSED, Reserve, remedy
 from ...runtime.store import SqliteStore
 from ...runtime.work_directory import (
     STORE_FILE,

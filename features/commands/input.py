@@ -11,10 +11,11 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
+from ...actors.file_cursor import MAX_POLL_S
 from ...actors.framework import Framework
 from ...protocol.backoff import Backoff
 from ...protocol.messages.containers import STDIN, FileData
-from .reads import GIVE_UP_S, WAIT_MOST_S
+from .reads import GIVE_UP_S
 from .runs import Attempt
 
 PIECE_BYTES = 256 << 10
@@ -24,7 +25,7 @@ PROBE_BYTES = 4 << 10
 REPEATABLE_BYTES = 1 << 20
 """Buffer size for an input that cannot be read twice."""
 ROOM_LEAST_S = 0.005
-"""The first wait for room in the task's pipe; it doubles up to WAIT_MOST_S."""
+"""The first wait for room in the task's pipe; it doubles up to MAX_POLL_S."""
 TELL_AFTER = 5
 """Refusals are reported after this many in a row."""
 
@@ -113,7 +114,7 @@ class Feeder:
         self._sent = self._piece_bytes = 0
         #: The estimated free space in the pipe, and the retry delay if there was less.
         self._room_bytes = PIECE_BYTES
-        self._room_waits_s = Backoff(ROOM_LEAST_S, WAIT_MOST_S)
+        self._room_waits_s = Backoff(ROOM_LEAST_S, MAX_POLL_S)
         self._refusals = 0
 
     def start(self, attempt: Attempt) -> None:
@@ -177,7 +178,7 @@ class Feeder:
             if self._refusals == TELL_AFTER:
                 self._tell(refusal)
             self._framework.reconcile({location.task_id: location.agent_id})
-            self._framework.set_timer(FEED, WAIT_MOST_S)
+            self._framework.set_timer(FEED, MAX_POLL_S)
         else:
             taken = min(file.size_bytes - self.taken_bytes, self._piece_bytes)
             self.taken_bytes = self.taken_bytes + taken

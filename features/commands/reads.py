@@ -9,16 +9,12 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from ...actors.file_cursor import PIECE_BYTES, FileCursor
 from ...actors.framework import Framework
-from ...protocol.backoff import Backoff
 from ...protocol.messages.containers import FileData
 from .results import JobState
 from .runs import Attempt, Chunk, JobRun
 
-CHUNK_BYTES = 256 << 10
-WAIT_LEAST_S = 0.05
-WAIT_MOST_S = 1.0
-"""Bounds of the polling interval for a file that does not grow."""
 GIVE_UP_S = 5.0
 """An unanswered request to an agent is repeated after this time."""
 MAX_IN_FLIGHT = 128
@@ -40,14 +36,12 @@ class Cursor:
     run: JobRun
     path: str
     follow: bool
-    offset_bytes: int = 0
-    """Negative: counted from the end."""
+    position: FileCursor = field(default_factory=FileCursor)
     is_live: bool = True
     """False: an attempt is read only after its end."""
     attempt: Attempt | None = None
     unreadable: Attempt | None = None
     """The attempt of the last error. A further read continues after it."""
-    waits_s: Backoff[float] = field(default_factory=lambda: Backoff(WAIT_LEAST_S, WAIT_MOST_S))
 
 
 @dataclass(slots=True, eq=False)
@@ -118,7 +112,7 @@ class Reads:
 
     def _ask(self, number: str, cursor: Cursor) -> None:
         assert cursor.attempt is not None and cursor.attempt.status is not None
-        self._framework.read_file(cursor.attempt.status, cursor.path, cursor.offset_bytes, CHUNK_BYTES, number)
+        self._framework.read_file(cursor.attempt.status, cursor.path, cursor.position.offset_bytes, PIECE_BYTES, number)
         self._framework.set_timer(TIMER + number, GIVE_UP_S)
 
     def _at_end(self, read: _Read) -> None:
@@ -126,7 +120,7 @@ class Reads:
         cursor = read.cursor
         if cursor.follow and cursor.attempt is not None and cursor.attempt.next is not None:
             cursor.attempt = cursor.attempt.next
-            cursor.offset_bytes = 0
+            cursor.position = FileCursor()
             self._queued.append(read)
         elif cursor.follow and cursor.run.result is None:
             self._parked.setdefault(cursor.run, []).append(read)
@@ -146,18 +140,14 @@ class Reads:
         self._send_queued()
 
     def _answered(self, read: _Read, file: FileData) -> None:
-        cursor = read.cursor
         read.failing_since_s = None
-        if file.data:
-            skipped_bytes = max(0, file.offset_bytes - cursor.offset_bytes) if cursor.offset_bytes >= 0 else 0
-            cursor.offset_bytes = file.offset_bytes + len(file.data)
-            cursor.waits_s.reset()
-            read.reply(Chunk(file.data, skipped_bytes=skipped_bytes, was_truncated=read.was_truncated))
-        elif file.offset_bytes > file.size_bytes:  # truncated, as by `> /dev/stderr`
-            cursor.offset_bytes = 0
+        piece = read.cursor.position.advance(file)
+        if piece.data:
+            read.reply(Chunk(piece.data, skipped_bytes=piece.skipped_bytes, was_truncated=read.was_truncated))
+        elif piece.was_truncated:
             read.was_truncated = True
             self._queued.append(read)
-        elif read.is_final or not cursor.follow:
+        elif read.is_final or not read.cursor.follow:
             self._at_end(read)
         else:
             self._pause(file.operation_id, read)
@@ -189,7 +179,7 @@ class Reads:
         has_ended_since = not read.is_final and cursor.attempt is not None and cursor.attempt.end is not None
         self._pausing.setdefault(cursor.run, {})[number] = read
         self._paused_jobs[number] = cursor.run
-        self._framework.set_timer(TIMER + number, 0 if has_ended_since else cursor.waits_s.next())
+        self._framework.set_timer(TIMER + number, 0 if has_ended_since else cursor.position.next_pause_s())
 
     def _resume(self, number: str) -> None:
         run = self._paused_jobs.pop(number)

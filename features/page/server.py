@@ -19,6 +19,7 @@ import msgspec
 
 from ...actors.actor import SECOND_US, Context, handles
 from ...actors.composition import timer
+from ...actors.file_cursor import FileCursor
 from ...protocol.ids import Address, OperationId
 from ...protocol.messages.containers import FileData, ReadFile
 from ...protocol.messages.http import HttpChunks, HttpRequest, HttpResponse
@@ -344,7 +345,7 @@ TIMEOUT_US = 5 * SECOND_US
 
 
 class _File(msgspec.Struct):
-    offset_bytes: int = -READ_BYTES
+    cursor: FileCursor = msgspec.field(default_factory=lambda: FileCursor(-READ_BYTES))
     asked: str = ""
     """The id of the read that is under way."""
     asked_us: int = 0
@@ -382,7 +383,7 @@ class OutputReader:
             file.asked = f"{self._name}-{path}-{ctx.now_us}"
             file.asked_us = ctx.now_us
             file.is_last = task.state in TERMINAL
-            where = (task.container_id, task.framework_id, path, file.offset_bytes, READ_BYTES)
+            where = (task.container_id, task.framework_id, path, file.cursor.offset_bytes, READ_BYTES)
             ctx.send(self._agent, ReadFile(*where, OperationId(file.asked)))
         return self._tell("The task's agent does not answer; trying again.") if is_late else None
 
@@ -396,19 +397,22 @@ class OutputReader:
         if answer.error:
             file.is_over = file.is_last
             return self._tell(f"The output cannot be read: {answer.error}")
-        skipped_bytes = max(0, answer.offset_bytes - max(0, file.offset_bytes))
-        file.offset_bytes = end_bytes = answer.offset_bytes + len(answer.data)
-        is_truncated = end_bytes > answer.size_bytes
-        data = answer.data
-        if is_truncated or answer.size_bytes - end_bytes > MAX_LAG_BYTES:
-            file.offset_bytes = max(0, answer.size_bytes - READ_BYTES)
-        file.is_over = file.is_last and end_bytes == answer.size_bytes
-        if not (data or file.is_over or self._notice):
+
+        is_first_read = file.cursor.offset_bytes < 0
+        piece = file.cursor.advance(answer)
+        data = piece.data
+        # The page also says how much precedes the end that it has asked for.
+        skipped_bytes = answer.offset_bytes if is_first_read else piece.skipped_bytes
+        if piece.was_truncated:
+            file.cursor.skip_to_last(READ_BYTES)
+        elif file.cursor.lag_bytes > MAX_LAG_BYTES:
+            skipped_bytes += len(data) + file.cursor.skip_to_last(READ_BYTES)
+            data = b""
+
+        file.is_over = file.is_last and piece.is_at_end
+        if not (piece.data or file.is_over or self._notice):
             return None
         self._notice = ""
-        if not is_truncated and file.offset_bytes > end_bytes:
-            skipped_bytes = skipped_bytes + file.offset_bytes - answer.offset_bytes
-            data = b""
         return {"file": path, "text": data.decode("latin-1"), "skipped_bytes": skipped_bytes, "end": file.is_over}
 
     def _tell(self, notice: str) -> dict[str, Any] | None:

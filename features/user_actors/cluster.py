@@ -22,7 +22,7 @@ from . import frames
 from .api import Actor, Answer, DeadLetter, Group, Handler, Ref, checked_name, error_of
 from .api import SpawnOptions as SpawnOptions
 from .caller import Call
-from .client import Client
+from .client import Client, OnAnswer
 from .codec import Codec, MakeArray, encoded, name_of
 from .directory import HEARTBEAT_S
 from .frames import MAX_NAMES, MAX_RECORD_BYTES, PROGRAM, ActorInfo, Location, Outcome, Spec
@@ -233,16 +233,21 @@ class BaseCluster(abc.ABC):
 
     def _order(self, order: frames.Order, timeout_s: float | None = None) -> list[Location]:
         self._check_open()
+
+        def send(on_answer: OnAnswer) -> None:
+            self._post(lambda client: client.order(order, timeout_s or self._timeout_s, on_answer))
+
+        answer = self._ask_supervisor(send)
+        if isinstance(answer, MesosActorError):
+            raise answer
+        return list(answer)
+
+    def _ask_supervisor(self, send: Callable[[OnAnswer], None]) -> list[Location] | MesosActorError:
+        """Call `send`, and wait for the answer that it leads to."""
         answer = self._new_answer()
-
-        def on_answer(found: list[Location] | MesosActorError) -> None:
-            answer.settle(*((found, None) if isinstance(found, list) else (None, found)))
-
-        self._post(lambda client: client.order(order, timeout_s or self._timeout_s, on_answer))
-        return list(self._wait(answer))
-
-    def _wait(self, answer: Settleable) -> Any:
-        return answer.result()
+        send(lambda found: answer.settle(found, None))
+        found: list[Location] | MesosActorError = answer.result()
+        return found
 
     def _token(self) -> str:
         return f"{self._rng.getrandbits(64):016x}"

@@ -1,8 +1,8 @@
 """The `disk` port: monitors free space in the work directory's file system, and measures sandboxes.
 
 It polls statvfs (about a microsecond) more often when free space falls faster, and notifies the agent when the disk
-fills up or recovers. It also manages the process's disk reserve (runtime/reserve.py): the reserve is kept full while
-there is space and released gradually when there is none, so that records, including the launcher's, can still be
+fills up or recovers. It also manages the process's disk reserve (runtime/storage/reserve.py): the reserve is kept full
+while there is space and released gradually when there is none, so that records, including the launcher's, can still be
 written.
 """
 
@@ -26,7 +26,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ports import Outlet, TimerHandle
 from ...protocol.senders import Sender, may_send
-from ...runtime.reserve import Reserve, is_full, remedy
+from ...runtime.storage.reserve import Reserve, is_full, remedy
 from ..pipeline.paths import sandbox_of
 from .fullness import FULL_LOOK_S, LOW_SHARE, Lacking, Space, lacking, next_look_s
 from .limit import shown_name, shown_size

@@ -34,7 +34,7 @@ import msgspec
 
 from ...protocol.messages.values import ContainerSpec
 from ...protocol.validation.image_reference import parse_image_reference
-from ...runtime.checksummed import Unusable, seal, unseal
+from ...runtime.storage.checksummed import Unusable, seal, unseal
 from ...runtime.store import sync_directory
 from ..inside import closed_after, remove_all
 from ..pipeline.fetch import AnyReader

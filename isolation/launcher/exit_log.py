@@ -5,10 +5,10 @@
 
 A write survives a launcher crash immediately (in the page cache), and a host crash after `sync`. Each checksum is
 seeded with the log id and the record's offset, so blocks from other files or earlier logs are never accepted. A
-high-water mark beside the log (runtime/high_water.py) stores the written length, the boot id and the synced length. It
-distinguishes a torn tail from the loss of durable data. After such a loss, all readable records are recovered, `damage`
-describes the gaps, and the file is kept as `<name>.damaged`. Standard library and msgpack only: the launcher imports
-this.
+high-water mark beside the log (runtime/storage/high_water.py) stores the written length, the boot id and the synced
+length. It distinguishes a torn tail from the loss of durable data. After such a loss, all readable records are
+recovered, `damage` describes the gaps, and the file is kept as `<name>.damaged`. Standard library and msgpack only: the
+launcher imports this.
 
 Compaction writes the live records to `<name>.new`, which another thread syncs and renames. Meanwhile every record is
 written to both files, so a launcher crash loses nothing, whichever has the name. The next sync includes the directory;
@@ -32,7 +32,7 @@ from typing import Any
 import msgpack
 
 from ...protocol.errors import StorageError
-from ...runtime.high_water import MARK_BYTES, Mark, decode_mark, encode_mark
+from ...runtime.storage.high_water import MARK_BYTES, Mark, decode_mark, encode_mark
 from .process_tree import boot_id
 from .wire import MAX_FRAME_BYTES, pack
 

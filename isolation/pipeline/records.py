@@ -23,8 +23,8 @@ import msgspec
 
 from ...protocol.errors import InvalidInput, StorageError
 from ...protocol.ids import ContainerId
-from ...runtime.checksummed import Unusable, seal, unseal
 from ...runtime.file_names import naming
+from ...runtime.storage.checksummed import Unusable, seal, unseal
 from .paths import directory_name
 
 _CONTEXT_MAGIC = b"mactexe\n"

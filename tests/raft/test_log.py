@@ -18,7 +18,7 @@ from mesos_actor.raft.files import DirectoryFiles
 from mesos_actor.raft.log import MAX_COMMAND_BYTES, Entry, Identity, Journal, read_identity, write_identity
 from mesos_actor.raft.memory_files import REPLACE_STEPS, Died, MemoryFiles
 from mesos_actor.raft.segment import HEADER_BYTES, MAX_VOTE_BYTES, EntryRecord, encode_record, segment_name
-from mesos_actor.runtime.high_water import encode_mark
+from mesos_actor.runtime.storage.high_water import encode_mark
 
 ME = Identity("10.0.0.1:5050", ("10.0.0.1:5050", "10.0.0.2:5050"), "0123456789abcdef" * 2, founding=True)
 FIRST = segment_name(1)

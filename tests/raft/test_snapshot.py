@@ -21,7 +21,7 @@ from mesos_actor.raft.snapshot import (
     encode_snapshot,
     snapshot_name,
 )
-from mesos_actor.runtime.checksummed import seal
+from mesos_actor.runtime.storage.checksummed import seal
 
 A, B, C = (Snapshot(index, 3, b"state %d" % index) for index in (20, 40, 60))
 

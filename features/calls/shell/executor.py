@@ -236,7 +236,7 @@ class ClusterExecutor(Executor):
         then. `cancel_futures` cancels queued calls."""
         self._calls.close(cancel_futures)
         if wait and not self._calls.in_own_thread():
-            self._calls.join()
+            self._calls.thread.join()
 
     def terminate_workers(self) -> None:
         """Cancel queued calls, send SIGTERM to running calls, and reject new ones. Does not block. A call that survives

@@ -16,6 +16,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from ....actors.constraints import Constraint, first_unmet
+from ....actors.file_cursor import PIECE_BYTES
 from ....actors.framework import DEFAULT_REFUSE_S, Framework, executor_task
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.ids import AgentId, ExecutorId, FrameworkId
@@ -34,7 +35,7 @@ from . import wire
 from .content import CallContent, Content
 from .leases import Leases
 from .output import show
-from .reads import MAX_READ_ATTEMPTS, PIECE_BYTES, READ, READ_RETRY_S, CallReads
+from .reads import MAX_READ_ATTEMPTS, READ, READ_RETRY_S, CallReads
 from .state import Borrower, Call, Returned, Submitter, Worker, is_forgotten, is_missing, never_arrived, why_lost
 from .wire import FileNote, LaneAddress, Wanted, begun_line
 from .workers import TICK_S, Dialer, Links, Received, Workers

@@ -14,7 +14,6 @@ import os
 import socket
 import threading
 import time
-import weakref
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import BrokenExecutor, Future
 from concurrent.futures._base import PENDING, RUNNING
@@ -25,6 +24,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from ....protocol.errors import LocalError
+from ....runtime.client_thread import ClientThread
 from ....runtime.logs import Log
 from ....runtime.loop_signals import ends_by_interrupt
 from .content import CallContent
@@ -304,30 +304,28 @@ class Calls:
         self._broken: BaseException | None = None
         #: Call number -> the thread that unpickles its result.
         self._opening: dict[int, threading.Thread] = {}
-        self._ended = threading.Event()
-        self.thread: threading.Thread
+        self.thread: ClientThread
         self.channel = LocalChannel(lambda returned: self.framework._post_beyond_limit(returned), self.settle)
 
     def start(self, framework: CallableFramework, run: Callable[[CallableFramework], object], name: str) -> None:
         """Run the scheduler in a thread. The interpreter waits for all calls before it exits."""
         self.framework = framework
-
-        def run_to_end() -> None:
-            try:
-                self._run(run)
-            finally:
-                self._ended.set()
-
-        self.thread = threading.Thread(target=run_to_end, name=name)
+        self.thread = ClientThread(
+            name,
+            self._log,
+            run=partial(run, framework),
+            on_end=self._fail_calls,
+            on_exit=self._close_at_exit,
+            finishes_work=True,
+        )
         self.thread.start()
-        _close_at_exit(self)
 
-    def join(self) -> None:
-        """Wait for the scheduler's end. Before Python 3.13, a `Thread.join` that Ctrl-C interrupts marks the thread as
-        ended, and the interpreter would exit without terminating the workers."""
-        if self.thread.is_alive():  # it is not after a fork
-            self._ended.wait()
-        self.thread.join()
+    def _close_at_exit(self) -> None:
+        """Finish the submitted calls, or terminate them after Ctrl-C, as ProcessPoolExecutor does."""
+        if ends_by_interrupt():
+            self.close(cancel=True, grace_s=TERMINATION_GRACE_S)
+        else:
+            self.close()
 
     # -- for submitters ---------------------------------------------------------------------------------------------
 
@@ -365,7 +363,7 @@ class Calls:
             self.framework.post(submitted)
         except LocalError:
             if not self.framework._over:
-                raise  # otherwise `_run` is about to set the error on all futures
+                raise  # otherwise `_fail_calls` is about to set the error on all futures
 
     def failed(self, error: Exception) -> CallFuture[Any]:
         """Return a failed future for a call that cannot be sent. Raises the same errors as `submit`."""
@@ -394,14 +392,14 @@ class Calls:
 
     def _blocks_other_calls(self) -> bool:
         """Whether other calls cannot finish while the caller's thread waits."""
-        return threading.current_thread() in (self.thread, *self.channel.threads)
+        return self.thread.is_current or threading.current_thread() in self.channel.threads
 
     def _check_open(self) -> None:
         if self._shut:
             raise RuntimeError("cannot schedule new futures after shutdown")
         if self._broken is not None:
             raise _broken_by(self._broken)
-        if not self.thread.is_alive():
+        if not self.thread.is_alive:
             raise BrokenExecutor(
                 "the scheduler does not run in this process; make an executor after the fork, not before"
             )
@@ -419,12 +417,8 @@ class Calls:
 
     # -- in the scheduler's thread ----------------------------------------------------------------------------------
 
-    def _run(self, run: Callable[[CallableFramework], object]) -> None:
-        broken: BaseException = RuntimeError("the scheduler has stopped")
-        try:
-            run(self.framework)
-        except BaseException as error:  # noqa: BLE001 - whatever it was, every waiting caller has to be told
-            broken = error
+    def _fail_calls(self, failure: BaseException | None) -> None:
+        broken = failure or RuntimeError("the scheduler has stopped")
         self.channel.close()
         with self._lock:
             self._broken = broken = self._broken or broken
@@ -501,7 +495,7 @@ class Calls:
             else:
                 future.set_exception(error)
         except BaseException as raised:  # noqa: BLE001 - Future logs a callback's Exception, but not its SystemExit
-            self._log.event("error", "done_callback_failed", {"error": repr(raised)})
+            self.thread.log_callback_error(raised)
 
     def _open(self, number: int, future: Future[Any], result: Sequence[bytes | memoryview]) -> None:
         self._complete(future, *opened(result))
@@ -526,25 +520,3 @@ def _mapped(address: LaneAddress, note: FileNote) -> memoryview | None:
     with contextlib.suppress(OSError, ValueError), result_file(address, name, os.O_RDONLY | os.O_NONBLOCK) as file:
         return memoryview(mmap.mmap(file, note.size_bytes, access=mmap.ACCESS_READ))
     return None
-
-
-# -- the end of the interpreter ---------------------------------------------------------------------------------------
-
-_running: weakref.WeakSet[Calls] = weakref.WeakSet()
-_watch: list[threading.Thread] = []
-
-
-def _close_at_exit(calls: Calls) -> None:
-    """Finish submitted calls even if the script exits without `shutdown`, as ProcessPoolExecutor does."""
-    _running.add(calls)
-    if not _watch or not _watch[0].is_alive():  # the thread does not survive a fork
-        _watch[:] = [threading.Thread(target=_close_all, name="ClusterExecutor-exit")]
-        _watch[0].start()
-
-
-def _close_all() -> None:
-    """Close all executors at exit. After Ctrl-C, terminate their calls, as with ProcessPoolExecutor."""
-    threading.main_thread().join()
-    interrupted = ends_by_interrupt()
-    for calls in list(_running):
-        calls.close(cancel=interrupted, grace_s=TERMINATION_GRACE_S if interrupted else None)

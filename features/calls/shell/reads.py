@@ -8,13 +8,12 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from ....actors.file_cursor import PIECE_BYTES, FileCursor
 from ....actors.framework import Framework
 from ....protocol.messages.containers import FileData
 from ....protocol.messages.values import Status
 from .wire import FORGET, FileNote
 
-PIECE_BYTES = 256 << 10
-"""Bytes read from a result file per request."""
 MAX_AHEAD = 8
 """Pieces of one file that are asked for at the same time."""
 MAX_READS = 8
@@ -37,7 +36,7 @@ class _Read(msgspec.Struct, eq=False):
     done: Done
     pieces: list[bytes] = []
     asked_bytes: int = 0
-    taken_bytes: int = 0
+    cursor: FileCursor = msgspec.field(default_factory=FileCursor)
     attempts: int = 0
     error: str = "no answer"
 
@@ -69,7 +68,7 @@ class CallReads:
     def _ask(self, read: _Read) -> None:
         """Request enough pieces to keep the link busy. Replies arrive in request order."""
         task_id = read.status.task_id
-        while read.asked_bytes < min(read.size_bytes, read.taken_bytes + MAX_AHEAD * PIECE_BYTES):
+        while read.asked_bytes < min(read.size_bytes, read.cursor.offset_bytes + MAX_AHEAD * PIECE_BYTES):
             piece = f"{task_id}/{read.asked_bytes}"  # so that a late answer is not taken for the next one
             self._framework.read_file(read.status, read.status.message, read.asked_bytes, PIECE_BYTES, piece)
             read.asked_bytes += PIECE_BYTES
@@ -78,15 +77,14 @@ class CallReads:
     def on_file(self, file: FileData) -> None:
         """Handle a piece. One that is out of order is requested again later."""
         read = self.files.get(file.operation_id.rpartition("/")[0])
-        if read is None or (not file.error and file.offset_bytes != read.taken_bytes):
+        if read is None or (not file.error and file.offset_bytes != read.cursor.offset_bytes):
             return
         if file.error or not file.data:
             read.error = file.error or "the file ends too early"
             return  # the timer asks again, a few times
         read.attempts = 0
-        read.pieces.append(file.data)
-        read.taken_bytes += len(file.data)
-        if read.taken_bytes < read.size_bytes:
+        read.pieces.append(read.cursor.advance(file).data)
+        if read.cursor.offset_bytes < read.size_bytes:
             self._ask(read)
         else:
             self._finish(read, "")
@@ -97,7 +95,7 @@ class CallReads:
         if read is None:
             return
         read.attempts = 0 if self._framework._is_away else read.attempts + 1
-        read.asked_bytes = read.taken_bytes
+        read.asked_bytes = read.cursor.offset_bytes
         if read.attempts < MAX_READ_ATTEMPTS:
             self._ask(read)
         else:

@@ -16,10 +16,10 @@ from ....protocol.messages.scheduler import Teardown
 from ....protocol.task_state import TaskState
 from ....runtime.agent_client import read_task, send_signal
 from ....runtime.client import Client, new_id
+from ....runtime.client_thread import promise
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
 from ..results import JobState
-from .scheduler_thread import promise
 
 TIMEOUT_S = 30.0
 """How long each call waits for a leading master."""

@@ -11,6 +11,7 @@ from typing import Any
 
 from ....protocol.errors import InvalidInput, Unavailable
 from ....runtime.agent_client import check_path
+from ....runtime.client_thread import promise
 from ...jobs.batch.order import Group
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import TaskSpec
@@ -18,7 +19,7 @@ from ..reads import STREAMS, Cursor
 from ..results import JobFailed, JobLocation, JobResult, JobState
 from ..runs import Attempt, Chunk, JobRun
 from ..scheduler import Kill, Read, Signal
-from .scheduler_thread import SchedulerThread, promise
+from .scheduler_thread import SchedulerThread
 
 MAX_PATH_CHARS = 1_000
 
@@ -66,7 +67,7 @@ class Job:
         if the command does not run or the agent or the master is away. Raises InvalidInput."""
         if not 0 < number < signal.NSIG:
             raise InvalidInput(f"number: {number!r} is not a signal; give one such as signal.SIGINT")
-        return self._thread.ask(partial(Signal, self._run, int(number)), lambda _why: False)
+        return self._thread.request(partial(Signal, self._run, int(number)), lambda _why: False)
 
     def output(self, stream: str = "stdout", *, follow: bool = True) -> JobOutput:
         """Return a reader of `stdout`, `stderr`, or another file given by its path in the sandbox.
@@ -119,7 +120,7 @@ class JobOutput:
             yield data
 
     def _next(self, cursor: Cursor) -> Future[Chunk]:
-        return self._thread.ask(partial(Read, cursor), lambda why: Chunk(error=why))
+        return self._thread.request(partial(Read, cursor), lambda why: Chunk(error=why))
 
 
 def _data_of(chunk: Chunk) -> bytes:

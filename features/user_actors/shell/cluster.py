@@ -151,7 +151,7 @@ class _Portable(ClusterHandle):
     def _cluster(self) -> Cluster:
         with _CONNECTING:
             cluster = _CONNECTED.get(self)
-            if cluster is None or cluster._is_closed or not cluster._thread.is_alive():  # a fork has no threads
+            if cluster is None or cluster._is_closed or not cluster._thread.is_alive:  # a fork has no threads
                 is_home = self.container_id == os.environ.get(environment.CONTAINER_ID)
                 masters, key_dir = (self.masters, self.key_dir) if is_home else (None, None)
                 cluster = _CONNECTED[self] = Cluster(

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import abc
 import asyncio
-import atexit
 import random
 import threading
 import time
@@ -14,14 +13,15 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
-from ....protocol.errors import LocalError
+from ....protocol.errors import LocalError, MesosActorError
+from ....runtime.client_thread import ClientThread
 from ....runtime.logs import Log
 from ....runtime.loop_signals import ends_by_interrupt
 from ..api import Handler
 from ..caller import Call
-from ..client import Client
+from ..client import Client, OnAnswer
 from ..cluster import BaseCluster
-from ..frames import Outcome
+from ..frames import Location, Outcome
 from .threads import make_array
 
 MAX_PENDING = 20_000
@@ -32,7 +32,7 @@ LOOK_AGAIN_S = 0.005
 class ActorFuture(Future[Any]):
     """The `Answer` of a real cluster. It can also be awaited, and cannot be cancelled."""
 
-    def __init__(self, client_thread: threading.Thread) -> None:
+    def __init__(self, client_thread: ClientThread) -> None:
         super().__init__()
         self._client_thread = client_thread
 
@@ -57,8 +57,8 @@ class ActorFuture(Future[Any]):
         return 0
 
     def result(self, timeout: float | None = None) -> Any:
-        if threading.current_thread() is self._client_thread and not self.done():
-            raise LocalError("this would block the thread that delivers results; wait outside callbacks and actors")
+        if self._client_thread.is_current and not self.done():
+            self._client_thread.refuse_blocking("result()")
         return super().result(timeout)
 
     def __await__(self) -> Generator[Any, None, Any]:
@@ -81,9 +81,14 @@ class ThreadedCluster(BaseCluster):
         self._is_posted = False
         self._is_ready = threading.Event()
         self._failure: BaseException | None = None
-        self._thread = threading.Thread(target=self._main, name="actors", daemon=True)
-        #: The orders that wait for their answers.
-        self._orders: set[ActorFuture] = set()
+        self._why_closed = "the cluster was closed"
+        self._thread = ClientThread(
+            type(self).__name__,
+            self._log,
+            run=lambda: asyncio.run(self._run()),
+            on_end=self._fail_calls,
+            on_exit=self._at_exit,
+        )
 
     def _warn(self, text: str) -> None:
         self._log.event("warning", "actors", {"text": text})
@@ -93,7 +98,6 @@ class ThreadedCluster(BaseCluster):
         self._is_ready.wait()
         if self._failure is not None:
             raise self._failure
-        atexit.register(self._at_exit)
 
     def _at_exit(self) -> None:
         self.__exit__(KeyboardInterrupt if ends_by_interrupt() else None)
@@ -105,24 +109,17 @@ class ThreadedCluster(BaseCluster):
     @abc.abstractmethod
     def _end_thread(self) -> None: ...
 
-    def _main(self) -> None:
-        try:
-            asyncio.run(self._run())
-        except BaseException as error:  # noqa: BLE001 - raised by the constructor, or given to the waiting calls
-            self._failure = error
+    def _fail_calls(self, failure: BaseException | None) -> None:
+        self._failure = failure
         self._is_closed = True
-        if self._is_ready.is_set():
-            self._abandon()
-        self._is_ready.set()
+        if failure is not None:
+            self._why_closed = f"the client has failed: {failure!r}"
 
-    def _abandon(self) -> None:
-        """End all calls and orders after the thread's loop has ended."""
-        why = "the cluster was closed" if self._failure is None else f"the client has failed: {self._failure!r}"
-        self._client.caller.close(0, why, is_connected=False)
-        self._refuse_unsent(why)
-        for answer in list(self._orders):
-            if not answer.done():
-                answer.settle(None, LocalError(why))
+        if not self._is_ready.is_set():
+            self._is_ready.set()  # the constructor raises the failure
+            return
+        self._client.caller.close(0, self._why_closed, is_connected=False)
+        self._refuse_unsent(self._why_closed)
 
     def _refuse_unsent(self, why: str) -> None:
         while True:
@@ -136,16 +133,12 @@ class ThreadedCluster(BaseCluster):
     def _new_answer(self) -> ActorFuture:
         return ActorFuture(self._thread)
 
-    def _wait(self, answer: Any) -> Any:
-        self._orders.add(answer)
-        try:
-            self._check_open()
-            return answer.result()
-        finally:
-            self._orders.discard(answer)
+    def _ask_supervisor(self, send: Callable[[OnAnswer], None]) -> list[Location] | MesosActorError:
+        self._thread.refuse_blocking("waiting for the supervisor")
+        return self._thread.ask(send, lambda: LocalError(self._why_closed)).result()
 
     def _submit(self, call: Call) -> None:
-        while self._pending() >= MAX_PENDING and threading.current_thread() is not self._thread:
+        while self._pending() >= MAX_PENDING and not self._thread.is_current:
             self._check_open()
             time.sleep(LOOK_AGAIN_S)
         self._calls.append(call)
@@ -173,15 +166,13 @@ class ThreadedCluster(BaseCluster):
 
     def _drain(self, within_s: float) -> None:
         end_s = time.monotonic() + within_s
-        while (self._is_posted or self._pending()) and time.monotonic() < end_s and self._thread.is_alive():
+        while (self._is_posted or self._pending()) and time.monotonic() < end_s and self._thread.is_alive:
             time.sleep(LOOK_AGAIN_S)
 
     def _disconnect(self) -> None:
-        atexit.unregister(self._at_exit)
-        if self._thread.is_alive():
+        if self._thread.is_alive:
             self._post(partial(_close_client, self._end_thread))
-            if threading.current_thread() is not self._thread:
-                self._thread.join()
+            self._thread.join()
 
 
 def _close_client(end_thread: Callable[[], None], client: Client) -> None:

@@ -20,9 +20,9 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, ContainerId, Principal
 from mesos_actor.protocol.messages.containers import ForgetContainer, RecoverContainers
 from mesos_actor.protocol.messages.records import UserRecord
-from mesos_actor.runtime.checksummed import seal_line
 from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime
+from mesos_actor.runtime.storage.checksummed import seal_line
 from mesos_actor.runtime.store import SqliteStore, is_unused
 from mesos_actor.runtime.work_directory import STORE_FILE
 from mesos_actor.transport.security import create_cluster_key, user_key

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from mesos_actor.actors.file_cursor import FileCursor
 from mesos_actor.features.commands import runs
 from mesos_actor.features.commands.reads import Cursor
 from mesos_actor.features.commands.results import JobResult, JobState
@@ -250,7 +251,7 @@ def test_reads_cover_attempts_gaps_and_missing_files() -> None:
     cursor = Cursor(run, "stdout", follow=True)
 
     assert [bench.read(cursor) for _ in range(3)] == [Chunk(b"456789", skipped_bytes=4)] * 2 + [Chunk()]
-    assert bench.read(Cursor(run, "stdout", False, -2)) == Chunk(b"89")
+    assert bench.read(Cursor(run, "stdout", follow=False, position=FileCursor(-2))) == Chunk(b"89")
     assert "No such file" in bench.read(Cursor(run, "missing", follow=True)).error
     assert bench.read(Cursor(bench.submit("no-such-program"), "stdout", follow=True)) == Chunk()
 

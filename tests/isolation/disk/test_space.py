@@ -19,7 +19,7 @@ from mesos_actor.protocol.messages.containers import (
     ReportCondition,
     SandboxSizes,
 )
-from mesos_actor.runtime.reserve import PIECES, Reserve
+from mesos_actor.runtime.storage.reserve import PIECES, Reserve
 from tests.isolation.disk.test_isolator import PretendedSchedule
 
 GIB = 1 << 30

@@ -27,7 +27,7 @@ from mesos_actor.isolation.launcher.exit_log import (
     read_records,
 )
 from mesos_actor.isolation.launcher.supervision import Watcher
-from mesos_actor.runtime.high_water import decode_mark
+from mesos_actor.runtime.storage.high_water import decode_mark
 
 # When the launcher syncs its log, and that it works on meanwhile.
 

@@ -12,11 +12,12 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import CancelTimer, Context, Send, SetTimer, Stop
+from mesos_actor.actors.file_cursor import PIECE_BYTES
 from mesos_actor.actors.framework_parts.driver import FrameworkActor
 from mesos_actor.features.calls.shell import framework as callable_framework
 from mesos_actor.features.calls.shell.content import CallContent, Content
 from mesos_actor.features.calls.shell.framework import MAX_STARTS, CallableFramework, Cancelled, Closing, Submitted
-from mesos_actor.features.calls.shell.reads import MAX_READS, PIECE_BYTES
+from mesos_actor.features.calls.shell.reads import MAX_READS
 from mesos_actor.features.calls.shell.wire import (
     BEGUN,
     CALLS,

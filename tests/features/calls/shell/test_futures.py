@@ -119,7 +119,7 @@ def test_a_callback_that_submits_cannot_hold_up_the_end(idle: Idle) -> None:
 
     long.add_done_callback(submits)
     calls.settle(0, (VALUE, cloudpickle.dumps(bytes(OPENED_APART_BYTES))), "")
-    calls.thread.join(LIMIT_S)
+    calls.thread.ended.result(LIMIT_S)
 
     assert isinstance(other.exception(0), BrokenExecutor)
     assert len(said) == 1
@@ -127,12 +127,12 @@ def test_a_callback_that_submits_cannot_hold_up_the_end(idle: Idle) -> None:
 
 def test_a_callback_that_exits_is_logged_and_does_not_end_the_scheduler(idle: Idle) -> None:
     calls = started(idle)
-    calls._log = log = MemoryLog()
+    calls.thread._log = log = MemoryLog()
     calls.submit(CALL).add_done_callback(lambda _: sys.exit(1))
 
     calls.settle(0, (), "lost")
 
-    assert log.events("done_callback_failed")
+    assert log.events("callback_failed")
 
 
 def test_the_callback_of_a_large_result_does_not_wait_for_the_scheduler(idle: Idle) -> None:

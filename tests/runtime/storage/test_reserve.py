@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.protocol.errors import DiskFull
-from mesos_actor.runtime import reserve
-from mesos_actor.runtime.reserve import PAUSE_S, PIECES, Reserve
+from mesos_actor.runtime.storage import reserve
+from mesos_actor.runtime.storage.reserve import PAUSE_S, PIECES, Reserve
 
 
 class Clock:

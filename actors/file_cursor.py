@@ -1,0 +1,76 @@
+"""`FileCursor`: reads a file of a task's sandbox from front to back, while the task may still write it.
+
+`logs`, `run`, `Commands`, the web page and the results of calls all read through it. They differ only in how they send
+`ReadFile` to the agent, and in how long they wait for it. Between two reads the file may have changed in three ways:
+
+    it has grown        the answer begins at the cursor
+    it was rotated      offsets keep their meaning, but old bytes are gone: the answer begins after the cursor
+    it was truncated    as by `> /dev/stderr`: the cursor lies beyond the end, and starts again at 0
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from ..protocol.backoff import Backoff
+from ..protocol.messages.containers import FileData
+
+PIECE_BYTES = 256 << 10
+"""The usual size of one read."""
+MIN_POLL_S = 0.05
+MAX_POLL_S = 1.0
+"""Bounds of the pause between two reads of a file that does not grow."""
+
+
+class Piece(NamedTuple):
+    """What one read has brought."""
+
+    data: bytes = b""
+    skipped_bytes: int = 0
+    """The bytes between the previous piece and this one, which the reader will never see."""
+    was_truncated: bool = False
+    """Whether the file has shrunk. The piece is then empty, and the next one is the file's new beginning."""
+    is_at_end: bool = False
+    """Whether the file had no further bytes. That is final only if the task had ended before the read was sent."""
+
+
+class FileCursor:
+    """A position in a file. Read at `offset_bytes`, and pass the answer to `advance`."""
+
+    def __init__(self, offset_bytes: int = 0) -> None:
+        self.offset_bytes = offset_bytes
+        """Where the next read begins. Before the first answer it may be negative, to count from the end."""
+        self._size_bytes = 0
+        self._pauses_s = Backoff(MIN_POLL_S, MAX_POLL_S)
+
+    def advance(self, answer: FileData) -> Piece:
+        """Move past the bytes of an answer that has no error, and return them."""
+        self._size_bytes = answer.size_bytes
+        if not answer.data and answer.offset_bytes > answer.size_bytes:
+            self.offset_bytes = 0
+            return Piece(was_truncated=True)
+
+        if self.offset_bytes < 0:
+            self.offset_bytes = answer.offset_bytes
+        if not answer.data:
+            return Piece(is_at_end=True)  # a gap is reported with the bytes that follow it
+
+        skipped_bytes = max(0, answer.offset_bytes - self.offset_bytes)
+        self.offset_bytes = answer.offset_bytes + len(answer.data)
+        self._pauses_s.reset()
+        return Piece(answer.data, skipped_bytes, is_at_end=self.lag_bytes <= 0)
+
+    @property
+    def lag_bytes(self) -> int:
+        """The bytes that were left to read at the time of the latest answer."""
+        return self._size_bytes - self.offset_bytes
+
+    def skip_to_last(self, tail_bytes: int) -> int:
+        """Move forward until at most `tail_bytes` are left to read. Returns the number of bytes skipped."""
+        skipped_bytes = max(0, self.lag_bytes - tail_bytes)
+        self.offset_bytes += skipped_bytes
+        return skipped_bytes
+
+    def next_pause_s(self) -> float:
+        """Return how long to wait after a read that brought nothing. The pauses grow until the file does."""
+        return self._pauses_s.next()

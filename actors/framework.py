@@ -134,8 +134,9 @@ class Framework(Callbacks):
     forced drain kills them."""
     manual_acknowledge: ClassVar[bool] = False
     """True: `on_update` does not imply `acknowledge(status)`; until that is called the next update is held back."""
-    _is_attended: ClassVar[bool] = False
-    """True for the built-in frameworks that run in a user's program; see framework_parts/absence.py."""
+    is_attended: ClassVar[bool] = False
+    """True for a framework that runs in a person's program, perhaps on a laptop. When it has had no master for
+    `failover_timeout_s`, it gets `on_expired` and starts over, instead of ending with an error."""
 
     #: Available during and after the run; empty before the first registration.
     framework_id: FrameworkId
@@ -145,8 +146,8 @@ class Framework(Callbacks):
     tasks: Mapping[TaskId, KnownTask]
     #: The data stored by `persist`, by key: from this run and from earlier runs with the same state directory.
     kept: Mapping[str, bytes]
-    #: If it was hurried and has left without a master's answer: the time until the cluster ends its tasks.
-    _left_for_s: float | None = None
+    #: If it has left after `hurry` without a master's answer: the seconds until the cluster ends its tasks.
+    left_for_s: float | None = None
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
         check_callbacks(cls, Framework)
@@ -156,6 +157,11 @@ class Framework(Callbacks):
         author.tasks = {}
         author.kept = {}
         return author
+
+    @property
+    def is_away(self) -> bool:
+        """Whether the leader was lost, perhaps with the whole network. Then an agent's silence says nothing."""
+        return bool(self.framework_id) and not self.connected
 
     # -- callbacks --------------------------------------------------------------------------------------------------
 
@@ -210,6 +216,12 @@ class Framework(Callbacks):
 
     def on_error(self, reason: str, text: str) -> None:
         """The master refused a request. If it refused the framework itself, the run then ends with a PeerError."""
+
+    def on_expired(self) -> None:
+        """The failover timeout of a framework with `is_attended` is over.
+
+        Unless this stops the run, its tasks are then reported as GONE, and it subscribes as a new framework.
+        """
 
     # -- actions ----------------------------------------------------------------------------------------------------
 
@@ -366,6 +378,44 @@ class Framework(Callbacks):
         next run with the same state directory can take over. No further callbacks follow."""
         self._driving().stop(failover, outcome)
 
+    def hurry(self) -> None:
+        """From now on, end the run as soon as the masters are silent for 2 s, also during `stop`.
+
+        Call it when the user has pressed Ctrl-C. If the run ends that way, `left_for_s` is set.
+        """
+        self._driving().hurry()
+
+    def set_time_limits(self, limits_ms: Mapping[TaskId, int]) -> None:
+        """Change the time limits of launched tasks. The request is sent at most once, so repeat it while they run.
+
+        Example:
+            self.set_time_limits({status.task_id: 3_600_000})
+
+        Args:
+            limits_ms: The new `Task.max_completion_ms` of each task, in milliseconds; 0: no limit.
+        """
+        self._driving().set_time_limits(limits_ms)
+
+    def update_info(self) -> None:
+        """Tell the master of attributes that have changed during the run.
+
+        Example:
+            self.priority = 10
+            self.update_info()
+
+        Raises:
+            ConfigError: An attribute is invalid.
+        """
+        self._driving().update_info()
+
+    def send_order(self, order: SubmitJob | Teardown) -> None:
+        """Submit a job or remove another framework, with this framework's rights. A cron job's scheduler does that.
+
+        Args:
+            order: The message for the leader. It is sent at most once, and `on_operation` gets the result.
+        """
+        self._driving().order(order)
+
     # -- for the driver ---------------------------------------------------------------------------------------------
 
     def info(self) -> FrameworkInfo:
@@ -391,15 +441,6 @@ class Framework(Callbacks):
             webui_url=self.webui_url,
             labels=dict(self.labels) | labels,
         )
-
-    def _on_expired(self) -> None:
-        """The failover timeout of an attended framework is over. Unless this stops the run, its tasks are then reported
-        as GONE, and it subscribes as a new framework."""
-
-    @property
-    def _is_away(self) -> bool:
-        """Whether the leader was lost, perhaps with the whole network. Then an agent's silence says nothing."""
-        return bool(self.framework_id) and not self.connected
 
     def _driving(self) -> SchedulingActions:
         # The driver is always a FrameworkActor. It refers to this class, so a Protocol avoids a circular reference.

@@ -47,13 +47,13 @@ if TYPE_CHECKING:
     from mesos_actor.actors.framework_parts.driver import FrameworkActor as FrameworkActor
     from mesos_actor.features.calls.shell.executor import ClusterExecutor as ClusterExecutor
     from mesos_actor.features.calls.shell.executor import WorkerLost as WorkerLost
-    from mesos_actor.features.commands.results import JobFailed as JobFailed
-    from mesos_actor.features.commands.results import JobLocation as JobLocation
-    from mesos_actor.features.commands.results import JobResult as JobResult
-    from mesos_actor.features.commands.results import JobState as JobState
+    from mesos_actor.features.commands.results import CommandFailed as CommandFailed
+    from mesos_actor.features.commands.results import CommandLocation as CommandLocation
+    from mesos_actor.features.commands.results import CommandResult as CommandResult
+    from mesos_actor.features.commands.results import CommandState as CommandState
     from mesos_actor.features.commands.shell.client import Commands as Commands
-    from mesos_actor.features.commands.shell.detached import DetachedJobs as DetachedJobs
-    from mesos_actor.features.commands.shell.job import Job as Job
+    from mesos_actor.features.commands.shell.detached import DetachedCommands as DetachedCommands
+    from mesos_actor.features.commands.shell.handle import CommandHandle as CommandHandle
     from mesos_actor.features.jobs.scoring import Placement as Placement
     from mesos_actor.features.user_actors.api import Actor as Actor
     from mesos_actor.features.user_actors.api import ActorCrashed as ActorCrashed
@@ -125,16 +125,24 @@ if TYPE_CHECKING:
     from mesos_actor.runtime.session import run_executor as run_executor
     from mesos_actor.runtime.session import running as running
 
+    # Deprecated; see _RENAMED.
+    DetachedJobs = DetachedCommands
+    Job = CommandHandle
+    JobFailed = CommandFailed
+    JobLocation = CommandLocation
+    JobResult = CommandResult
+    JobState = CommandState
+
 _NAMES = {
     "actors.constraints": "site_of",
     "actors.executor": "Executor ExecutorActor",
     "actors.framework": "Framework KnownTask command_task executor_task",
     "actors.framework_parts.driver": "FrameworkActor",
     "features.calls.shell.executor": "ClusterExecutor WorkerLost",
-    "features.commands.results": "JobFailed JobLocation JobResult JobState",
+    "features.commands.results": "CommandFailed CommandLocation CommandResult CommandState",
     "features.commands.shell.client": "Commands",
-    "features.commands.shell.detached": "DetachedJobs",
-    "features.commands.shell.job": "Job",
+    "features.commands.shell.detached": "DetachedCommands",
+    "features.commands.shell.handle": "CommandHandle",
     "features.jobs.scoring": "Placement",
     "features.user_actors.api": (
         "Actor ActorCrashed ActorError Answer DeadLetter Group NotDelivered OutcomeUnknown Ref Rejected"
@@ -158,9 +166,25 @@ _NAMES = {
 }
 """Module -> its public names. The imports above tell type checkers the same."""
 _HOMES = {name: f"mesos_actor.{module}" for module, names in _NAMES.items() for name in names.split()}
+_RENAMED = {
+    "DetachedJobs": "DetachedCommands",
+    "Job": "CommandHandle",
+    "JobFailed": "CommandFailed",
+    "JobLocation": "CommandLocation",
+    "JobResult": "CommandResult",
+    "JobState": "CommandState",
+}
+"""A name of 0.2.0 -> its present name. The old one still works, with a warning."""
 
 
 def __getattr__(name: str) -> "Any":
+    if name in _RENAMED:
+        import warnings
+
+        text = f"mesos_actor.{name} is deprecated; use mesos_actor.{_RENAMED[name]}"
+        warnings.warn(text, DeprecationWarning, stacklevel=2)
+        name = _RENAMED[name]
+
     home = _HOMES.get(name)
     if home is None:
         raise AttributeError(f"module 'mesos_actor' has no attribute {name!r}")

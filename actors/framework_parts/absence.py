@@ -50,7 +50,7 @@ class Absence:
 
     def begin(self, ctx: Context) -> None:
         """The leader is lost."""
-        if self._link.author._is_attended:
+        if self._link.author.is_attended:
             self._since_us = ctx.now_us
             ctx.set_timer("absence-report", REPORT_US)
             ctx.set_timer("absence", self._subscription.info.failover_timeout_ms * 1_000 + MARGIN_US)
@@ -81,7 +81,7 @@ class Absence:
         self._subscription.start_over(ctx)
         if link.is_stopping():
             self._end(ctx, "expired")
-        if not link.call(ctx, "_on_expired"):
+        if not link.call(ctx, "on_expired"):
             return
         text = expiry_text(author.failover_timeout_s)
         for task_id, task in self._known.forget_all().items():
@@ -110,5 +110,5 @@ class Absence:
         if self._subscription.heard_us > self._probed_us:
             self._probe(ctx)
         else:
-            self._link.author._left_for_s = self._left_s(ctx) if self._link.framework_id else None
+            self._link.author.left_for_s = self._left_s(ctx) if self._link.framework_id else None
             self._end(ctx, "left while no master answers")

@@ -255,7 +255,7 @@ class FrameworkActor(CallbackActor):
             ctx.log("stale_sender", sender=sender, kind="Refused", reason=message.reason)
         elif message.reason in (*ASK_ELSEWHERE, "unknown-actor"):  # the latter while a master shuts down
             self._follow(ctx, message.leader)
-        elif message.text == EXPIRED and self.author._is_attended:
+        elif message.text == EXPIRED and self.author.is_attended:
             if message.operation_id == self.subscription.operation_id:  # else it answers a repetition
                 self.absence.expire(ctx)
         elif message.fatal and (message.about != Teardown.__name__ or self.link.teardown is not None):

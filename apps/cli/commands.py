@@ -20,7 +20,7 @@ class Entry(NamedTuple):
 
 COMMANDS = {
     "run": Entry(
-        "submission.attended.run_command",
+        "submission.run.run_command",
         "Run a command in the foreground, with its input and output.",
         options_first=True,
     ),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from pathlib import Path
 
-from mesos_actor import Commands, Job
+from mesos_actor import CommandHandle, Commands
 
 ORDERS_PER_CONSUMER = 1_000
 MAX_CONSUMERS = 4
@@ -18,10 +18,10 @@ class Consumers:
     def __init__(self, commands: Commands, address: str) -> None:
         self._commands = commands
         self._address = address
-        self._jobs: list[Job] = []
+        self._jobs: list[CommandHandle] = []
 
     def scale(self, backlog: int) -> None:
-        """Add consumers while orders pile up, and keep one when none waits. Raises JobFailed if one has failed."""
+        """Add consumers while orders pile up, and keep one when none waits. Raises CommandFailed if one has failed."""
         for job in self._jobs:
             if job.done.done():
                 job.done.result().check()
@@ -30,7 +30,7 @@ class Consumers:
         while not backlog and len(self._jobs) > 1:
             self._jobs.pop().kill()
 
-    def _start(self) -> Job:
+    def _start(self) -> CommandHandle:
         return self._commands.start(
             ["python", "consumer.py"],
             name="consumer",

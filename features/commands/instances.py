@@ -18,14 +18,14 @@ from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import TaskState
-from ..jobs.batch.attempts import End, Kept, after_end, agents_lost, end_of, end_of_gang, is_lost
+from ..jobs.batch.attempts import End, InstanceRecord, after_end, agents_lost, end_of, end_of_gang, is_lost
 from ..jobs.batch.order import Group, outcome_without_failure
 from ..jobs.batch.scheduler import cancel_answer, instance_to_cancel
 from ..jobs.specs.jobs import BatchSpec
 from .input import FEED, Feeder, InputRead
 from .reads import STREAMS
-from .results import JobLocation, JobResult, JobState
-from .runs import Attempt, Chunk, JobRun
+from .results import CommandLocation, CommandResult, CommandState
+from .runs import Attempt, Chunk, CommandRun
 from .scheduler import CommandScheduler, Request
 
 MAX_FOLLOWED = 64
@@ -42,19 +42,19 @@ class Instance:
 
     scheduler: InstanceScheduler
     index: int
-    run: JobRun | None = None
-    record: Kept = Kept("launched", 0, 0)  # noqa: RUF009 - frozen
+    run: CommandRun | None = None
+    record: InstanceRecord = InstanceRecord("launched", 0, 0)  # noqa: RUF009 - frozen
     end: End | None = None
     """Of a rank: how its attempt has ended, if it was started."""
 
-    def on_state(self, state: JobState, location: JobLocation | None) -> None:
+    def on_state(self, state: CommandState, location: CommandLocation | None) -> None:
         assert self.run is not None and self.run.attempt is not None
         self.scheduler.on_state(self.index, state, self.run.attempt)
 
     def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         self.scheduler.on_output(self.index, attempt, stream, chunk)
 
-    def on_done(self, result: JobResult) -> None:
+    def on_done(self, result: CommandResult) -> None:
         """The scheduler has counted the result already, without waiting for the output."""
 
 
@@ -77,7 +77,7 @@ class InstanceScheduler(CommandScheduler):
         self.count = len(self.unfinished)
         self.follows = self.count <= MAX_FOLLOWED
         #: The instances that have failed for good: index, last task and result.
-        self.failed: list[tuple[int, str, JobResult]] = []
+        self.failed: list[tuple[int, str, CommandResult]] = []
         #: Why nothing more is launched, as the framework's outcome; empty while the run goes on.
         self.abort = ""
         self.interrupted = False
@@ -96,9 +96,9 @@ class InstanceScheduler(CommandScheduler):
 
     # -- what a subclass may watch ----------------------------------------------------------------------------------
 
-    def on_state(self, index: int, state: JobState, attempt: Attempt) -> None:
+    def on_state(self, index: int, state: CommandState, attempt: Attempt) -> None:
         """The instance is STARTING or RUNNING, or PENDING again after this attempt."""
-        if state is JobState.RUNNING and self.feeder is not None:
+        if state is CommandState.RUNNING and self.feeder is not None:
             self.feeder.start(attempt)
 
     def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
@@ -126,7 +126,7 @@ class InstanceScheduler(CommandScheduler):
         streams = tuple(stream for stream in STREAMS if self.follows or getattr(self.spec, stream))
         runs = []
         for one in instances:
-            run = JobRun(f"{self.spec.name}.{one.index}", self.group, one, streams, self.follows, index=one.index)
+            run = CommandRun(f"{self.spec.name}.{one.index}", self.group, one, streams, self.follows, index=one.index)
             run.name = f"{self.name}/{self.spec.name}{self.spec.which(one.index)}"
             run.launches, run.attempts = (one.run.launches, one.run.attempts) if one.run else (0, 0)
             one.run = run
@@ -147,7 +147,7 @@ class InstanceScheduler(CommandScheduler):
         more = f"; {len(self.failed)} instances failed" if len(self.failed) > 1 else ""
         return f"failed: {self.spec.name}[{index}]{self.spec.which(index)} {result.state}: {result.message}{more}"
 
-    def _may_retry(self, run: JobRun, status: Status) -> bool:
+    def _may_retry(self, run: CommandRun, status: Status) -> bool:
         """A gang's jobs are not retried one by one: see `_end_gang`."""
         assert run.index is not None
         one = self._active[run.index]
@@ -171,14 +171,14 @@ class InstanceScheduler(CommandScheduler):
             self.tell(agents_lost(one.run.job_id, one.record.agent_losses, one.run.attempt.location.agent_id))
         return one.record.awaits_retry
 
-    def _conclude(self, run: JobRun, result: JobResult) -> None:
+    def _conclude(self, run: CommandRun, result: CommandResult) -> None:
         assert run.index is not None
         one = self._active.pop(run.index)
         if self.feeder is not None and not run.gang:
             self.feeder.stop()
         super()._conclude(run, result)
         if run.gang:
-            self._ranks[one] = one.end or (End.WITH_GANG if result.state is JobState.KILLED else End.INVALID)
+            self._ranks[one] = one.end or (End.WITH_GANG if result.state is CommandState.KILLED else End.INVALID)
         elif result.ok:
             self.unfinished.discard(one.index)
         elif not run.killed:
@@ -229,17 +229,17 @@ class InstanceScheduler(CommandScheduler):
             self.stop(outcome=self.outcome)
         elif value == INTERRUPT:
             self.interrupted = True
-            self._driving().hurry()
+            self.hurry()
             self._give_up("cancelled: interrupted")
             self._after_event()
 
     @property
-    def left(self) -> list[JobLocation]:
+    def left(self) -> list[CommandLocation]:
         """The attempts that may still run because no master could be asked to kill them."""
-        launched = () if self._left_for_s is None else self._launched.values()
+        launched = () if self.left_for_s is None else self._launched.values()
         return [run.attempt.location for run in launched if run.attempt]
 
-    def _on_expired(self) -> None:
+    def on_expired(self) -> None:
         self.has_expired = True
         self.stop()
 

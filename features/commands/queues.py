@@ -23,7 +23,7 @@ from ...protocol.resources.bundle import Resources
 from ..jobs.batch.order import Group
 from ..jobs.scoring import EXTRA_CANDIDATES, Placement
 from ..jobs.specs.jobs import TaskSpec
-from .runs import JobRun
+from .runs import CommandRun
 
 Rules = tuple[tuple[Constraint, ...], str, str]
 """Constraints, strategy, and the id of a gang's first job. Relations such as `hostname:UNIQUE` hold among the jobs with
@@ -37,7 +37,7 @@ class Queues:
 
     def __init__(self) -> None:
         self._kinds: dict[int, Kind] = {}
-        self._waiting: dict[int, JobRun] = {}
+        self._waiting: dict[int, CommandRun] = {}
         #: Only the kinds with waiting jobs. `Group.ready` holds their numbers.
         self._groups: dict[Kind, Group] = {}
         self._placements: dict[Rules, Placement] = {}
@@ -46,10 +46,10 @@ class Queues:
     def __bool__(self) -> bool:
         return bool(self._waiting)
 
-    def __contains__(self, run: JobRun) -> bool:
+    def __contains__(self, run: CommandRun) -> bool:
         return run.number in self._waiting
 
-    def admit(self, run: JobRun) -> None:
+    def admit(self, run: CommandRun) -> None:
         """Queue a new job."""
         rules = (run.group.constraints, run.spec.placement, run.gang[0].job_id if run.gang else "")
         self._kinds[run.number] = (run.group.resources, run.spec.picked_ports, run.spec.fixed_ports(), rules)
@@ -59,13 +59,13 @@ class Queues:
         self._group(run).ready.append(run.number)
         self._waiting[run.number] = run
 
-    def requeue(self, run: JobRun) -> None:
+    def requeue(self, run: CommandRun) -> None:
         """Put a job whose attempt has ended at the front of its queue."""
         self._placements[self._kinds[run.number][-1]].remove(run.job_id)
         self._group(run).ready.appendleft(run.number)
         self._waiting[run.number] = run
 
-    def forget(self, run: JobRun) -> None:
+    def forget(self, run: CommandRun) -> None:
         """Remove a job, waiting or not."""
         if run in self:
             self._dequeue(run)
@@ -75,7 +75,7 @@ class Queues:
         if not self._jobs_by_rules[rules]:
             del self._jobs_by_rules[rules], self._placements[rules]
 
-    def _group(self, run: JobRun) -> Group:
+    def _group(self, run: CommandRun) -> Group:
         kind = self._kinds[run.number]
         if kind not in self._groups:
             spec = TaskSpec(name="job", ports=run.spec.ports, container=run.spec.container, gang=bool(run.gang))
@@ -87,14 +87,14 @@ class Queues:
             group.placement = self._placements[kind[-1]]
         return self._groups[kind]
 
-    def _dequeue(self, run: JobRun) -> None:
+    def _dequeue(self, run: CommandRun) -> None:
         kind = self._kinds[run.number]
         del self._waiting[run.number]
         self._groups[kind].ready.remove(run.number)
         if not self._groups[kind].ready:
             del self._groups[kind]
 
-    def fronts(self) -> list[tuple[JobRun, Group]]:
+    def fronts(self) -> list[tuple[CommandRun, Group]]:
         """The first job of each queue with that queue, oldest first. While a whole gang waits, only the oldest such."""
         groups = sorted(self._groups.values(), key=lambda group: group.ready[0])
         fronts = [(self._waiting[group.ready[0]], group) for group in groups]
@@ -105,7 +105,7 @@ class Queues:
         """Whether the next `assign` is for a gang."""
         return any(run.gang for run, _ in self.fronts())
 
-    def assign(self, offers: Sequence[Offer]) -> Iterator[tuple[int, JobRun, Resources, bool]]:
+    def assign(self, offers: Sequence[Offer]) -> Iterator[tuple[int, CommandRun, Resources, bool]]:
         """Remove the jobs that fit from their queues. Yields the index of the offer, the job, its resources, and
         whether its task waits on the agent behind the one before, as short instances of one group do."""
         free = [offer.resources for offer in offers]

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from ...actors.file_cursor import PIECE_BYTES, FileCursor
 from ...actors.framework import Framework
 from ...protocol.messages.containers import FileData
-from .results import JobState
-from .runs import Attempt, Chunk, JobRun
+from .results import CommandState
+from .runs import Attempt, Chunk, CommandRun
 
 GIVE_UP_S = 5.0
 """An unanswered request to an agent is repeated after this time."""
@@ -33,7 +33,7 @@ STREAMS = ("stdout", "stderr")
 class Cursor:
     """A position in a job's file. It begins in the latest attempt; with `follow` it continues in later ones."""
 
-    run: JobRun
+    run: CommandRun
     path: str
     follow: bool
     position: FileCursor = field(default_factory=FileCursor)
@@ -62,12 +62,12 @@ class Reads:
     def __init__(self, framework: Framework) -> None:
         self._framework = framework
         #: Reads that wait for their job to start or to end.
-        self._parked: dict[JobRun, list[_Read]] = {}
+        self._parked: dict[CommandRun, list[_Read]] = {}
         self._queued: deque[_Read] = deque()
         #: By request number, which is also the name of a timer.
         self._in_flight: dict[str, _Read] = {}
-        self._pausing: dict[JobRun, dict[str, _Read]] = {}
-        self._paused_jobs: dict[str, JobRun] = {}
+        self._pausing: dict[CommandRun, dict[str, _Read]] = {}
+        self._paused_jobs: dict[str, CommandRun] = {}
         self._requests = 0
         self.closed = False
 
@@ -76,7 +76,7 @@ class Reads:
         self._queued.append(_Read(cursor, reply))
         self._send_queued()
 
-    def wake(self, run: JobRun) -> None:
+    def wake(self, run: CommandRun) -> None:
         """Look at once at the files of a job that has started or ended."""
         for read in self._parked.pop(run, ()):
             read.cursor.attempt = read.cursor.attempt or run.attempt
@@ -157,11 +157,11 @@ class Reads:
         now_s = self._framework.now_s
         attempt = cursor.attempt
         assert attempt is not None
-        was_absent = self._framework._is_away or now_s - read.failed_s > 2 * GIVE_UP_S  # as when this host has slept
+        was_absent = self._framework.is_away or now_s - read.failed_s > 2 * GIVE_UP_S  # as when this host has slept
         if read.failing_since_s is None or was_absent or (cursor.follow and attempt.end is None):
             read.failing_since_s = now_s
         read.failed_s = now_s
-        is_lost = attempt.end is not None and attempt.end.state is JobState.LOST
+        is_lost = attempt.end is not None and attempt.end.state is CommandState.LOST
         if attempt.location.framework_id != self._framework.framework_id:
             is_lost = True
             error = "it ran before the contact with the cluster was lost; see: mesos-actor logs"

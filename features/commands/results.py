@@ -1,4 +1,4 @@
-"""The values that describe a job of `Commands`: its state, its location and its result."""
+"""The values that describe a command of `Commands`: its state, its location and its result."""
 
 from __future__ import annotations
 
@@ -12,17 +12,23 @@ from ...protocol.messages.values import Statistics
 from ...protocol.task_state import Reason
 
 NO_EXIT_STATUS = 255
-"""The return code of a job that has neither an exit status nor a signal. (ssh uses it for its own errors.)"""
+"""The return code of a command that has neither an exit status nor a signal. (ssh uses it for its own errors.)"""
 
 
-class JobState(enum.StrEnum):
-    """The state of a job. A job that is retried returns to PENDING."""
+class CommandState(enum.StrEnum):
+    """The state of a command. One that is retried returns to PENDING.
+
+    Example:
+        if handle.state is CommandState.PENDING:
+            handle.kill()
+    """
 
     PENDING = "PENDING"
     """Waiting for resources."""
     STARTING = "STARTING"
     """Sent to an agent, which prepares its files and its container."""
     RUNNING = "RUNNING"
+    """Its process has started."""
     FINISHED = "FINISHED"
     """Exited with status 0."""
     FAILED = "FAILED"
@@ -34,12 +40,17 @@ class JobState(enum.StrEnum):
 
     @property
     def is_terminal(self) -> bool:
-        """Whether the job has ended."""
-        return self not in (JobState.PENDING, JobState.STARTING, JobState.RUNNING)
+        """Whether the command has ended."""
+        return self not in (CommandState.PENDING, CommandState.STARTING, CommandState.RUNNING)
 
 
-class JobLocation(msgspec.Struct, frozen=True):
-    """Where one attempt of a job runs."""
+class CommandLocation(msgspec.Struct, frozen=True):
+    """Where one attempt of a command runs.
+
+    Example:
+        there = commands.start("python3 -m http.server $PORT0", ports=1).started.result()
+        url = f"http://{there.ip}:{there.ports[0]}"
+    """
 
     hostname: str
     """The agent's host name, as constraints use it."""
@@ -48,16 +59,23 @@ class JobLocation(msgspec.Struct, frozen=True):
     ports: tuple[int, ...]
     """The values of PORT0, PORT1, ... in the command's environment."""
     agent_id: AgentId
+    """The id of that agent."""
     task_id: TaskId
     """The attempt's id for `mesos-actor logs`, `why` and `exec`."""
     framework_id: FrameworkId
     """The framework of its `Commands`."""
 
 
-class JobResult(msgspec.Struct, frozen=True):
-    """How a job's last attempt ended."""
+class CommandResult(msgspec.Struct, frozen=True):
+    """How a command's last attempt ended.
 
-    state: JobState
+    Example:
+        result = commands.start("exit 3").done.result()
+        assert (result.state, result.exit_status) == (CommandState.FAILED, 3)
+    """
+
+    state: CommandState
+    """FINISHED, FAILED, KILLED or LOST."""
     message: str
     """The cause of the end, as a sentence for people."""
     exit_status: int | None = None
@@ -73,8 +91,8 @@ class JobResult(msgspec.Struct, frozen=True):
 
     @property
     def ok(self) -> bool:
-        """Whether the job has FINISHED."""
-        return self.state is JobState.FINISHED
+        """Whether the command has FINISHED."""
+        return self.state is CommandState.FINISHED
 
     @property
     def out_of_memory(self) -> bool:
@@ -83,23 +101,46 @@ class JobResult(msgspec.Struct, frozen=True):
 
     @property
     def returncode(self) -> int:
-        """As in `subprocess`: the exit status, or the negated signal. It is 0 only if the job is `ok`, and 255 if there
-        is no other number."""
+        """As in `subprocess`: the exit status, or the negated signal.
+
+        It is 0 only if the command is `ok`, and 255 if there is no other number.
+        """
         return 0 if self.ok else self.exit_status or -(self.signal or 0) or NO_EXIT_STATUS
 
-    def check(self) -> JobResult:
-        """Return this result if it is `ok`. Otherwise raises JobFailed."""
+    def check(self) -> CommandResult:
+        """Make sure that the command has finished.
+
+        Example:
+            handle.done.result().check()
+
+        Returns:
+            This result.
+
+        Raises:
+            CommandFailed: The result is not `ok`.
+        """
         if not self.ok:
-            raise JobFailed(self)
+            raise CommandFailed(self)
         return self
 
 
-class JobFailed(MesosActorError):
-    """A job ended in another state than FINISHED; `result` has the details."""
+class CommandFailed(MesosActorError):
+    """A command ended in another state than FINISHED.
 
-    def __init__(self, result: JobResult) -> None:
+    Example:
+        try:
+            handle.done.result().check()
+        except CommandFailed as error:
+            print(error.result.exit_status)
+
+    Args:
+        result: How it ended.
+    """
+
+    def __init__(self, result: CommandResult) -> None:
         super().__init__(result)
         self.result = result
+        """How the command ended."""
 
     def __str__(self) -> str:
         return f"{self.result.state}: {self.result.message}"

@@ -13,7 +13,7 @@ from ...protocol.task_state import Reason, TaskState
 from ..jobs.batch.attempts import is_lost
 from ..jobs.batch.order import Group
 from ..jobs.specs.jobs import TaskSpec
-from .results import JobLocation, JobResult, JobState
+from .results import CommandLocation, CommandResult, CommandState
 
 _NEVER_RAN = frozenset(
     {
@@ -37,16 +37,16 @@ class Chunk(NamedTuple):
     """The command has truncated the file, so `data` is its new beginning."""
 
 
-class JobListener(Protocol):
+class CommandListener(Protocol):
     """Receives the news of one job, inside the scheduler's callbacks. Its methods must not raise."""
 
-    def on_state(self, state: JobState, location: JobLocation | None) -> None:
+    def on_state(self, state: CommandState, location: CommandLocation | None) -> None:
         """The job is PENDING, STARTING or RUNNING. `location` is its latest attempt's."""
 
     def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
-        """New bytes of one of `JobRun.streams`, or the error that a part of them cannot be read."""
+        """New bytes of one of `CommandRun.streams`, or the error that a part of them cannot be read."""
 
-    def on_done(self, result: JobResult) -> None:
+    def on_done(self, result: CommandResult) -> None:
         """The job has ended. Called once, and last."""
 
 
@@ -54,25 +54,25 @@ class JobListener(Protocol):
 class Attempt:
     """One launch of a job."""
 
-    location: JobLocation
+    location: CommandLocation
     session: int | None
     """The scheduler's session in which its accept may still arrive at the master; None: in none."""
     status: Status | None = None
     """The newest update that names the container."""
     started: bool = False
     """Whether the command is known to have started."""
-    end: JobResult | None = None
+    end: CommandResult | None = None
     next: Attempt | None = None
 
 
 @dataclass(slots=True, eq=False)
-class JobRun:
+class CommandRun:
     """One job. After its submission only the scheduler reads and changes it."""
 
     job_id: str
     group: Group
     """Builds its tasks. The spec is valid, and its `retries` is how often the command may run again."""
-    listener: JobListener
+    listener: CommandListener
     streams: tuple[str, ...] = ()
     """The files whose content the listener gets."""
     is_live: bool = True
@@ -81,7 +81,7 @@ class JobRun:
     """Its index, if it is one instance of its group."""
     name: str = ""
     """The name of its tasks; empty: that of the spec."""
-    gang: tuple[JobRun, ...] = field(default=(), repr=False)
+    gang: tuple[CommandRun, ...] = field(default=(), repr=False)
     """All jobs of its gang, itself included, with equal resources and rules; empty for a single job."""
     number: int = 0
     """Its place in the order of submission."""
@@ -95,7 +95,7 @@ class JobRun:
     killed: bool = False
     grace_s: float | None = None
     """Of the latest kill."""
-    result: JobResult | None = None
+    result: CommandResult | None = None
     """Set when no further attempt follows. The listener gets it once `open_streams` is empty."""
     open_streams: list[str] = field(default_factory=list)
 
@@ -127,21 +127,23 @@ def never_started(attempt: Attempt, status: Status) -> bool:
     return is_unknown_to_agent(attempt, status)
 
 
-def result_of(status: Status, hostname: str) -> JobResult:
+def result_of(status: Status, hostname: str) -> CommandResult:
     """The result of an attempt that ended, or was lost, with `status`."""
     reason = Reason.NONE if status.reason is Reason.RECONCILIATION else status.reason
     message = status.message or status.reason or status.state
-    result = JobResult(JobState.FAILED, message, status.exit_status, status.signal, reason, 0, status.statistics)
+    result = CommandResult(
+        CommandState.FAILED, message, status.exit_status, status.signal, reason, 0, status.statistics
+    )
     if status.state is TaskState.FINISHED:
-        return replace(result, state=JobState.FINISHED, exit_status=0)
+        return replace(result, state=CommandState.FINISHED, exit_status=0)
     if is_lost(status) and reason is Reason.FRAMEWORK_REMOVED:
-        return replace(result, state=JobState.LOST)
+        return replace(result, state=CommandState.LOST)
     if is_lost(status):
-        return replace(result, state=JobState.LOST, message=f"{status.state} on {hostname}: {message}")
-    return replace(result, state=JobState.KILLED) if status.state is TaskState.KILLED else result
+        return replace(result, state=CommandState.LOST, message=f"{status.state} on {hostname}: {message}")
+    return replace(result, state=CommandState.KILLED) if status.state is TaskState.KILLED else result
 
 
-def may_retry(run: JobRun, status: Status) -> bool:
+def may_retry(run: CommandRun, status: Status) -> bool:
     """Whether the command may run again after an attempt that ended with `status`, and that is already counted."""
     if run.killed or run.attempts > run.spec.retries or status.state in (TaskState.FINISHED, TaskState.ERROR):
         return False

@@ -30,8 +30,8 @@ from ..jobs.placement import HostPorts
 from . import reads, runs
 from .queues import WAITS, Queues, Waits
 from .reads import Cursor, Reads
-from .results import JobLocation, JobResult, JobState
-from .runs import Attempt, Chunk, JobRun
+from .results import CommandLocation, CommandResult, CommandState
+from .runs import Attempt, Chunk, CommandRun
 
 CLOSE_WAIT_S = 10.0
 """How long a closing scheduler waits for killed jobs beyond their grace period, before it reports them as lost."""
@@ -49,14 +49,14 @@ _UNKNOWN = "unknown/"
 class Kill(NamedTuple):
     """End a job. `grace_s` replaces the job's own time from SIGTERM to SIGKILL."""
 
-    run: JobRun
+    run: CommandRun
     grace_s: float | None = None
 
 
 class Signal(NamedTuple):
     """Send a signal to a job's command. `reply` gets whether its agent confirmed the delivery."""
 
-    run: JobRun
+    run: CommandRun
     number: int
     reply: Callable[[bool], None]
 
@@ -80,7 +80,7 @@ class Detach(NamedTuple):
     """Stop at once, and leave the launched jobs running for the failover timeout."""
 
 
-Request = JobRun | Kill | Signal | Read | Close | Detach
+Request = CommandRun | Kill | Signal | Read | Close | Detach
 """A job of a gang stands for all its jobs."""
 
 
@@ -88,12 +88,12 @@ class CommandScheduler(Framework):
     """Runs the jobs that are posted to it. `tell` gets a sentence for the user when jobs cannot start."""
 
     failover_timeout_s = FAILOVER_TIMEOUT_S
-    _is_attended = True
+    is_attended = True
 
     def __init__(self, tell: Callable[[str], None]) -> None:
         self.labels = {"mesos-actor/kind": "commands"}
         #: The jobs whose end has not been reported, by number.
-        self.jobs: dict[int, JobRun] = {}
+        self.jobs: dict[int, CommandRun] = {}
         #: Counts the subscriptions. Each makes the offers of the earlier ones invalid.
         self.session = 0
         #: Called with the framework's id at each registration.
@@ -102,7 +102,7 @@ class CommandScheduler(Framework):
         self._host_ports = HostPorts()
         self._reads = Reads(self)
         self._waits = Waits(self, self._queues, tell)
-        self._launched: dict[TaskId, JobRun] = {}
+        self._launched: dict[TaskId, CommandRun] = {}
         #: Ends that are known only from the master, without exit status.
         self._undetailed: dict[TaskId, Status] = {}
         self._signals: dict[str, Callable[[bool], None]] = {}
@@ -115,7 +115,7 @@ class CommandScheduler(Framework):
     def on_posted(self, value: Request) -> None:
         self._requests += 1
         match value:
-            case JobRun():
+            case CommandRun():
                 for run in value.gang or (value,):
                     self._submit(run)
             case Kill():
@@ -127,12 +127,12 @@ class CommandScheduler(Framework):
             case Close():
                 self._close(value.kill)
                 if value.has_interrupted:
-                    self._driving().hurry()
+                    self.hurry()
             case Detach():
                 self._detach()
         self._after_event()
 
-    def _submit(self, run: JobRun) -> None:
+    def _submit(self, run: CommandRun) -> None:
         run.number = self._requests = self._requests + 1
         self.jobs[run.number] = run
         self._queues.admit(run)
@@ -141,19 +141,19 @@ class CommandScheduler(Framework):
         for stream in run.streams:
             self._stream(Cursor(run, stream, follow=True, is_live=run.is_live))
 
-    def _kill(self, run: JobRun, grace_s: float | None) -> None:
+    def _kill(self, run: CommandRun, grace_s: float | None) -> None:
         if run.result is not None:
             return
         run.killed = True
         run.grace_s = grace_s
         if run in self._queues:
-            self._conclude(run, JobResult(JobState.KILLED, "Killed while it waited for resources"))
+            self._conclude(run, CommandResult(CommandState.KILLED, "Killed while it waited for resources"))
             self.set_timer(_DEMAND, 0)
             self._keep_gang_whole(run)
         elif run.attempt is not None:
             self.kill(run.attempt.location.task_id, run.attempt.location.agent_id, grace_s)
 
-    def _signal(self, run: JobRun, number: int, reply: Callable[[bool], None]) -> None:
+    def _signal(self, run: CommandRun, number: int, reply: Callable[[bool], None]) -> None:
         attempt = run.attempt
         operation_id = f"signal-{self._requests}"
         if attempt is None or attempt.status is None or not attempt.started or attempt.end is not None:
@@ -197,7 +197,7 @@ class CommandScheduler(Framework):
         self._closing = False
         for run in list(self.jobs.values()):
             attempts = run.attempts + (run.attempt is not None and run.attempt.end is None)
-            run.result = run.result or JobResult(JobState.LOST, why, attempts=attempts)
+            run.result = run.result or CommandResult(CommandState.LOST, why, attempts=attempts)
         self._reads.close(why)
         for run in list(self.jobs.values()):
             self._report(run)
@@ -236,7 +236,7 @@ class CommandScheduler(Framework):
             return
         tasks: list[list[Task]] = [[] for _ in offers]
         room_bytes = [MAX_TASKS_BYTES for _ in offers]
-        left_over: list[JobRun] = []
+        left_over: list[CommandRun] = []
         for at, run, resources, queued in self._queues.assign(offers):
             task, location = _task_of(run, offers[at], resources, queued, self.framework_id)
             room_bytes[at] -= task_bytes(task)
@@ -272,14 +272,14 @@ class CommandScheduler(Framework):
                 why = "" if tasks else self._queues.gang_refusal(offer)
                 self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
 
-    def _launch(self, run: JobRun, location: JobLocation) -> None:
+    def _launch(self, run: CommandRun, location: CommandLocation) -> None:
         attempt = Attempt(location, self.session)
         if run.attempt is not None:
             run.attempt.next = attempt
         run.attempt = attempt
         run.launches += 1
         self._launched[location.task_id] = run
-        run.listener.on_state(JobState.STARTING, location)
+        run.listener.on_state(CommandState.STARTING, location)
 
     # -- updates ----------------------------------------------------------------------------------------------------
 
@@ -301,7 +301,7 @@ class CommandScheduler(Framework):
             attempt.status = status
         if not attempt.started and status.container_id and runs.has_started(status):
             attempt.started = True
-            run.listener.on_state(JobState.RUNNING, attempt.location)
+            run.listener.on_state(CommandState.RUNNING, attempt.location)
             self._reads.wake(run)
         if lacks_details(status):
             if self._undetailed.setdefault(status.task_id, status) is status:
@@ -329,46 +329,46 @@ class CommandScheduler(Framework):
             run.drops += status.reason is not Reason.TASK_UNAUTHORIZED  # at its limit a principal gets no offers
             again = not run.killed and run.drops <= MAX_LOSSES
             why = f"No agent started it in {run.drops} launches; the last: {status.message}"
-            result = JobResult(JobState.FAILED, why, reason=result.reason)
-            result = JobResult(JobState.KILLED, "Killed before it started") if run.killed else result
+            result = CommandResult(CommandState.FAILED, why, reason=result.reason)
+            result = CommandResult(CommandState.KILLED, "Killed before it started") if run.killed else result
         else:
             run.attempts = run.attempts + 1
             run.drops = 0
             again = self._may_retry(run, status)
         if again:
             self._queues.requeue(run)
-            run.listener.on_state(JobState.PENDING, attempt.location)
+            run.listener.on_state(CommandState.PENDING, attempt.location)
             self._ask_for_offers()
             self._reads.wake(run)
         else:
             self._conclude(run, result)
         self._keep_gang_whole(run)
 
-    def _may_retry(self, run: JobRun, status: Status) -> bool:
+    def _may_retry(self, run: CommandRun, status: Status) -> bool:
         """Whether the job runs again after an attempt in which its command may have run."""
         return runs.may_retry(run, status)
 
-    def _keep_gang_whole(self, run: JobRun) -> None:
+    def _keep_gang_whole(self, run: CommandRun) -> None:
         """Once a job of the gang has ended, none may start. Unless it has finished, the running ones are killed."""
         ended = [one for one in run.gang if one.result is not None]
         failed = next((one for one in ended if one.result is not None and not one.result.ok), None)
         for other in run.gang if ended else ():
             if other in self._queues:
                 why = f"Not started, because {(failed or ended[0]).job_id} of its gang has ended"
-                self._conclude(other, JobResult(JobState.KILLED, why))
+                self._conclude(other, CommandResult(CommandState.KILLED, why))
                 self.set_timer(_DEMAND, 0)
                 failed = failed or other
         for other in run.gang if failed else ():
             if not other.killed:
                 self._kill(other, None)
 
-    def _conclude(self, run: JobRun, result: JobResult) -> None:
+    def _conclude(self, run: CommandRun, result: CommandResult) -> None:
         run.result = replace(result, attempts=run.attempts)
         self._queues.forget(run)
         self._reads.wake(run)
         self._report(run)
 
-    def _report(self, run: JobRun) -> None:
+    def _report(self, run: CommandRun) -> None:
         """Tell the listener of the end, once the job's output has arrived."""
         if run.result is not None and not run.open_streams and self.jobs.pop(run.number, None) is not None:
             if run.index is None and run.spec.files:  # the caller may keep the job for long
@@ -404,9 +404,9 @@ class CommandScheduler(Framework):
             self._waits.on_timer()
         elif name == _CLOSE:
             self.abandon("Commands was closed, and the cluster did not confirm the end of the job")
-            self._driving().hurry()
+            self.hurry()
             self.stop()
-        elif name.startswith(_DETAILS) and self._is_away:
+        elif name.startswith(_DETAILS) and self.is_away:
             self.set_timer(name, DETAILS_WAIT_S)
         elif name.startswith(_DETAILS):
             self._ended(self._undetailed[TaskId(name.removeprefix(_DETAILS))])
@@ -418,11 +418,11 @@ class CommandScheduler(Framework):
 
 
 def _task_of(
-    run: JobRun, offer: Offer, resources: Resources, queued: bool, framework_id: FrameworkId
-) -> tuple[Task, JobLocation]:
+    run: CommandRun, offer: Offer, resources: Resources, queued: bool, framework_id: FrameworkId
+) -> tuple[Task, CommandLocation]:
     """The task of a job's next launch, and where it will run."""
     task_id = TaskId(f"{run.job_id}.{run.launches}" if run.launches else run.job_id)
     task = run.group.task(task_id, run.name or run.spec.name, resources, run.index, queued, run.attempts)
     ip = host_of(offer.agent_address)
     ports = run.spec.held_ports(resources)
-    return task, JobLocation(offer.hostname, ip, ports, offer.agent_id, task_id, framework_id)
+    return task, CommandLocation(offer.hostname, ip, ports, offer.agent_id, task_id, framework_id)

@@ -166,14 +166,14 @@ class Cron(Framework):
             self._orders[operation_id] = run
             data = self.spec.batch({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
             submission = Submission("batch", data, {CRON_LABEL: self.framework_id})
-            self._driving().order(submission.message(operation_id, Batch(batch_spec(data))))
+            self.send_order(submission.message(operation_id, Batch(batch_spec(data))))
 
     def _tear_down(self, run: Run) -> None:
         operation_id = OperationId(f"replace-{run.number}")
         if operation_id not in self._orders:
             self._orders[operation_id] = run
             outcome = f"{CANCELLED}: replaced by run {run.replaced_by}"
-            self._driving().order(Teardown(FrameworkId(run.framework_id), operation_id, outcome))
+            self.send_order(Teardown(FrameworkId(run.framework_id), operation_id, outcome))
 
     def on_operation(self, result: OperationResult) -> None:
         run = self._orders.pop(result.operation_id)

@@ -17,7 +17,7 @@ import msgspec
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
-from ..jobs.batch.attempts import Kept
+from ..jobs.batch.attempts import InstanceRecord
 from ..jobs.batch.records import CHANGES, END, Records
 from ..jobs.hosting.log import JobLog, chunks_of
 from ..jobs.specs.fields import parse_indexes
@@ -146,7 +146,7 @@ class Job:
             if (len(run.task_id), run.task_id, run.ended_us > 0) >= (len(before.task_id), before.task_id, True):
                 self.runs[instance] = run
 
-    def _ranges(self) -> Iterator[tuple[Sequence[int], Kept | None]]:
+    def _ranges(self) -> Iterator[tuple[Sequence[int], InstanceRecord | None]]:
         if "array" in self._records.names:
             return self._records.ranges("array")
         return (((index,), self._records.get(self.request.instance(index))) for index in self.request.indexes())
@@ -168,10 +168,10 @@ class Job:
         reason = self._reason(sum(one.state == RUNNING for one in found)) if self._row.outcome is None else ""
         return [one._replace(reason=reason) if one.state == PENDING else one for one in found]
 
-    def _entry(self, indexes: Sequence[int], record: Kept | None) -> Entry:
+    def _entry(self, indexes: Sequence[int], record: InstanceRecord | None) -> Entry:
         if self._row.outcome == "finished":  # the log is gone
             return Entry(self, indexes, COMPLETED, has_started=True)
-        record = record or Kept("launched", 0, 0, awaits_retry=True)
+        record = record or InstanceRecord("launched", 0, 0, awaits_retry=True)
         entry = Entry(self, indexes, RUNNING, restarts=record.restarts, attempt=record.attempt, has_started=True)
         if record.state == "failed":
             state, _, code = (record.why or "FAILED 1:0").partition(" ")

@@ -18,7 +18,7 @@ from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Launch, Offer, Status, Task
 from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.attempts import End, Kept, is_lost
+from ..jobs.batch.attempts import End, InstanceRecord, is_lost
 from ..jobs.batch.order import Group
 from ..jobs.batch.records import Instance
 from ..jobs.batch.scheduler import Batch
@@ -43,7 +43,7 @@ def ending_of(status: Status) -> str:
     return _LIMITS.get(status.reason) or f"FAILED {status.exit_status or int(not status.signal)}:{status.signal or 0}"
 
 
-class JobState(BatchState):
+class SlurmState(BatchState):
     """The `why` of a failed instance's record is its ending."""
 
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes], request: Request) -> None:
@@ -83,9 +83,11 @@ class JobState(BatchState):
         if group.ends.get(0) is End.FINISHED:
             self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
 
-    def conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
+    def conclude(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
         if record.state == "failed" or (record.awaits_retry and record.restarts and not self.request.may_requeue):
-            record = Kept("failed", record.attempt, 1, restarts=record.restarts, why=" ".join(why.split()[:2]))
+            record = InstanceRecord(
+                "failed", record.attempt, 1, restarts=record.restarts, why=" ".join(why.split()[:2])
+            )
         super().conclude(instance, record, why)
 
     def cancel_all(self, indexes: Iterable[int]) -> None:
@@ -107,7 +109,7 @@ class JobState(BatchState):
 class SlurmJob(Batch):
     """Runs the spec that `planning.batch_of` returns. Raises InvalidInput for any other."""
 
-    state: JobState  # pyright: ignore[reportIncompatibleVariableOverride]
+    state: SlurmState  # pyright: ignore[reportIncompatibleVariableOverride]
 
     def __init__(self, data: Any) -> None:
         super().__init__(spec := batch_spec(data))
@@ -116,8 +118,8 @@ class SlurmJob(Batch):
             raise InvalidInput("this is no job of sbatch or srun; submit it with those")
         self.request = request
 
-    def _make_state(self, kept: Mapping[str, bytes]) -> JobState:
-        return JobState(self.spec, kept, self.request)
+    def _make_state(self, kept: Mapping[str, bytes]) -> SlurmState:
+        return SlurmState(self.spec, kept, self.request)
 
     def pause_reason(self) -> str:
         return "can never meet its dependency" if self.state.dependency_reason() == NEVER else super().pause_reason()

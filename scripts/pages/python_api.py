@@ -22,7 +22,9 @@ from .source import NOTE, Field, assignments, fields_of, table, tree
 SUBJECTS = {
     mesos_actor: {
         "Calling functions": "ClusterExecutor WorkerLost",
-        "Running commands": "Commands Job JobResult JobState JobLocation JobFailed DetachedJobs",
+        "Running commands": (
+            "Commands CommandHandle CommandResult CommandState CommandLocation CommandFailed DetachedCommands"
+        ),
         "Actors": "Actor Cluster InProcessCluster BaseCluster Ref Answer Group ActorInfo DeadLetter ActorError "
         "ActorCrashed NotDelivered OutcomeUnknown Rejected",
         "Writing schedulers": "Framework run running Session command_task Offer Demand Launch KnownTask Placement "
@@ -47,7 +49,7 @@ SUBJECTS = {
 }
 DRIVERS = ("FrameworkActor", "ExecutorActor")
 """Their methods are called by the runtime alone, and are not listed."""
-GIVEN = ("Job", "Ref", "Group", "Host", "SimAgent", "SimFramework", "SimMaster", "SimProgram")
+GIVEN = ("CommandHandle", "Ref", "Group", "Host", "SimAgent", "SimFramework", "SimMaster", "SimProgram")
 """Users get these from methods, so their constructors are not shown."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.constraints import Operator, Site, site_of
-from ...features.commands.runs import JobRun
+from ...features.commands.runs import CommandRun
 from ...features.jobs.batch.attempts import LOST
 from ...features.jobs.batch.scheduler import Batch
 from ...features.jobs.cron import SCHEDULED_TIME
@@ -26,7 +26,7 @@ from ...protocol.messages.values import Task
 from ...protocol.task_state import TERMINAL, TaskState
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
-from ..cluster.sample_frameworks import JOB, CommandUser, JobRecord
+from ..cluster.sample_frameworks import JOB, CommandRecord, CommandUser
 from ..world.trace import Event
 from .base import AGENT, ClusterInvariant, TaskKey, tasks_of
 
@@ -126,7 +126,7 @@ class EveryJobEnds(ClusterInvariant):
                 for run, record in mine.framework.records.items():
                     self._judge(run, record, mine.ended)
 
-    def _judge(self, run: JobRun, record: JobRecord, has_ended: bool) -> None:
+    def _judge(self, run: CommandRun, record: CommandRecord, has_ended: bool) -> None:
         if not record.results:
             if has_ended:
                 self.fail(f"{run.job_id} has no result, and its scheduler has stopped")

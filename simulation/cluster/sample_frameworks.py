@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from ...actors.executor import Executor
 from ...actors.framework import Framework, command_task, executor_task
 from ...features.commands.reads import STREAMS
-from ...features.commands.results import JobLocation, JobResult, JobState
-from ...features.commands.runs import Attempt, Chunk, JobRun
+from ...features.commands.results import CommandLocation, CommandResult, CommandState
+from ...features.commands.runs import Attempt, Chunk, CommandRun
 from ...features.commands.scheduler import Close, CommandScheduler, Kill, Signal
 from ...features.jobs.batch.order import Group
 from ...features.jobs.specs.jobs import TaskSpec
@@ -41,16 +41,16 @@ ONE_CPU = Resources.of(cpus=1, mem=64)
 HALF_CPU = Resources.of(cpus=0.5, mem=32)
 
 
-class JobRecord:
+class CommandRecord:
     """All that the listener of one job was told."""
 
     def __init__(self) -> None:
-        self.states: list[JobState] = []
+        self.states: list[CommandState] = []
         self.output: defaultdict[str, bytes] = defaultdict(bytes)
         self.output_lost: list[str] = []
-        self.results: list[JobResult] = []
+        self.results: list[CommandResult] = []
 
-    def on_state(self, state: JobState, location: JobLocation | None) -> None:
+    def on_state(self, state: CommandState, location: CommandLocation | None) -> None:
         self.states.append(state)
 
     def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
@@ -58,7 +58,7 @@ class JobRecord:
         if chunk.error or chunk.skipped_bytes:
             self.output_lost.append(chunk.error or "rotated")
 
-    def on_done(self, result: JobResult) -> None:
+    def on_done(self, result: CommandResult) -> None:
         self.states.append(result.state)
         self.results.append(result)
 
@@ -72,7 +72,7 @@ class CommandUser(CommandScheduler):
     def __init__(self, count: int | None = None) -> None:
         self.warnings: list[str] = []
         super().__init__(self.warnings.append)
-        self.records: dict[JobRun, JobRecord] = {}
+        self.records: dict[CommandRun, CommandRecord] = {}
         self._count = count
         self._token = ""
 
@@ -81,13 +81,13 @@ class CommandUser(CommandScheduler):
         if self._count is not None:
             self.set_timer(NEXT, 0)
 
-    def submit(self, *command: str, streams_output: bool = False, **fields: Any) -> JobRun:
+    def submit(self, *command: str, streams_output: bool = False, **fields: Any) -> CommandRun:
         """Post a job with these fields of TaskSpec."""
         run = self._job(command, streams_output, fields)
         self.post(run)
         return run
 
-    def submit_gang(self, *commands: tuple[str, ...], **fields: Any) -> tuple[JobRun, ...]:
+    def submit_gang(self, *commands: tuple[str, ...], **fields: Any) -> tuple[CommandRun, ...]:
         """Post a gang whose jobs have these fields of TaskSpec."""
         gang = tuple(self._job(command, False, fields) for command in commands)
         for run in gang:
@@ -95,11 +95,11 @@ class CommandUser(CommandScheduler):
         self.post(gang[0])
         return gang
 
-    def _job(self, command: tuple[str, ...], streams_output: bool, fields: dict[str, Any]) -> JobRun:
+    def _job(self, command: tuple[str, ...], streams_output: bool, fields: dict[str, Any]) -> CommandRun:
         job_id = f"job-{self._token}.{len(self.records)}"
-        record = JobRecord()
+        record = CommandRecord()
         spec = TaskSpec(name="job", command=command, env={JOB: job_id}, **{"mem": 32, **fields})
-        run = JobRun(job_id, Group(spec), record, STREAMS if streams_output else ())
+        run = CommandRun(job_id, Group(spec), record, STREAMS if streams_output else ())
         self.records[run] = record
         return run
 

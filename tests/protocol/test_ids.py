@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.apps.cli.submission.one_command import _of_image, _program
+from mesos_actor.apps.cli.submission.task_options import _of_image, _program
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec

@@ -12,6 +12,7 @@ import inspect
 import json
 import shutil
 import tempfile
+import warnings
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -25,7 +26,7 @@ from mesos_actor.apps.cli.typer_app import application
 from mesos_actor.apps.daemon import config
 from mesos_actor.features.calls import lane
 from mesos_actor.features.calls.shell import wire
-from mesos_actor.features.jobs.batch.attempts import Kept
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.cron import Cursor, Run
 from mesos_actor.features.jobs.hosting.submission import Submission
 from mesos_actor.features.jobs.service.copies import Copy, Desired, Former, Trial
@@ -54,8 +55,10 @@ Interface = dict[tuple[str, str], set[str]]
 Member = tuple[str, str, list[str]]
 
 REGISTRY = (Identity, Header, EntryRecord, VoteRecord, Snapshot, Image, Proposal, Backup)
-JOBS = (Submission, Kept, Cursor, Run, Copy, Desired, Former, Trial, Revision, SlurmRequest, Entry)
+JOBS = (Submission, InstanceRecord, Cursor, Run, Copy, Desired, Former, Trial, Revision, SlurmRequest, Entry)
 CONTAINERS = (ExecContext, Assigned, DiskRecord, Endpoint, Layout)
+FROZEN_NAMES: dict[type, str] = {InstanceRecord: "Kept"}
+"""Classes that had another name in the last release. The name is no part of their encoding."""
 
 
 def broken(frozen: Interface, now: Interface) -> list[str]:
@@ -75,7 +78,7 @@ def broken(frozen: Interface, now: Interface) -> list[str]:
 
 def _name(cls: type) -> str:
     """With the source folder or the feature, since several have a `Request`."""
-    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{cls.__name__}"
+    return f"{cls.__module__.replace('features.', '').split('.')[1]}.{FROZEN_NAMES.get(cls, cls.__name__)}"
 
 
 def _shapes(kind: Any, found: list[Any]) -> list[str]:
@@ -160,8 +163,12 @@ def parameters(owner: str, function: Callable[..., object]) -> Iterator[Member]:
 def python_names() -> Iterator[Member]:
     """What docs/reference/python-api.md lists."""
     for package in python_api.SUBJECTS:
-        for name in package.__all__:
-            owner, value, entry = f"{package.__name__}.{name}", getattr(package, name), python_api.entry(package, name)
+        present_names = {name: name for name in package.__all__} | getattr(package, "_RENAMED", {})
+        for name, present_name in present_names.items():
+            owner = f"{package.__name__}.{name}"
+            entry = python_api.entry(package, present_name)
+            with warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+                value = getattr(package, name)
             yield package.__name__, name, [OPTIONAL]
             members = [one.name for one in entry.fields] + [one.name.partition(".")[2] for one in entry.members]
             yield from ((owner, member, [OPTIONAL]) for member in members)

@@ -1,1 +1,1 @@
-"""The client side of `run` and `submit`: specs, submission, input and output. Start at `one_command`."""
+"""The client side of `run` and `submit`: specs, submission, input and output. Start at `task_options`."""

@@ -16,7 +16,7 @@ from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, SecretValu
 from ....runtime.client import new_id
 from ....runtime.connection import Connection
 from ..output import note
-from .one_command import Given
+from .task_options import TaskOptions
 
 ALL = ""
 """Stands for `--env-all` among the names."""
@@ -32,7 +32,7 @@ _OF_THE_TASK = re.compile(
 _NOT_UTF8 = re.compile("[\ud800-\udfff]").search
 
 
-def names_given(given: Given) -> list[str]:
+def names_given(given: TaskOptions) -> list[str]:
     """Return the names that the options pass on."""
     names = [text for text in given.keywords["env"] or () if "=" not in text]
     return [*names, ALL] if given.keywords["env_all"] else names

@@ -28,10 +28,10 @@ from . import advice, jobs, own_variables
 from . import local_files as spec_files
 from .jobs import AGAIN_LABEL
 from .local_files import with_local_files
-from .one_command import (
+from .task_options import (
     FROM_INPUT,
     ITEMS,
-    Given,
+    TaskOptions,
     changed_fields,
     command_lines,
     is_spec,
@@ -190,7 +190,7 @@ def submit(
     ] = False,
     hold: Annotated[bool, Option("--hold", help="Start nothing until `mesos-actor release`.")] = False,
     start_at: Annotated[str, Option(metavar="TIME", help="Not before: 22:00, 2030-01-31T22:00, or in 2h.")] = "",
-    given: Given,
+    given: TaskOptions,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a batch and return; prints its id. The cluster runs the batch's scheduler.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from ....features.commands.results import JobLocation
+from ....features.commands.results import CommandLocation
 from ....features.commands.runs import Chunk
 from ....protocol.errors import MesosActorError
 from ....runtime.agent_client import read_task
@@ -29,7 +29,7 @@ class TaskTerminal:
         self._has_gap = False
         self._typing: asyncio.Task[None] | None = None
 
-    def attach(self, cluster: Connection, location: JobLocation) -> None:
+    def attach(self, cluster: Connection, location: CommandLocation) -> None:
         """Pass on keys and window sizes until `detach`, also across a restart of the agent."""
         self._typing = self._typing or asyncio.create_task(self._type(cluster, location))
 
@@ -55,7 +55,7 @@ class TaskTerminal:
             self._write(data[self._shown_bytes - end_bytes :])
             self._shown_bytes = end_bytes
 
-    async def _type(self, cluster: Connection, location: JobLocation) -> None:
+    async def _type(self, cluster: Connection, location: CommandLocation) -> None:
         told = ""
         async with cluster.client() as client:
             while True:

@@ -283,12 +283,12 @@ def _schedule(dialer: LaneDialer | None, watchdog: Watchdog, framework: Callable
     framework.tell_id = watchdog.guard_framework
     try:
         run(framework, **options)
-        if framework._left_for_s is not None:
-            text = f"no master answers, so this program's work may run on; {leaving_text(framework._left_for_s)}"
+        if framework.left_for_s is not None:
+            text = f"no master answers, so this program's work may run on; {leaving_text(framework.left_for_s)}"
             framework.submitter.tell(text)
             raise Unavailable(text)
     finally:
-        watchdog.close(is_work_left=framework._left_for_s is not None)
+        watchdog.close(is_work_left=framework.left_for_s is not None)
         if dialer is not None:
             dialer.close()
 

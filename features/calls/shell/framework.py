@@ -168,7 +168,7 @@ class CallableFramework(Framework):
     Without a `dialer` for the lane, every call is a task. For the `borrower`, see state.py."""
 
     failover_timeout_s = FAILOVER_TIMEOUT_S
-    _is_attended = True
+    is_attended = True
     handles_drains = True
     """A drain waits for running calls, which may not be safe to repeat. Leases expire by themselves."""
     _slow_callback_s = 5.0
@@ -265,7 +265,7 @@ class CallableFramework(Framework):
             self.waiting.clear()
             self.take_back(calls)
         if closing.grace_s is not None:
-            self._driving().hurry()
+            self.hurry()
             for task_id in (*self.launched, *self.leases.live):
                 self.kill(task_id, grace_s=closing.grace_s)
 
@@ -302,7 +302,7 @@ class CallableFramework(Framework):
         self.tell_id(framework_id)
         self._suppress_if_idle()
 
-    def _on_expired(self) -> None:
+    def on_expired(self) -> None:
         self.workers.remove_all()
 
     def _needs_offers(self) -> bool:
@@ -512,7 +512,7 @@ class CallableFramework(Framework):
         if lost.attempts >= MAX_READ_ATTEMPTS:
             self._settle_lost_call(status.task_id, True)
             return
-        self.lost_calls[status.task_id] = lost._replace(attempts=0 if self._is_away else lost.attempts + 1)
+        self.lost_calls[status.task_id] = lost._replace(attempts=0 if self.is_away else lost.attempts + 1)
         self.read_file(status, wire.BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")
         self.set_timer(f"{LOST_CALL_TIMER}{status.task_id}", READ_RETRY_S)
 

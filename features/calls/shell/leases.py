@@ -249,7 +249,7 @@ class Leases:
             if lease.window and lease.quiet_ticks % POLL_TICKS == POLL_TICKS // 2:
                 self._links.send(lease.worker, lease.poll())
         for lease in list(self.ended.values()):
-            lease.quiet_ticks = (lease.quiet_ticks % READ_TICKS if self._framework._is_away else lease.quiet_ticks) + 1
+            lease.quiet_ticks = (lease.quiet_ticks % READ_TICKS if self._framework.is_away else lease.quiet_ticks) + 1
             if lease.quiet_ticks >= READ_TICKS * MAX_READ_ATTEMPTS:
                 self._give_up(lease)
             elif lease.quiet_ticks % READ_TICKS == 0:

@@ -94,7 +94,7 @@ class CallReads:
         read = self.files.get(name.removeprefix(READ))
         if read is None:
             return
-        read.attempts = 0 if self._framework._is_away else read.attempts + 1
+        read.attempts = 0 if self._framework.is_away else read.attempts + 1
         read.asked_bytes = read.cursor.offset_bytes
         if read.attempts < MAX_READ_ATTEMPTS:
             self._ask(read)

@@ -7,6 +7,7 @@ import itertools
 import os
 import secrets as random_tokens
 import threading
+import warnings
 from collections.abc import Mapping, Sequence
 from concurrent.futures import Future
 from functools import partial
@@ -28,7 +29,7 @@ from ....runtime.session import run
 from ...jobs.specs.jobs import TaskSpec
 from ..scheduler import CommandScheduler
 from . import nat
-from .job import Job, Listener, OnOutput
+from .handle import CommandHandle, Listener, OnOutput
 from .scheduler_thread import SchedulerThread
 
 MAX_NAME_CHARS = 64
@@ -40,12 +41,32 @@ MAX_GANG_BYTES = MAX_TASKS_BYTES // 2
 class Commands:
     """Starts commands on the cluster's agents, as one framework in a thread of its own.
 
-    `name`, `role` and `priority` are the framework's. If this program dies or is cut off from the masters, the cluster
-    kills its jobs after `failover_timeout_s`; they are then LOST here, and new ones can be started. Leaving a `with` or
-    `async with` block, or the interpreter, is `close()`. If the jobs make connections of their own, `listening` says
-    who accepts them: the `program`, the `jobs` or `both`. A warning then names a NAT that is in the way.
-    `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. The connection is made in the background: jobs
-    wait for it. Raises InvalidInput, ConfigError, SecurityError.
+    The connection is made in the background, and commands wait for it. Leaving a `with` or `async with` block, or the
+    interpreter, is `close()`.
+
+    Example:
+        with Commands() as commands:
+            handle = commands.start(["echo", "hello"])
+            handle.done.result().check()
+            print(handle.output().read())
+
+    Args:
+        masters: The masters' addresses, as `HOST:PORT`. None: the cluster that the command line uses.
+        name: The framework's name in listings.
+        role: The role whose share and quota the commands use.
+        priority: From -1000 to 1000. Waiting commands preempt the team's tasks of lower priority.
+        failover_timeout_s: For how many seconds the commands run on if this program dies or is cut off from the
+            masters. The cluster then kills them. Here they become LOST, and new ones can be started.
+        listening: If the commands make connections of their own, who accepts those: `"program"`, `"jobs"` (the
+            commands) or `"both"`. A warning then names a NAT that is in the way.
+        key_dir: The directory with this program's key. None: the command line's.
+        insecure: Connect without keys or encryption, to a cluster that runs that way.
+        log: Gets the events. None: only warnings and errors are reported.
+
+    Raises:
+        InvalidInput: An address is malformed.
+        ConfigError: No cluster is known, or a setting is invalid.
+        SecurityError: The keys are missing or unusable.
     """
 
     def __init__(
@@ -108,16 +129,44 @@ class Commands:
         retries: int = 0,
         on_output: OnOutput | None = None,
         _hold: bool = False,
-    ) -> Job:
-        """Queue a command and return its job at once. A list is the argument vector; a string runs through /bin/sh -c.
+    ) -> CommandHandle:
+        """Queue a command, and return at once.
 
-        `resources` are further scalars that agents declare. `ports` is how many to reserve; their numbers are in PORT0,
-        PORT1, ... `files` maps names in the sandbox to contents, 4 MiB in all. `env` is added to the agent's PATH, HOME
-        and LANG; this program's environment is not passed on. `time_limit_s` 0 is no limit. `retries` is how often the
-        command may run again after it failed, was lost or was evicted. With `on_output(stream, data)`, the job is done
-        only after its last output. The other arguments are the fields of a batch's task.
+        Example:
+            handle = commands.start("sort words", files={"words": words}, cpus=0.5, mem_mb=64, retries=2)
 
-        Raises InvalidInput for an argument, and LocalError after `close` or if the framework has failed.
+        Args:
+            command: A list is the argument vector; a string runs through `/bin/sh -c`.
+            name: The name of its tasks, and the start of their ids. Empty: the program's name.
+            cpus: The cores to reserve; may be a fraction.
+            mem_mb: The memory to reserve, in MiB.
+            disk_mb: The disk space to reserve, in MiB.
+            gpus: The number of GPUs to reserve.
+            resources: Amounts of further resources that agents declare, such as `{"licenses": 1}`.
+            ports: How many ports to reserve. The command finds their numbers in PORT0, PORT1, ...
+            env: Variables to add to the agent's PATH, HOME and LANG. This program's environment is not passed on.
+            cwd: The working directory: absolute on the agent or in the image, or relative in the sandbox.
+            user: The Unix user to run as. Empty: the first that this key may use.
+            files: Files to put into the sandbox, as names and contents; 4 MiB in all.
+            uris: Files that the agent fetches into the sandbox: its own absolute paths, or http(s) URLs.
+            secrets: Names of the role's secrets. Each becomes the file `$MESOS_ACTOR_SECRETS/NAME`.
+            constraints: What the host must meet, such as `rack==r1`. A relation such as `hostname:UNIQUE` holds among
+                the commands with equal `constraints` and `placement`.
+            placement: `"spread"` prefers the hosts with the fewest of those commands, `"pack"` those with the most.
+            image: The container image to run in, such as `python:3.12`. Empty: the host's file system.
+            limits: What it may never exceed, apart from its reservation, such as `{"mem": "1GiB", "pids": 100}`.
+            time_limit_s: An attempt fails after this many seconds; 0: no limit.
+            kill_grace_s: The seconds from SIGTERM to SIGKILL when it is killed.
+            retries: How often it may run again after it failed, was lost or was evicted.
+            on_output: Called with `"stdout"` or `"stderr"` and the next bytes, in the thread of `Commands`. The command
+                is then done only after its last output.
+
+        Returns:
+            The handle by which to follow and to end the command.
+
+        Raises:
+            InvalidInput: An argument is invalid.
+            LocalError: This `Commands` is closed or has failed, or 100,000 commands are unfinished.
         """
         shell, argv = (command, ()) if isinstance(command, str) else ("", tuple(map(os.fspath, command)))
         name = name or Path(next(iter(argv or shell.split()), "")).name
@@ -146,16 +195,30 @@ class Commands:
             "retries": retries,
         }
         spec = _checked(fields)
-        job = Job(f"{spec.name}-{self._token}.{next(self._numbers)}", spec, self._thread, on_output)
+        job = CommandHandle(f"{spec.name}-{self._token}.{next(self._numbers)}", spec, self._thread, on_output)
         if not _hold:
             self._thread.submit(job._run)
         return job
 
-    def start_gang(self, commands: Sequence[str | Sequence[str]], **options: Any) -> list[Job]:
-        """Queue one job for each command, to start together or not at all. Each gets `options`, as for `start`.
+    def start_gang(self, commands: Sequence[str | Sequence[str]], **options: Any) -> list[CommandHandle]:
+        """Queue commands that start together or not at all, and return at once.
 
-        If a job does not run after five minutes, or ends in another state than FINISHED, the others are killed. A gang
-        is not retried, and other jobs of this `Commands` wait while it does. Raises like `start`, and queues nothing.
+        If one does not run five minutes after the launch, or ends in another state than FINISHED, the others are
+        killed. A gang is not retried, and other commands of this `Commands` wait while it does.
+
+        Example:
+            server, client = commands.start_gang(["./serve", "./query"], constraints=["hostname:UNIQUE"])
+
+        Args:
+            commands: From 1 to 500 commands, each as for `start`.
+            **options: Arguments of `start` other than `retries`. They apply to each command.
+
+        Returns:
+            The handles, in the order of `commands`.
+
+        Raises:
+            InvalidInput: An argument is invalid, or the gang is too large for one message. Nothing is queued.
+            LocalError: As for `start`.
         """
         if isinstance(commands, str) or not commands:
             raise InvalidInput(f"commands: {commands!r} is not a list of commands; give at least one, in a list")
@@ -178,8 +241,14 @@ class Commands:
         return self._thread.framework_id
 
     @property
-    def jobs(self) -> list[Job]:
-        """The unfinished jobs, oldest first."""
+    def jobs(self) -> list[CommandHandle]:
+        """Deprecated: the former name of `unfinished`."""
+        warnings.warn("Commands.jobs is deprecated; use Commands.unfinished", DeprecationWarning, stacklevel=2)
+        return self.unfinished
+
+    @property
+    def unfinished(self) -> list[CommandHandle]:
+        """The commands that have not ended, oldest first."""
         return [cast(Listener, run.listener).job for run in self._thread.jobs()]
 
     @property
@@ -188,15 +257,34 @@ class Commands:
         return self._thread.closed
 
     def close(self, *, kill: bool = True, wait: bool = True) -> None:
-        """Refuse new jobs, and leave the cluster when all jobs have ended. `kill` ends them now; without it they run to
-        their end, the pending ones too. `wait` blocks until all is over. May be called again, also to add `kill`."""
+        """Refuse new commands, and leave the cluster when all have ended. May be called again, also to add `kill`.
+
+        Example:
+            commands.close(kill=False)  # returns when all commands have run
+
+        Args:
+            kill: End the commands now. Otherwise they run to their end, the pending ones too.
+            wait: Block until all is over.
+
+        Raises:
+            LocalError: This `Commands` belongs to the parent of a forked process.
+        """
         self._thread.close(kill)
         if wait:
             self._thread.join()
 
     def detach(self) -> None:
-        """Leave the cluster, and let the launched jobs run on for at most `failover_timeout_s`. `DetachedJobs` can
-        follow them, also in another program. Here they become LOST, and pending jobs KILLED. Blocks briefly."""
+        """Leave the cluster, and let the launched commands run on for at most `failover_timeout_s`. Blocks briefly.
+
+        Here they become LOST, and pending ones KILLED. `DetachedCommands` can follow them, also in another program.
+
+        Example:
+            framework_id = handle.started.result().framework_id
+            commands.detach()
+
+        Raises:
+            LocalError: This `Commands` belongs to the parent of a forked process.
+        """
         self._thread.detach()
         self._thread.join()
 

@@ -1,4 +1,4 @@
-"""`DetachedJobs`: follows and ends the jobs of a `Commands` that has detached, or that runs in another program."""
+"""`DetachedCommands`: follows and ends the work of a `Commands` that has detached, or runs in another program."""
 
 from __future__ import annotations
 
@@ -19,31 +19,46 @@ from ....runtime.client import Client, new_id
 from ....runtime.client_thread import promise
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
-from ..results import JobState
+from ..results import CommandState
 
 TIMEOUT_S = 30.0
 """How long each call waits for a leading master."""
 _STATES = {
-    TaskState.STAGING: JobState.STARTING,
-    TaskState.STARTING: JobState.STARTING,
-    TaskState.RUNNING: JobState.RUNNING,
-    TaskState.KILLING: JobState.RUNNING,
-    TaskState.FINISHED: JobState.FINISHED,
-    TaskState.FAILED: JobState.FAILED,
-    TaskState.ERROR: JobState.FAILED,
-    TaskState.KILLED: JobState.KILLED,
+    TaskState.STAGING: CommandState.STARTING,
+    TaskState.STARTING: CommandState.STARTING,
+    TaskState.RUNNING: CommandState.RUNNING,
+    TaskState.KILLING: CommandState.RUNNING,
+    TaskState.FINISHED: CommandState.FINISHED,
+    TaskState.FAILED: CommandState.FAILED,
+    TaskState.ERROR: CommandState.FAILED,
+    TaskState.KILLED: CommandState.KILLED,
 }
 """All other states are LOST."""
 
 T = TypeVar("T")
 
 
-class DetachedJobs:
-    """The jobs of the framework `framework_id`, seen as the command line sees them: nothing is taken over, so several
-    programs may do this at once. The other arguments are those of `Commands`. Raises ConfigError, SecurityError.
+class DetachedCommands:
+    """Follows and ends the commands of a `Commands` that has detached, or that runs in another program.
 
-    No method blocks. Each returns a future, which raises Unavailable if no master answers within 30 s, and InvalidInput
-    if this key may not give the order.
+    Nothing is taken over, so several programs may do this at once. No method blocks. Each returns a future, which
+    raises Unavailable if no master answers within 30 s, and InvalidInput if this key may not give the order.
+
+    Example:
+        detached = DetachedCommands(framework_id)
+        print(detached.states().result())
+        detached.close().result()
+
+    Args:
+        framework_id: The result of that `Commands.framework_id`.
+        masters: The masters' addresses, as `HOST:PORT`. None: the cluster that the command line uses.
+        key_dir: The directory with this program's key. None: the command line's.
+        insecure: Connect without keys or encryption, to a cluster that runs that way.
+
+    Raises:
+        InvalidInput: `framework_id` is empty.
+        ConfigError: No cluster is known, or a setting is invalid.
+        SecurityError: The keys are missing or unusable.
     """
 
     def __init__(
@@ -55,18 +70,37 @@ class DetachedJobs:
         addresses, _ = credentials(masters, key_dir, insecure)  # raise errors here, not in a thread
         self._cluster = Connection(addresses, key_dir, insecure, TIMEOUT_S)
 
-    def states(self) -> Future[dict[str, JobState]]:
-        """The state of each task that the master knows, by task id. It forgets old ended tasks, and a new leader knows
-        a task only once its agent has registered."""
+    def states(self) -> Future[dict[str, CommandState]]:
+        """Ask for the state of each task that the master knows.
 
-        async def ask(client: Client) -> dict[str, JobState]:
+        It forgets old ended tasks, and a new leader knows a task only once its agent has registered.
+
+        Example:
+            is_over = all(state.is_terminal for state in detached.states().result().values())
+
+        Returns:
+            A future of the states, by task id.
+        """
+
+        async def ask(client: Client) -> dict[str, CommandState]:
             rows = await client.query("tasks", {"framework_id": self.framework_id})
-            return {row["task_id"]: _STATES.get(TaskState(row["state"]), JobState.LOST) for row in rows}
+            return {row["task_id"]: _STATES.get(TaskState(row["state"]), CommandState.LOST) for row in rows}
 
         return self._call(ask)
 
     def signal(self, task_id: str, number: int) -> Future[None]:
-        """Send a signal to a task's command, at most once. The future raises NotFound if the task does not run."""
+        """Send a signal to a task's command, at most once.
+
+        Example:
+            detached.signal(task_id, signal.SIGINT).result()
+
+        Args:
+            task_id: A key of `states()`, or a `CommandLocation.task_id`.
+            number: The signal's number.
+
+        Returns:
+            A future that completes with the delivery. It raises NotFound if the task does not run.
+        """
 
         async def ask(client: Client) -> None:
             if (task := await read_task(client, task_id, self.framework_id)) is None:
@@ -76,7 +110,17 @@ class DetachedJobs:
         return self._call(ask)
 
     def kill(self, task_id: str) -> Future[None]:
-        """End a task after its grace period. The future completes when its agent has the order, or raises NotFound."""
+        """End a task: SIGTERM, then SIGKILL after its grace period.
+
+        Example:
+            detached.kill(task_id).result()
+
+        Args:
+            task_id: A key of `states()`, or a `CommandLocation.task_id`.
+
+        Returns:
+            A future that completes when the task's agent has the order. It raises NotFound for an unknown task.
+        """
 
         async def ask(client: Client) -> None:
             await client.order(KillByOperator(new_id(), TaskId(task_id), self.framework_id))
@@ -84,7 +128,11 @@ class DetachedJobs:
         return self._call(ask)
 
     def close(self) -> Future[None]:
-        """Remove the framework, which kills its tasks. Does nothing if it has been removed."""
+        """Remove the framework, which kills its tasks. Does nothing if it has been removed.
+
+        Returns:
+            A future that completes when the master has recorded that.
+        """
 
         async def ask(client: Client) -> None:
             with contextlib.suppress(NotFound):
@@ -103,5 +151,5 @@ class DetachedJobs:
             else:
                 future.set_result(result)
 
-        threading.Thread(target=work, name="DetachedJobs", daemon=True).start()
+        threading.Thread(target=work, name="DetachedCommands", daemon=True).start()
         return future

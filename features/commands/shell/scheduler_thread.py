@@ -15,8 +15,8 @@ from ....protocol.ids import FrameworkId
 from ....runtime.client_thread import ClientThread, promise
 from ....runtime.logs import Log
 from ....runtime.loop_signals import ends_by_interrupt
-from ..results import JobResult, JobState
-from ..runs import JobRun
+from ..results import CommandResult, CommandState
+from ..runs import CommandRun
 from ..scheduler import Close, CommandScheduler, Detach, Request
 
 MAX_JOBS = 100_000
@@ -38,7 +38,7 @@ class SchedulerThread(ClientThread):
         self._scheduler = scheduler
         scheduler.tell_id = self._registered
         scheduler._extra_posted = 2 * MAX_JOBS  # each job may be submitted and killed
-        self._jobs: dict[JobRun, None] = {}
+        self._jobs: dict[CommandRun, None] = {}
         self._closed = False
         #: Why the run has ended; empty before.
         self._over = ""
@@ -49,12 +49,12 @@ class SchedulerThread(ClientThread):
         """Whether new jobs are refused."""
         return self._closed or self._scheduler._over
 
-    def jobs(self) -> list[JobRun]:
+    def jobs(self) -> list[CommandRun]:
         """The unfinished jobs, oldest first."""
         with self._lock:
             return list(self._jobs)
 
-    def submit(self, run: JobRun) -> None:
+    def submit(self, run: CommandRun) -> None:
         """Submit a job, with its whole gang. Raises LocalError after `close`, after a failure, and at MAX_JOBS."""
         self.check_process()
         with self._lock:
@@ -71,7 +71,7 @@ class SchedulerThread(ClientThread):
                     del self._jobs[one]
                 raise
 
-    def forget(self, run: JobRun) -> None:
+    def forget(self, run: CommandRun) -> None:
         """Note the end of a job."""
         with self._lock:
             del self._jobs[run]
@@ -114,7 +114,7 @@ class SchedulerThread(ClientThread):
         why = "Commands is closed"
         if failure is not None:
             why = f"The scheduler has failed: {failure}"
-        if (left_s := self._scheduler._left_for_s) is not None:
+        if (left_s := self._scheduler.left_for_s) is not None:
             why = f"No master answers, so this program's work may run on; {leaving_text(left_s)}"
             self.log.event("warning", "jobs_left", {"text": why})
         self._scheduler._over = True
@@ -122,7 +122,7 @@ class SchedulerThread(ClientThread):
             self._over = why
         self._scheduler.abandon(why)
         for job in self.jobs():
-            job.listener.on_done(JobResult(JobState.LOST, why))
+            job.listener.on_done(CommandResult(CommandState.LOST, why))
         if not self.framework_id.done():
             with self.calling_user():
                 self.framework_id.set_exception(LocalError(why))

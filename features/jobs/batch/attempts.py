@@ -53,7 +53,7 @@ class End(enum.StrEnum):
     FINISHED = "finished"
 
 
-class Kept(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
+class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults=True):
     """The persisted record of one instance."""
 
     state: str
@@ -111,10 +111,10 @@ def end_of_gang(ends: Iterable[End]) -> End:
     return min(set(ends), key=list(End).index)
 
 
-def after_end(record: Kept, end: End, spec: TaskSpec) -> Kept:
+def after_end(record: InstanceRecord, end: End, spec: TaskSpec) -> InstanceRecord:
     """Return the instance's record with this end counted. It is `done`, `failed`, or awaits a retry."""
     if end is End.FINISHED:
-        return Kept("done", record.attempt, record.failures)
+        return InstanceRecord("done", record.attempt, record.failures)
     restarts = record.restarts + (end is not End.DROPPED)
     again = True
     if end is End.UNFINISHED and record.requeues < spec.requeues:
@@ -129,7 +129,7 @@ def after_end(record: Kept, end: End, spec: TaskSpec) -> Kept:
     return replace(record, state=state, awaits_retry=again, restarts=restarts, end=None, why="")
 
 
-def failure_text(name: str, record: Kept, why: str) -> str:
+def failure_text(name: str, record: InstanceRecord, why: str) -> str:
     """Explain a failed instance. `why` describes the end of its last attempt."""
     if record.losses > MAX_LOSSES:
         return f"{name} was lost {record.losses} times in a row; last {why}"

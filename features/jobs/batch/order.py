@@ -29,7 +29,7 @@ from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..summary import CANCELLED, state_of_outcome, task_id_of
-from .attempts import End, Kept
+from .attempts import End, InstanceRecord
 from .queue_sizer import QueueSizer
 from .records import END, Instance, Records
 
@@ -228,7 +228,7 @@ class Group:
 _RANK = attrgetter("rank")
 
 
-class Line:
+class PendingQueue:
     """Waiting groups that need the same of a host, so that one of them stands for all in demands and placement,
     and their tasks can be queued behind one another."""
 
@@ -244,22 +244,22 @@ class Line:
         return self.groups[0]
 
 
-class Lines:
+class PendingQueues:
     """The groups with instances that could be launched now. Groups of one instance share a line if they can. Any other
     has its own, because its instances are placed in relation to one another."""
 
     def __init__(self) -> None:
-        self._lines: OrderedDict[Hashable, Line] = OrderedDict()
+        self._lines: OrderedDict[Hashable, PendingQueue] = OrderedDict()
         #: The gangs and the groups that need whole hosts, in dependency order.
         self._alone: list[Group] = []
-        self._counted: dict[Group, tuple[Line, int]] = {}
+        self._counted: dict[Group, tuple[PendingQueue, int]] = {}
         #: What the groups of a shared line have learned about the time of their tasks. It outlasts the line.
         self._sizers: dict[Hashable, QueueSizer | None] = {}
 
     def __len__(self) -> int:
         return len(self._lines)
 
-    def first(self) -> tuple[Line, ...]:
+    def first(self) -> tuple[PendingQueue, ...]:
         """The lines to serve now, in dependency order. A gang waits alone and goes first, and so does a group that
         needs whole hosts. Of more lines than the allocator considers, the oldest are served."""
         if self._alone:
@@ -284,7 +284,7 @@ class Lines:
             if group.spec.gang or group.spec.exclusive:
                 del self._alone[bisect_left(self._alone, group.rank, key=_RANK)]
 
-    def _enter(self, group: Group) -> Line:
+    def _enter(self, group: Group) -> PendingQueue:
         spec = group.spec
         key: Hashable = group
         if spec.gang or spec.exclusive:
@@ -293,7 +293,7 @@ class Lines:
             key = (group.resources, group.constraints, spec.placement, spec.picked_ports, spec.fixed_ports())
             key = (key, group.queues is None)
             group.queues = self._sizers.setdefault(key, group.queues)
-        line = self._lines.setdefault(key, Line(key))
+        line = self._lines.setdefault(key, PendingQueue(key))
         insort(line.groups, group, key=_RANK)
         return line
 
@@ -315,7 +315,7 @@ class BatchOrder:
                     self.groups[name].dependents.append(group)
             for name in dict.fromkeys(group.same_index):
                 self.groups[name].followers.append(group)
-        self.lines = Lines()
+        self.lines = PendingQueues()
         #: The task that is the instance's present attempt -> the instance.
         self.running: dict[TaskId, Instance] = {}
         #: Tasks that the batch no longer needs. The caller kills them and clears the list.
@@ -440,7 +440,7 @@ class BatchOrder:
             return False
         never = next((fate for fate in ("skipped", "cancelled") if fate in fates), "")
         if never:
-            self.keep(instance, Kept(never, 0, 0))
+            self.keep(instance, InstanceRecord(never, 0, 0))
             self.count(group, self.instances[instance])
         return bool(never)
 
@@ -464,7 +464,7 @@ class BatchOrder:
             self.settle()
 
     def _cancel(self, instance: Instance) -> None:
-        record = self.instances.get(instance) or Kept("launched", 0, 0)
+        record = self.instances.get(instance) or InstanceRecord("launched", 0, 0)
         group = self.groups[instance[0]]
         if record.state in OVER or record.state == "cancelling":
             return
@@ -475,7 +475,7 @@ class BatchOrder:
         if instance[1] in group.ready:
             group.ready.remove(instance[1])
             self.lines.update(group)
-        record = Kept("cancelled", record.attempt, record.failures)
+        record = InstanceRecord("cancelled", record.attempt, record.failures)
         self.keep(instance, record)
         self.over(instance, record)
 
@@ -522,7 +522,7 @@ class BatchOrder:
             group.ready.clear()
             self.lines.update(group)
 
-    def count(self, group: Group, record: Kept, instances: int = 1) -> None:
+    def count(self, group: Group, record: InstanceRecord, instances: int = 1) -> None:
         """Count ended instances of the group."""
         self.ended[record.state] += instances
         group.remaining -= instances
@@ -532,7 +532,7 @@ class BatchOrder:
         if not group.remaining:
             heappush(self.unsettled, group.rank)
 
-    def over(self, instance: Instance, record: Kept, why: str = "") -> None:
+    def over(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
         """Record an instance's final state. Too many failures abort the batch."""
         group = self.groups[instance[0]]
         self.count(group, record)
@@ -544,7 +544,7 @@ class BatchOrder:
         if group.followers:
             self._notify_followers(group, instance[1])
 
-    def keep(self, instance: Instance, record: Kept) -> None:
+    def keep(self, instance: Instance, record: InstanceRecord) -> None:
         self.instances.put(instance, record)
 
     def take_changes(self) -> Iterator[tuple[str, bytes | None]]:

@@ -1,7 +1,7 @@
 """The records of a batch's instances. Neighbours with equal records share one, in memory and in the log.
 
 The instances of all groups stand in one row, so what is done is a few ranges, in an array as in a graph. The key of a
-range names its first instance. Its value is a `Kept`, or `{count: Kept}` for several instances.
+range names its first instance. Its value is a `InstanceRecord`, or `{count: InstanceRecord}` for several instances.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from itertools import accumulate
 
 import msgspec
 
-from .attempts import Kept
+from .attempts import InstanceRecord
 
 Instance = tuple[str, int]
 """A group's name and an index."""
@@ -23,7 +23,7 @@ END = "end"
 """Key prefix of the records that hold other batches' outcomes."""
 _PREFIX = "instance/"
 _ENCODER = msgspec.msgpack.Encoder()
-_DECODER = msgspec.msgpack.Decoder(Kept | dict[int, Kept])
+_DECODER = msgspec.msgpack.Decoder(InstanceRecord | dict[int, InstanceRecord])
 
 
 class Records:
@@ -37,7 +37,7 @@ class Records:
         self._groups = {name: (offset, indexes[name]) for name, offset in zip(self.names, self._offsets, strict=False)}
         #: Where each range begins in the row, and its record. The last is empty and stands behind the row.
         self._starts = [0, self._offsets[-1]]
-        self._records: list[Kept | None] = [None, None]
+        self._records: list[InstanceRecord | None] = [None, None]
         #: The starts of changed ranges -> whether the log has a record there.
         self._changed: dict[int, bool] = {}
         found = []
@@ -53,16 +53,16 @@ class Records:
             self._records[at] = record
         self._changed.clear()
 
-    def get(self, instance: Instance) -> Kept | None:
+    def get(self, instance: Instance) -> InstanceRecord | None:
         """Return the instance's record, if it has one."""
         return self._records[bisect_right(self._starts, self._position(instance)) - 1]
 
-    def __getitem__(self, instance: Instance) -> Kept:
+    def __getitem__(self, instance: Instance) -> InstanceRecord:
         if (record := self.get(instance)) is None:
             raise KeyError(instance)
         return record
 
-    def put(self, first: Instance, record: Kept, count: int = 1) -> None:
+    def put(self, first: Instance, record: InstanceRecord, count: int = 1) -> None:
         """Give the record to `count` neighbours, which must all have the same one now, or none."""
         start = self._position(first)
         records = self._records
@@ -76,7 +76,7 @@ class Records:
                 self._changed.setdefault(self._starts.pop(later), True)
                 del records[later]
 
-    def ranges(self, name: str) -> Iterator[tuple[Sequence[int], Kept | None]]:
+    def ranges(self, name: str) -> Iterator[tuple[Sequence[int], InstanceRecord | None]]:
         """Yield all indexes of a group, ascending, in parts that have one record or none."""
         offset, indexes = self._groups[name]
         done = 0

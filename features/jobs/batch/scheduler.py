@@ -30,7 +30,7 @@ from ..specs.jobs import BatchSpec, TaskSpec
 from ..specs.sidecars import launches
 from ..summary import CANCELLED, is_over
 from .attempts import DETAILS_WAIT_S, End, lacks_details
-from .order import Line
+from .order import PendingQueue
 from .records import CHANGES
 from .state import BatchState
 
@@ -88,7 +88,7 @@ class Batch(Framework):
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         self.labels = {"mesos-actor/kind": "batch"}
         #: The lines in the last declared demand, and how often instances had joined a line by then.
-        self.declared: tuple[tuple[Line, ...], int] = ((), 0)
+        self.declared: tuple[tuple[PendingQueue, ...], int] = ((), 0)
         self.suppressed = self._will_declare = False
         self.host_ports = HostPorts()
         self.has_fixed_ports = any(group.fixed_ports() for group in spec.task)
@@ -157,9 +157,7 @@ class Batch(Framework):
         running = self.state.running
         self._outdated = [task_id for task_id in self._outdated if task_id in running]
         if self._outdated:
-            self._driving().set_time_limits(
-                {one: self.state.groups[running[one][0]].limit_ms for one in self._outdated}
-            )
+            self.set_time_limits({one: self.state.groups[running[one][0]].limit_ms for one in self._outdated})
             self.set_timer(LIMITS, REPEAT_LIMITS_S)
 
     def _ask_about_others(self) -> None:
@@ -346,7 +344,7 @@ class Batch(Framework):
             self._send_limits()
         if self.priority != spec.priority:
             self.priority = spec.priority
-            self._driving().update_info()
+            self.update_info()
         self._update_pause()
 
     # -- questions --------------------------------------------------------------------------------------------------
@@ -390,7 +388,7 @@ def instance_to_cancel(
 
 
 def cancel_answer(group: TaskSpec, index: int, state: str) -> bytes:
-    """Return the answer to `cancel`; `state` is one of Kept's."""
+    """Return the answer to `cancel`; `state` is one of InstanceRecord's."""
     return json.dumps(
         {"instance": f"the gang {group.name}" if group.gang else f"{group.name}[{index}]", "state": state}
     ).encode()

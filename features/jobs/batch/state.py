@@ -30,8 +30,8 @@ from ....protocol.validation.task_queue import MAX_SLOTS, is_queue_drop
 from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
-from .attempts import End, Kept, after_end, end_of, end_of_gang, failure_text, is_lost
-from .order import FAILURE, OVER, BatchOrder, Group, Line, attempt_id
+from .attempts import End, InstanceRecord, after_end, end_of, end_of_gang, failure_text, is_lost
+from .order import FAILURE, OVER, BatchOrder, Group, PendingQueue, attempt_id
 from .output_names import output_files
 from .records import END, Instance
 
@@ -82,7 +82,7 @@ class BatchState(BatchOrder):
             for index in (*group.spec.chosen(), indexes[-1] + 1):
                 end = start if start == len(indexes) or indexes[start] == index else bisect_left(indexes, index)
                 if start < end and self.instances.get((name, indexes[start])) is None:
-                    self.instances.put((name, indexes[start]), Kept("done", 0, 0), end - start)
+                    self.instances.put((name, indexes[start]), InstanceRecord("done", 0, 0), end - start)
                 start = end + 1
 
     def _restore(self, kept: Mapping[str, bytes]) -> None:
@@ -99,7 +99,7 @@ class BatchState(BatchOrder):
             if group.failed > group.spec.max_failures:
                 self.give_up(group)
 
-    def _restore_range(self, group: Group, indexes: Sequence[int], record: Kept) -> None:
+    def _restore_range(self, group: Group, indexes: Sequence[int], record: InstanceRecord) -> None:
         name = group.spec.name
         if record.state in OVER:
             self.count(group, record, len(indexes))
@@ -117,7 +117,7 @@ class BatchState(BatchOrder):
 
     # -- launching -------------------------------------------------------------------------------------------------
 
-    def place(self, offer: Offer, shares: Mapping[Line, int] | None = None) -> list[Task]:
+    def place(self, offer: Offer, shares: Mapping[PendingQueue, int] | None = None) -> list[Task]:
         """Return the tasks to launch on this offer, and mark them launched. Each line gets at most its share; without
         `shares`, as much as fits. All tasks fit in one message."""
         tasks: list[Task] = []
@@ -136,7 +136,7 @@ class BatchState(BatchOrder):
                 break
         return tasks
 
-    def _launch(self, line: Line, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
+    def _launch(self, line: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
         """Add to `tasks` an instance on each bundle, and those queued behind it. Returns whether more may follow."""
         if line.head.placement.relations or has_zone(offer):
             self.sites.note(offer)
@@ -160,7 +160,7 @@ class BatchState(BatchOrder):
             tasks.append(task)
         if indexes:
             group = line.head
-            record = Kept("launched", 0, 0, offer.agent_id)
+            record = InstanceRecord("launched", 0, 0, offer.agent_id)
             template = tasks[-1]
             self._arrays.append(
                 Launch(tuple(tasks[-len(bundles) :][-MAX_SLOTS:]), queued_indexes=arrays.ranges_of(indexes))
@@ -171,7 +171,7 @@ class BatchState(BatchOrder):
             self.lines.update(group)
         return True
 
-    def _add_task(self, group: Group, task: Task, record: Kept, site: Site) -> None:
+    def _add_task(self, group: Group, task: Task, record: InstanceRecord, site: Site) -> None:
         """Mark the group's first ready instance as launched."""
         instance = self.running[task.task_id] = (group.spec.name, group.ready.popleft())
         self.keep(instance, record)
@@ -195,12 +195,12 @@ class BatchState(BatchOrder):
         in_arrays = {task_id for launch in self._arrays for task_id in arrays.task_ids(launch)}
         return [*launches([task for task in tasks if task.task_id not in in_arrays]), *self._arrays]
 
-    def shares(self, offers: Sequence[Offer]) -> Sequence[Mapping[Line, int] | None]:
+    def shares(self, offers: Sequence[Offer]) -> Sequence[Mapping[PendingQueue, int] | None]:
         """For each offer, how many instances of each line to launch there. None: as many as fit."""
         lines = self.waiting()
         if len(offers) == 1 and not any(line.head.placement.relations for line in lines):
             return [None]
-        shares: list[dict[Line, int]] = [{} for _ in offers]
+        shares: list[dict[PendingQueue, int]] = [{} for _ in offers]
         free = [offer.resources for offer in offers]
         for line in (line for line in lines if not line.head.spec.gang):
             for at, count in enumerate(line.head.distribute(offers, free, line.count)):
@@ -208,7 +208,7 @@ class BatchState(BatchOrder):
                 _, free[at] = line.head.fill(free[at], count)
         return shares
 
-    def gang_shares(self, offers: Sequence[Offer]) -> list[dict[Line, int]] | None:
+    def gang_shares(self, offers: Sequence[Offer]) -> list[dict[PendingQueue, int]] | None:
         """Like `shares`, for the whole of the waiting gang and nothing else; None if the offers do not hold it."""
         line = self.waiting()[0]
         return [{line: count} for count in line.head.distribute_gang(offers)] or None
@@ -218,21 +218,23 @@ class BatchState(BatchOrder):
         problems = (line.head.refusal(offer) for line in self.lines.first())
         return next((problem for problem in problems if problem is not None), "")
 
-    def _next_attempt(self, instance: Instance, agent_id: AgentId) -> Kept:
+    def _next_attempt(self, instance: Instance, agent_id: AgentId) -> InstanceRecord:
         before = self.instances.get(instance)
         if before is None:
-            return Kept("launched", 0, 0, agent_id)
+            return InstanceRecord("launched", 0, 0, agent_id)
         return replace(before, attempt=before.attempt + 1, agent_id=agent_id, awaits_retry=False)
 
-    def _never_fits(self, instance: Instance, record: Kept, size: int) -> None:
+    def _never_fits(self, instance: Instance, record: InstanceRecord, size: int) -> None:
         self.groups[instance[0]].ready.popleft()
         self.lines.update(self.groups[instance[0]])
-        record = Kept("failed", record.attempt, record.failures + 1)
+        record = InstanceRecord("failed", record.attempt, record.failures + 1)
         self.keep(instance, record)
         self.over(instance, record, f"{self.named(instance)} ERROR: {too_long('its task', size)}")
         self.settle()
 
-    def _task(self, group: Group, instance: Instance, record: Kept, resources: Resources, queued: bool) -> Task:
+    def _task(
+        self, group: Group, instance: Instance, record: InstanceRecord, resources: Resources, queued: bool
+    ) -> Task:
         task_id = attempt_id(instance, record.attempt)
         spec = group.spec
         index = instance[1]
@@ -289,7 +291,7 @@ class BatchState(BatchOrder):
         end = End.EVICTED if record.state == "requeueing" else end
         why = self.describe(status)
         if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
-            self.conclude(instance, Kept("cancelled", record.attempt, record.failures))
+            self.conclude(instance, InstanceRecord("cancelled", record.attempt, record.failures))
         elif not group.spec.gang:
             self.conclude(instance, after_end(record, end, group.spec), why)
         else:
@@ -313,11 +315,11 @@ class BatchState(BatchOrder):
         for index in sorted(records, key=lambda one: one != first):
             self.conclude((name, index), fate, records[first].why)
 
-    def conclude(self, instance: Instance, record: Kept, why: str = "") -> None:
+    def conclude(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
         """Store the record that follows an attempt, which ended as `why` says."""
         group = self.groups[instance[0]]
         if (self.outcome or group.given_up) and record.state not in ("done", "cancelled"):
-            record = Kept("skipped", record.attempt, record.failures)
+            record = InstanceRecord("skipped", record.attempt, record.failures)
         self.keep(instance, record)
         if record.state in OVER:
             self.over(
@@ -350,7 +352,7 @@ class BatchState(BatchOrder):
         """The tasks believed to be running, which a restarted scheduler reconciles."""
         return [(task_id, self.instances[instance].agent_id) for task_id, instance in self.running.items()]
 
-    def waiting(self) -> tuple[Line, ...]:
+    def waiting(self) -> tuple[PendingQueue, ...]:
         """The lines with instances that could be launched now; none when the batch is over or paused."""
         return () if self.outcome or self.is_paused else self.lines.first()
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from cluster_view import live_tasks
 
-from mesos_actor import DetachedJobs
+from mesos_actor import DetachedCommands
 from mesos_actor.testing import LocalCluster
 
 if TYPE_CHECKING:  # importing Airflow writes to HOME, which the fixture has to replace first
@@ -71,7 +71,7 @@ def test_a_task_that_resumes_waits_for_its_last_job(executor: MesosActorExecutor
     framework_id, first = next_event(executor, two_agents, ti)[1].split("/")
     queue(executor, "deferred")
     assert list(executor.queued_tasks) == [ti.key]
-    DetachedJobs(framework_id).kill(first).result()
+    DetachedCommands(framework_id).kill(first).result()
     assert next_event(executor, two_agents, ti)[0] == "failed"
     assert executor.has_task(ti)  # so the scheduler ignores that event
     assert next_event(executor, two_agents, ti)[1] != f"{framework_id}/{first}"
@@ -79,7 +79,7 @@ def test_a_task_that_resumes_waits_for_its_last_job(executor: MesosActorExecutor
 
 def test_the_executor_outlives_a_teardown(executor: MesosActorExecutor, two_agents: LocalCluster) -> None:
     ti = queue(executor, "first")
-    DetachedJobs(next_event(executor, two_agents, ti)[1].split("/")[0]).close().result()
+    DetachedCommands(next_event(executor, two_agents, ti)[1].split("/")[0]).close().result()
     assert next_event(executor, two_agents, ti)[0] == "failed"
     two_agents.until(lambda: not live_tasks())
     assert next_event(executor, two_agents, queue(executor, "second"))[0] == "running"

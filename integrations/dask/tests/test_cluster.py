@@ -16,7 +16,7 @@ import psutil  # type: ignore[import-untyped]
 import pytest
 from distributed import Client, Security
 
-from mesos_actor import JobState, LocalError, Unavailable
+from mesos_actor import CommandState, LocalError, Unavailable
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.testing import LocalCluster
 from mesos_actor_dask import MesosActorCluster
@@ -97,7 +97,7 @@ def test_scaling_down_runs_no_task_again(
 ) -> None:
     runs = spread_results(client, tmp_path / "runs")
     shared.scale(1)
-    two_agents.until(lambda: len(shared.commands.jobs) == 1, WITHIN_S)
+    two_agents.until(lambda: len(shared.commands.unfinished) == 1, WITHIN_S)
 
     assert runs() == 20
 
@@ -124,7 +124,7 @@ def test_a_killed_worker_is_replaced_without_another_scale(
     two_agents.until(lambda: len(names(shared) - before) == 1, WITHIN_S)
 
     assert runs() > 20
-    assert len(shared.commands.jobs) == len(names(shared)) == 2
+    assert len(shared.commands.unfinished) == len(names(shared)) == 2
 
 
 def test_a_removed_framework_is_reported(two_agents: LocalCluster) -> None:
@@ -148,7 +148,7 @@ def test_adapt_starts_workers_for_work_and_releases_them(two_agents: LocalCluste
         future = client.submit(abs, -1)
         assert future.result(WITHIN_S) == 1 and cluster.scheduler_address.startswith("tcp://")
         del future
-        two_agents.until(lambda: not cluster.commands.jobs and not cluster.worker_spec, WITHIN_S)
+        two_agents.until(lambda: not cluster.commands.unfinished and not cluster.worker_spec, WITHIN_S)
 
 
 def test_waiting_jobs_are_given_up_first_and_closing_ends_all(
@@ -156,10 +156,10 @@ def test_waiting_jobs_are_given_up_first_and_closing_ends_all(
 ) -> None:
     shared.scale(0)
 
-    async def use() -> list[JobState]:
+    async def use() -> list[CommandState]:
         async with new_cluster(3, cpus=4, asynchronous=True) as cluster:
             await cluster.wait_for_workers(2, WITHIN_S)
-            jobs, running = list(cluster.commands.jobs), names(cluster)
+            jobs, running = list(cluster.commands.unfinished), names(cluster)
             await cluster.scale(2)
             assert set(cluster.worker_spec) == running
         return [job.state for job in jobs]

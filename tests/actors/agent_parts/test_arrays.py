@@ -110,7 +110,7 @@ def test_only_records_that_exist_are_deleted(monkeypatch: pytest.MonkeyPatch) ->
 def test_an_instance_that_got_a_record_of_its_own_leaves_none(restarts: bool) -> None:
     class Limiter(Owner):
         def on_posted(self, value: str) -> None:
-            self._driving().set_time_limits({TaskId(value): 3_600_000})
+            self.set_time_limits({TaskId(value): 3_600_000})
 
     def recorded() -> set[str]:
         return {one.task.task_id for one in agent.host.disk.load("agent").values() if isinstance(one, TaskRecord)}

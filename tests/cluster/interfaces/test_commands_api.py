@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from mesos_actor import Commands, InvalidInput, JobFailed, JobState, LocalError, Unavailable
+from mesos_actor import CommandFailed, Commands, CommandState, InvalidInput, LocalError, Unavailable
 from mesos_actor.testing import LocalCluster
 
 PAGE = Path(__file__).parents[3] / "docs/python/commands.md"
@@ -50,7 +50,7 @@ def _a_wrong_gang_queues_nothing() -> None:
         for gang, options, text in wrong:
             with pytest.raises(InvalidInput, match=text):
                 commands.start_gang(gang, **options)
-        assert not commands.jobs
+        assert not commands.unfinished
 
 
 def _callbacks_cannot_break_the_scheduler() -> None:
@@ -72,12 +72,12 @@ def _callbacks_cannot_break_the_scheduler() -> None:
         assert job.done.result(LIMIT_S).ok
         assert sorted(chunks) == [("stderr", b"err\n"), ("stdout", b"out\n")] and len(refused) == 2
         assert job.output("stderr").tail(2) == b"r\n"
-        assert commands.jobs == [sleeper, never]
+        assert commands.unfinished == [sleeper, never]
         with pytest.raises(Unavailable, match="No such file"):
             job.output("missing").read()
 
-    assert sleeper.state is never.state is JobState.KILLED
-    assert isinstance(never.started.exception(0), JobFailed)
+    assert sleeper.state is never.state is CommandState.KILLED
+    assert isinstance(never.started.exception(0), CommandFailed)
     assert not sleeper.signal(15).result(0)
     with pytest.raises(Unavailable, match="closed"):
         job.output().read()

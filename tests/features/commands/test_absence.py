@@ -6,7 +6,7 @@ import pytest
 
 from mesos_actor.actors.framework import Framework
 from mesos_actor.actors.framework_parts.absence import LEAVE_US
-from mesos_actor.features.commands.results import JobState
+from mesos_actor.features.commands.results import CommandState
 from mesos_actor.features.commands.scheduler import Close
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.simulation.cluster.sample_frameworks import CommandUser
@@ -40,7 +40,7 @@ def check_jobs_in_every_state(kind: str, for_s: float) -> None:
     bench.sim.until(lambda: any(run.result and run.open_streams for run in jobs))
     away(bench.sim, bench.host.name, kind, for_s)
 
-    assert [(bench.result(run, 800).state, run.attempts) for run in jobs] == [(JobState.FINISHED, 1)] * len(jobs)
+    assert [(bench.result(run, 800).state, run.attempts) for run in jobs] == [(CommandState.FINISHED, 1)] * len(jobs)
     assert [bench.user.records[run].output.get("stdout") for run in jobs[2:]] == [b"once\n"] * 12
 
 
@@ -50,7 +50,7 @@ def test_ten_minutes_away_lose_and_double_nothing(kind: str) -> None:
 
 
 def test_reads_that_blame_the_agent_for_an_outage_are_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Framework, "_is_away", False)
+    monkeypatch.setattr(Framework, "is_away", False)
     with pytest.raises(AssertionError, match="once"):
         check_jobs_in_every_state("offline", 60)
 
@@ -77,7 +77,7 @@ def test_after_the_timeout_jobs_are_lost_and_others_run(
     away(bench.sim, bench.host.name, kind, for_s)
     new = bench.submit("echo", "new", streams_output=True)
 
-    assert bench.result(lost).state is JobState.LOST
+    assert bench.result(lost).state is CommandState.LOST
     assert "no contact with the cluster for more than 5 s" in bench.result(lost).message
     assert bench.result(waiting).ok and bench.result(new).ok
     assert bench.user.records[new].output["stdout"] == b"new\n"
@@ -90,7 +90,7 @@ def test_without_network_the_end_of_the_timeout_is_reported_too(monkeypatch: pyt
     lost = bench.running("sleep", "999", streams_output=True)
     bench.sim.faults.isolate(bench.host.name)
 
-    assert bench.result(lost).state is JobState.LOST
+    assert bench.result(lost).state is CommandState.LOST
 
 
 @pytest.mark.parametrize("kind", ["offline", "asleep"])
@@ -118,7 +118,7 @@ def test_an_interrupted_program_leaves_at_once_and_knows_when_its_work_ends(afte
     bench.post(Close(kill=True, has_interrupted=True))
     bench.sim.until(lambda: bench.host.ended, 0.1 + (0 if after_s else LEAVE_US / 1e6))
 
-    assert bench.user._left_for_s is not None
-    bench.sim.run(bench.user._left_for_s - 30)
+    assert bench.user.left_for_s is not None
+    bench.sim.run(bench.user.left_for_s - 30)
     assert bench.sim.agents[0].running()
     bench.sim.until(lambda: not bench.sim.agents[0].running(), 45)

@@ -7,17 +7,17 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.commands.queues import Queues
-from mesos_actor.features.commands.results import JobState
-from mesos_actor.features.commands.runs import JobRun
+from mesos_actor.features.commands.results import CommandState
+from mesos_actor.features.commands.runs import CommandRun
 from mesos_actor.features.commands.scheduler import Detach, Kill
 from mesos_actor.testing import InvariantViolation
 from tests.features.commands.test_scheduler import Bench, host_of
 
-PENDING, STARTING, RUNNING, FINISHED, FAILED, KILLED, LOST = JobState
+PENDING, STARTING, RUNNING, FINISHED, FAILED, KILLED, LOST = CommandState
 LONG, SHORT = ("sleep", "999"), ("sleep", "1")
 
 
-def gang_of(bench: Bench, *commands: tuple[str, ...], **fields: Any) -> tuple[JobRun, ...]:
+def gang_of(bench: Bench, *commands: tuple[str, ...], **fields: Any) -> tuple[CommandRun, ...]:
     gang = bench.user.submit_gang(*commands, constraints=("hostname:UNIQUE",), **fields)
     bench._wake()
     return gang
@@ -38,7 +38,7 @@ def test_a_gang_waits_as_a_whole_and_single_jobs_wait_behind_it() -> None:
 
 
 @pytest.mark.parametrize(("command", "state"), [(("false",), FAILED), (("no-such-program",), FAILED), (LONG, KILLED)])
-def test_a_job_that_does_not_finish_ends_its_gang(command: tuple[str, ...], state: JobState) -> None:
+def test_a_job_that_does_not_finish_ends_its_gang(command: tuple[str, ...], state: CommandState) -> None:
     bench = Bench()
     cause, other = gang_of(bench, command, LONG)
     bench.sim.run(2)

@@ -10,8 +10,8 @@ import pytest
 from mesos_actor.actors.file_cursor import FileCursor
 from mesos_actor.features.commands import runs
 from mesos_actor.features.commands.reads import Cursor
-from mesos_actor.features.commands.results import JobResult, JobState
-from mesos_actor.features.commands.runs import Chunk, JobRun
+from mesos_actor.features.commands.results import CommandResult, CommandState
+from mesos_actor.features.commands.runs import Chunk, CommandRun
 from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kill, Read, Request, Signal
 from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.protocol.ids import TaskId
@@ -22,7 +22,7 @@ from mesos_actor.simulation.cluster.sample_frameworks import CommandUser
 from mesos_actor.simulation.cluster.workload import RunCommands
 from mesos_actor.testing import Chances, InvariantViolation, Run, SeededPlan, cluster, run_of
 
-PENDING, STARTING, RUNNING, FINISHED, FAILED, KILLED, LOST = JobState
+PENDING, STARTING, RUNNING, FINISHED, FAILED, KILLED, LOST = CommandState
 
 
 class Bench:
@@ -38,7 +38,7 @@ class Bench:
         self.user.post(request)
         self._wake()
 
-    def submit(self, *command: str, **fields: Any) -> JobRun:
+    def submit(self, *command: str, **fields: Any) -> CommandRun:
         run = self.user.submit(*command, **fields)
         self._wake()
         return run
@@ -46,12 +46,12 @@ class Bench:
     def _wake(self) -> None:
         self.host.host.post("framework", Posted())
 
-    def running(self, *command: str, **fields: Any) -> JobRun:
+    def running(self, *command: str, **fields: Any) -> CommandRun:
         run = self.submit(*command, **fields)
         self.sim.until(lambda: RUNNING in self.user.records[run].states)
         return run
 
-    def result(self, run: JobRun, within_s: float = 120) -> JobResult:
+    def result(self, run: CommandRun, within_s: float = 120) -> CommandResult:
         self.sim.until(lambda: bool(self.user.records[run].results), within_s)
         self.sim.check()
         return self.user.records[run].results[0]
@@ -63,7 +63,7 @@ class Bench:
         return chunks[0]
 
 
-def host_of(run: JobRun) -> str:
+def host_of(run: CommandRun) -> str:
     assert run.attempt is not None
     return run.attempt.location.hostname
 
@@ -195,7 +195,7 @@ def test_a_launch_that_is_lost_on_its_way_is_sent_again(failover: bool) -> None:
     assert (result.state, result.attempts, len(accepts)) == (FINISHED, 1, 2)
 
 
-def an_agent_is_cut_off(retries: int = 0) -> tuple[Bench, JobRun]:
+def an_agent_is_cut_off(retries: int = 0) -> tuple[Bench, CommandRun]:
     bench = Bench()
     run = bench.running("sleep", "200", retries=retries, streams_output=True)
     bench.sim.faults.isolate(host_of(run).replace("host", "agent"), at_s=bench.sim.now_s, for_s=60)
@@ -218,7 +218,7 @@ def test_with_retries_it_runs_again_elsewhere() -> None:
     assert bench.user.records[run].states == [STARTING, RUNNING, PENDING, STARTING, RUNNING, FINISHED]
 
 
-def a_host_loses_power_just_after_the_start() -> JobResult:
+def a_host_loses_power_just_after_the_start() -> CommandResult:
     bench = Bench(1)
     run = bench.submit("sleep", "100")
     bench.sim.until(lambda: bool(bench.sim.agents[0].running()))
@@ -257,7 +257,7 @@ def test_reads_cover_attempts_gaps_and_missing_files() -> None:
 
 
 @pytest.mark.parametrize(("kill", "states"), [(True, [KILLED, KILLED]), (False, [FINISHED, FINISHED])])
-def test_close(kill: bool, states: list[JobState]) -> None:
+def test_close(kill: bool, states: list[CommandState]) -> None:
     bench = Bench(1)
     jobs = [bench.running("sleep", "5", cpus=4), bench.submit("sleep", "5", cpus=4)]
     bench.post(Close(kill))
@@ -306,7 +306,7 @@ def lost_jobs_run_again(patch: pytest.MonkeyPatch) -> None:
 def the_result_does_not_wait_for_the_output(patch: pytest.MonkeyPatch) -> None:
     conclude = CommandScheduler._conclude
 
-    def at_once(self: CommandScheduler, run: JobRun, result: JobResult) -> None:
+    def at_once(self: CommandScheduler, run: CommandRun, result: CommandResult) -> None:
         run.listener.on_done(result)
         conclude(self, run, result)
 

@@ -14,7 +14,7 @@ from mesos_actor.features.slurm.allocation import Allocation
 from mesos_actor.features.slurm.listing import LIVE, QUERY, Entry, jobs_of
 from mesos_actor.features.slurm.planning import batch_of
 from mesos_actor.features.slurm.request import LABEL
-from mesos_actor.features.slurm.scheduler import JobState, SlurmJob
+from mesos_actor.features.slurm.scheduler import SlurmJob, SlurmState
 from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.scheduler import Teardown
@@ -198,7 +198,7 @@ def test_listings_hold_while_leaders_and_schedulers_fail(seed: int) -> None:
 
 
 def test_the_invariants_notice_nodes_that_are_not_released(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(JobState, "_release_nodes", lambda *_: None)
+    monkeypatch.setattr(SlurmState, "_release_nodes", lambda *_: None)
 
     with pytest.raises(AssertionError, match="a job did not end"):
         run_among_faults(0)

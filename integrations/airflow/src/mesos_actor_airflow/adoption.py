@@ -6,7 +6,7 @@ import time
 from concurrent.futures import Future
 from typing import TYPE_CHECKING
 
-from mesos_actor import DetachedJobs, JobState
+from mesos_actor import CommandState, DetachedCommands
 
 if TYPE_CHECKING:
     from airflow.executors.workloads.types import WorkloadKey
@@ -19,17 +19,17 @@ MISSING_S = 600
 class Adopted:
     """The adopted tasks of one framework. The framework is not taken over, so several schedulers can share it."""
 
-    def __init__(self, jobs: DetachedJobs) -> None:
+    def __init__(self, jobs: DetachedCommands) -> None:
         self.jobs = jobs
         #: The task ids of the task instances that have not ended.
         self.tasks: dict[WorkloadKey, str] = {}
         #: Whether the last answer proves that the framework has no work left, also for other schedulers.
         self.is_idle = False
-        self._states: Future[dict[str, JobState]] | None = None
+        self._states: Future[dict[str, CommandState]] | None = None
         self._asked_s = -float(POLL_S)
         self._missing_since_s: dict[str, float] = {}
 
-    def poll(self) -> dict[WorkloadKey, JobState | None]:
+    def poll(self) -> dict[WorkloadKey, CommandState | None]:
         """Remove the tasks that have ended, and return their states: None if unknown. Does not block. Raises the error
         of a failed query; the next call asks again."""
         now_s = time.monotonic()

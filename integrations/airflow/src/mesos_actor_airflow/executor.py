@@ -13,7 +13,15 @@ from airflow.executors.base_executor import BaseExecutor, get_execution_api_serv
 from airflow.executors.workloads import ExecuteTask
 from airflow.utils.state import TaskInstanceState
 
-from mesos_actor import Commands, DetachedJobs, InvalidInput, Job, JobState, LocalError, MesosActorError
+from mesos_actor import (
+    CommandHandle,
+    Commands,
+    CommandState,
+    DetachedCommands,
+    InvalidInput,
+    LocalError,
+    MesosActorError,
+)
 from mesos_actor_airflow.adoption import Adopted
 
 if TYPE_CHECKING:
@@ -46,7 +54,7 @@ class MesosActorExecutor(BaseExecutor):
         super().__init__(*args, **kwargs)
         #: Opened for the first workload: the API server makes executors too, and an idle scheduler leaves nothing.
         self._commands: Commands | None = None
-        self._jobs: dict[WorkloadKey, Job] = {}
+        self._jobs: dict[WorkloadKey, CommandHandle] = {}
         #: The workloads whose start Airflow has not been told of, with the state that it expects then.
         self._starting: dict[WorkloadKey, WorkloadState] = {}
         #: By framework id.
@@ -79,7 +87,7 @@ class MesosActorExecutor(BaseExecutor):
                 self.running.add(key)
                 self._starting[key] = workload.running_state or TaskInstanceState.RUNNING
 
-    def _start_job(self, workload: ExecutorWorkload) -> Job:
+    def _start_job(self, workload: ExecutorWorkload) -> CommandHandle:
         name, own = "callback", {}
         if isinstance(workload, ExecuteTask):
             name = f"{workload.ti.dag_id}.{workload.ti.task_id}"
@@ -122,7 +130,7 @@ class MesosActorExecutor(BaseExecutor):
                 result = job.done.result()
                 self._forget(key)
                 self._ended(key, result.state, f"{job.id}: {result.message}")
-            elif job.state is JobState.RUNNING and job.location is not None and key in self._starting:
+            elif job.state is CommandState.RUNNING and job.location is not None and key in self._starting:
                 # Airflow stores this as the external executor id, and hands it to a scheduler that adopts the task.
                 external_id = f"{job.location.framework_id}/{job.location.task_id}"
                 self.change_state(key, self._starting.pop(key), external_id, remove_running=False)
@@ -145,8 +153,8 @@ class MesosActorExecutor(BaseExecutor):
             if adopted.is_idle:
                 adopted.jobs.close().add_done_callback(self._log_failure)
 
-    def _ended(self, key: WorkloadKey, state: JobState, why: str) -> None:
-        if state is JobState.FINISHED:
+    def _ended(self, key: WorkloadKey, state: CommandState, why: str) -> None:
+        if state is CommandState.FINISHED:
             self.success(key)
         else:
             self._failed(key, f"The job is {state}: {why}")
@@ -168,7 +176,7 @@ class MesosActorExecutor(BaseExecutor):
                 others.append(ti)  # its id may be of the job before a deferral
                 continue
             if framework_id not in self._adopted:
-                jobs = DetachedJobs(
+                jobs = DetachedCommands(
                     framework_id, self._setting("masters") or None, key_dir=self._setting("key_dir") or None
                 )
                 self._adopted[framework_id] = Adopted(jobs)
@@ -200,7 +208,7 @@ class MesosActorExecutor(BaseExecutor):
             if (task_id := adopted.tasks.pop(key, None)) is not None:
                 adopted.jobs.kill(task_id).add_done_callback(self._log_failure)
 
-    def _forget(self, key: WorkloadKey) -> Job | None:
+    def _forget(self, key: WorkloadKey) -> CommandHandle | None:
         self._starting.pop(key, None)
         return self._jobs.pop(key, None)
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from distributed.deploy.spec import ProcessInterface
 
-from mesos_actor import Job, MesosActorError
+from mesos_actor import CommandHandle, MesosActorError
 from mesos_actor_dask import worker_main
 
 if TYPE_CHECKING:
@@ -37,7 +37,7 @@ class WorkerJob(ProcessInterface):
     ) -> None:
         super().__init__()
         self.name = name
-        self.job: Job
+        self.job: CommandHandle
         self.joined = False
         """Whether the worker has ever registered with the scheduler."""
         self._owner = cluster

@@ -18,7 +18,7 @@ from typing import Any, Self
 from ipyparallel.cluster.launcher import EngineLauncher, NotRunning
 from traitlets import Bool, Dict, Float, Integer, List, Unicode
 
-from mesos_actor import Commands, DetachedJobs, Job, JobResult, JobState, Unavailable
+from mesos_actor import CommandHandle, CommandResult, Commands, CommandState, DetachedCommands, Unavailable
 
 CONNECTION_FILE = "engine.json"
 CONNECTION_VARIABLE = "IPP_CONNECTION_INFO"
@@ -50,7 +50,7 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         super().__init__(**kwargs)
         #: None if the engines are detached, or were started by another program.
         self._commands: Commands | None = None
-        self._jobs: list[Job] = []
+        self._jobs: list[CommandHandle] = []
         self._outputs: dict[int, bytes] = {}
         self._is_stopping = False
 
@@ -95,7 +95,7 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         for job in self._jobs:
             job.done.add_done_callback(partial(self._engine_ended, asyncio.get_running_loop(), running, job))
 
-    def _start_engine(self, commands: Commands, index: int) -> Job:
+    def _start_engine(self, commands: Commands, index: int) -> CommandHandle:
         environment = {"PATH": os.getenv("PATH", os.defpath), **self.get_env()}
         # The connection has the controller's key, so it travels as a file.
         connection = environment.pop(CONNECTION_VARIABLE, "") or Path(self.connection_files["engine"]).read_text()
@@ -122,7 +122,11 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         self._outputs[index] = (self._outputs.get(index, b"") + data)[-OUTPUT_BYTES:]
 
     def _engine_ended(
-        self, loop: asyncio.AbstractEventLoop, running: set[Job], job: Job, done: Future[JobResult]
+        self,
+        loop: asyncio.AbstractEventLoop,
+        running: set[CommandHandle],
+        job: CommandHandle,
+        done: Future[CommandResult],
     ) -> None:
         if not self._is_stopping and not done.result().ok:
             self.log.warning("Engine %s is %s: %s", job.id, done.result().state, done.result().message)
@@ -149,10 +153,10 @@ class MesosActorEngineSetLauncher(EngineLauncher):
         if self._commands is None:
             detached = self._detached()
             for task_id, state in (await asyncio.wrap_future(detached.states())).items():
-                if state is JobState.RUNNING:
+                if state is CommandState.RUNNING:
                     await asyncio.wrap_future(detached.signal(task_id, number))
             return
-        for job, sent in [(job, job.signal(number)) for job in self._commands.jobs]:
+        for job, sent in [(job, job.signal(number)) for job in self._commands.unfinished]:
             if not await asyncio.wrap_future(sent):
                 self.log.warning("Signal %d did not reach engine %s, which is %s", number, job.id, job.state)
 
@@ -191,9 +195,9 @@ class MesosActorEngineSetLauncher(EngineLauncher):
                 raise NotRunning(f"framework {launcher.framework_id} has no engines")
         return launcher
 
-    def _detached(self) -> DetachedJobs:
-        return DetachedJobs(self.framework_id, self.masters or None, key_dir=self.key_dir or None)
+    def _detached(self) -> DetachedCommands:
+        return DetachedCommands(self.framework_id, self.masters or None, key_dir=self.key_dir or None)
 
 
-def _any_runs(states: dict[str, JobState]) -> bool:
+def _any_runs(states: dict[str, CommandState]) -> bool:
     return not all(state.is_terminal for state in states.values())

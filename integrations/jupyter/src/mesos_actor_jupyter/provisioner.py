@@ -15,7 +15,7 @@ from jupyter_client.manager import KernelManager
 from jupyter_client.provisioning.local_provisioner import LocalProvisioner
 from traitlets import Bool, Dict, Float, Integer, List, Unicode
 
-from mesos_actor import Commands, Job, JobLocation, JobResult
+from mesos_actor import CommandHandle, CommandLocation, CommandResult, Commands
 from mesos_actor_jupyter import run_kernel
 from mesos_actor_jupyter.forwarder import Forwarder
 from mesos_actor_jupyter.run_kernel import CONNECTION_FILE, CONNECTION_PLACEHOLDER, PORT_NAMES
@@ -40,7 +40,7 @@ class MesosActorProvisioner(LocalProvisioner):
     failover_timeout_s = Float(60, help="How long the kernel outlives Jupyter's link to the masters.").tag(config=True)
 
     _commands: Commands | None = None
-    _job: Job | None = None
+    _job: CommandHandle | None = None
     _forwarder: Forwarder | None = None
 
     @property
@@ -63,7 +63,7 @@ class MesosActorProvisioner(LocalProvisioner):
     async def launch_kernel(self, cmd: list[str], **kwargs: Any) -> KernelConnectionInfo:
         """Start the kernel's task, wait until it runs, and return the local connection.
 
-        Raises TimeoutError after `launch_timeout_s`, JobFailed, or the errors of `Commands`. No task is left then.
+        Raises TimeoutError after `launch_timeout_s`, CommandFailed, or the errors of `Commands`. No task is left then.
         """
         try:
             self._commands = Commands(
@@ -91,7 +91,7 @@ class MesosActorProvisioner(LocalProvisioner):
         assert isinstance(self.parent, KernelManager)
         return self.parent
 
-    def _start(self, commands: Commands, cmd: list[str], env: dict[str, str], cwd: str | Path) -> Job:
+    def _start(self, commands: Commands, cmd: list[str], env: dict[str, str], cwd: str | Path) -> CommandHandle:
         python = self.python or sys.executable
         connection_file = Path(self._manager().connection_file).resolve()
         kernel = [python if one == sys.executable else one for one in cmd]
@@ -116,7 +116,7 @@ class MesosActorProvisioner(LocalProvisioner):
             **self.job_options,
         )
 
-    async def _started(self, job: Job) -> JobLocation:
+    async def _started(self, job: CommandHandle) -> CommandLocation:
         try:
             return await asyncio.wait_for(asyncio.wrap_future(job.started), self.launch_timeout_s)
         except TimeoutError:
@@ -128,7 +128,7 @@ class MesosActorProvisioner(LocalProvisioner):
     def _log_output(self, _stream: str, data: bytes) -> None:
         self.log.warning("Kernel %s: %s", self.kernel_id, data.decode(errors="replace").rstrip())
 
-    def _log_end(self, done: Future[JobResult]) -> None:
+    def _log_end(self, done: Future[CommandResult]) -> None:
         if not self._manager().shutting_down:
             self.log.warning("Kernel %s is %s: %s", self.kernel_id, done.result().state, done.result().message)
 

@@ -18,7 +18,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from mesos_actor import Commands, InvalidInput, Job, JobFailed, JobState, MesosActorError
+from mesos_actor import CommandFailed, CommandHandle, Commands, CommandState, InvalidInput, MesosActorError
 from mesos_actor_mpi import remote_shell
 
 NAME = "mesos-actor-mpirun"
@@ -132,7 +132,7 @@ class Run:
             await asyncio.wait((ended, self._aborted), return_when=asyncio.FIRST_COMPLETED)
             if self._aborted.done():
                 await self._end(mpirun, ended)
-            elif any(job.state is JobState.RUNNING for job in self._commands.jobs):
+            elif any(job.state is CommandState.RUNNING for job in self._commands.unfinished):
                 await asyncio.wait((daemons,), timeout=END_GRACE_S)  # so that they end as FINISHED
             if daemons.done():
                 daemons.result()
@@ -204,18 +204,18 @@ class Run:
         reports = [self._report_end(job, writer) for job, (_, _, writer) in zip(jobs, requests, strict=True)]
         await asyncio.gather(self._report_start(jobs, is_version_5="prted" in requests[0][1]), *reports)
 
-    async def _report_start(self, jobs: list[Job], is_version_5: bool) -> None:
+    async def _report_start(self, jobs: list[CommandHandle], is_version_5: bool) -> None:
         started = asyncio.gather(*(asyncio.wrap_future(job.started) for job in jobs))
         if not (await asyncio.wait((started,), timeout=WAIT_NOTE_S))[0]:
             cpus = self._options.cpus * self._options.ranks / len(jobs)
             _note(
                 f"waiting for {len(jobs)} hosts with {cpus:g} free cpus each; see: mesos-actor why {self._options.name}"
             )
-        with contextlib.suppress(JobFailed):  # reported with the job's end
+        with contextlib.suppress(CommandFailed):  # reported with the job's end
             if len({location.ip for location in await started}) < len(jobs) and is_version_5:
                 _note("two agents have one address; Open MPI 5 needs another host name for each node, so try --nodes 1")
 
-    async def _report_end(self, job: Job, writer: asyncio.StreamWriter) -> None:
+    async def _report_end(self, job: CommandHandle, writer: asyncio.StreamWriter) -> None:
         with contextlib.closing(writer):
             result = await job
             if not result.ok and not self._aborted.done():

@@ -22,14 +22,14 @@ from parsl.utils import RepresentationMixin
 import mesos_actor
 
 STATES = {
-    mesos_actor.JobState.PENDING: JobState.PENDING,
-    mesos_actor.JobState.STARTING: JobState.PENDING,
-    mesos_actor.JobState.RUNNING: JobState.RUNNING,
-    mesos_actor.JobState.FINISHED: JobState.COMPLETED,
-    mesos_actor.JobState.FAILED: JobState.FAILED,
-    mesos_actor.JobState.KILLED: JobState.CANCELLED,
+    mesos_actor.CommandState.PENDING: JobState.PENDING,
+    mesos_actor.CommandState.STARTING: JobState.PENDING,
+    mesos_actor.CommandState.RUNNING: JobState.RUNNING,
+    mesos_actor.CommandState.FINISHED: JobState.COMPLETED,
+    mesos_actor.CommandState.FAILED: JobState.FAILED,
+    mesos_actor.CommandState.KILLED: JobState.CANCELLED,
     # Parsl gives up on an executor whose blocks have all FAILED. A block of a lost host should be replaced instead.
-    mesos_actor.JobState.LOST: JobState.CANCELLED,
+    mesos_actor.CommandState.LOST: JobState.CANCELLED,
 }
 SUFFIXES = {"stdout": "out", "stderr": "err"}
 
@@ -91,7 +91,7 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
         #: Set by Parsl: the directory for the blocks' output.
         self.script_dir = None
         #: Job id -> the job, and the path of its output files without their suffix.
-        self.resources: dict[object, tuple[mesos_actor.Job, Path]] = {}
+        self.resources: dict[object, tuple[mesos_actor.CommandHandle, Path]] = {}
         self._mem_mb = mem_per_node * 1024
         self._commands: mesos_actor.Commands | None = None
         self._lock = threading.RLock()
@@ -160,7 +160,7 @@ class MesosActorProvider(ExecutionProvider, RepresentationMixin):
     def _leave_if_idle(self) -> None:
         """Parsl never closes a provider, so the framework ends with its last block."""
         with self._lock:
-            if self._commands is not None and not self._commands.jobs:
+            if self._commands is not None and not self._commands.unfinished:
                 self._commands.close(wait=False)
 
     def status(self, job_ids: Sequence[object]) -> list[JobStatus]:
@@ -191,7 +191,7 @@ def _append(stem: Path, stream: str, data: bytes) -> None:
         file.write(data)
 
 
-def _status(job: mesos_actor.Job, stem: Path) -> JobStatus:
+def _status(job: mesos_actor.CommandHandle, stem: Path) -> JobStatus:
     if not job.done.done():
         # The state is terminal a moment before the result is there.
         return JobStatus(JobState.RUNNING if job.state.is_terminal else STATES[job.state])

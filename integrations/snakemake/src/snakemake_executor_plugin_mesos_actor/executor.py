@@ -93,7 +93,7 @@ class Executor(RemoteExecutor):
         """Report the jobs that have ended, and yield the others. Asks no master: the states are pushed to us."""
         for info in active_jobs:
             assert info.aux is not None
-            job: mesos_actor.Job = info.aux["job"]
+            job: mesos_actor.CommandHandle = info.aux["job"]
             if not job.done.done() or not self.wait:  # after Ctrl-C the killed jobs are not errors
                 yield info
             elif job.done.result().ok:
@@ -129,7 +129,7 @@ class Executor(RemoteExecutor):
         self._changed.set()
 
 
-def _explanation(job: mesos_actor.Job) -> str:
+def _explanation(job: mesos_actor.CommandHandle) -> str:
     """Why the job has failed, and which resource to raise."""
     result = job.done.result()
     where = f" on {job.location.hostname}" if job.location else ""
@@ -141,7 +141,7 @@ def _explanation(job: mesos_actor.Job) -> str:
     return text
 
 
-def _save_log(job: mesos_actor.Job, explanation: str) -> Path:
+def _save_log(job: mesos_actor.CommandHandle, explanation: str) -> Path:
     """Copy the end of a job's output from its agent, and return the file's path."""
     parts = [f"{explanation}\n".encode()]
     for stream in ("stdout", "stderr"):

@@ -13,7 +13,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesos_actor.features.jobs.batch.attempts import Kept
+from mesos_actor.features.jobs.batch.attempts import InstanceRecord
 from mesos_actor.features.jobs.batch.records import Instance, Records
 from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.protocol.ids import AgentId
@@ -21,14 +21,14 @@ from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 from tests.features.jobs.batch.test_state import ids, offer, state, status, store
 
-DONE, LAUNCHED = Kept("done", 0, 0), Kept("launched", 0, 0, AgentId("a"))
+DONE, LAUNCHED = InstanceRecord("done", 0, 0), InstanceRecord("launched", 0, 0, AgentId("a"))
 SPEC = state({"name": "c", "array": "3,5-9:2", "after": ["a"]}, {"name": "a", "instances": 3}, {"name": "b"}).spec
 ROW = [("a", 0), ("a", 1), ("a", 2), ("b", 0), ("c", 3), ("c", 5), ("c", 7), ("c", 9)]
 
 
 @given(st.lists(st.tuples(st.sampled_from(ROW), st.sampled_from([DONE, LAUNCHED]), st.integers(0, 2)), max_size=30))
-def test_ranges_are_read_back_and_are_as_few_as_can_be(steps: list[tuple[Instance, Kept, int]]) -> None:
-    records, kept, model = Records(SPEC.row(), {}), dict[str, bytes](), dict[Instance, Kept]()
+def test_ranges_are_read_back_and_are_as_few_as_can_be(steps: list[tuple[Instance, InstanceRecord, int]]) -> None:
+    records, kept, model = Records(SPEC.row(), {}), dict[str, bytes](), dict[Instance, InstanceRecord]()
     for instance, record, then in steps:
         records.put(instance, record)
         model[instance] = record

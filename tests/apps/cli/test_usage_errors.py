@@ -91,16 +91,16 @@ def test_the_installed_command_and_the_module_are_the_same() -> None:
 
 
 def test_run_puts_what_surrounds_a_command_into_its_spec(cli, monkeypatch: pytest.MonkeyPatch) -> None:  # type: ignore[no-untyped-def]
-    from mesos_actor.apps.cli.submission import attended
+    from mesos_actor.apps.cli.submission import run as run_module
     from mesos_actor.features.jobs.specs.jobs import BatchSpec
 
     specs: list[BatchSpec] = []
 
-    def run_attended(spec: BatchSpec, *_: object) -> int:
+    def run_in_foreground(spec: BatchSpec, *_: object) -> int:
         specs.append(spec)
         return 0
 
-    monkeypatch.setattr(attended, "run_attended", run_attended)
+    monkeypatch.setattr(run_module, "run_in_foreground", run_in_foreground)
     options = ("--container-type", "linux", "--network", "own", "--pull", "never", "--read-only")
     assert cli("run", "--image", "host/py thon:3", *options, "--", "x").status == 2
     assert cli("run", "--image", "host/python:3", "--volume", "/a:/b:ro", "--volume", "/c:/d", *options).status == 0

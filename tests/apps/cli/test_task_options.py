@@ -12,7 +12,13 @@ import pytest
 
 from mesos_actor.apps.cli import app
 from mesos_actor.apps.cli.submission import advice, jobs
-from mesos_actor.apps.cli.submission.one_command import command_lines, is_spec, item_lines, one_command, split_items
+from mesos_actor.apps.cli.submission.task_options import (
+    batch_from_options,
+    command_lines,
+    is_spec,
+    item_lines,
+    split_items,
+)
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
@@ -71,9 +77,9 @@ def test_items_come_after_one_separator() -> None:
 
 
 def launched(*words: str, **options: Any) -> Sequence[Task]:
-    parameters = list(inspect.signature(one_command).parameters.values())[1:]
+    parameters = list(inspect.signature(batch_from_options).parameters.values())[1:]
     given = {parameter.name: parameter.default for parameter in parameters} | options
-    return BatchState(batch_spec(one_command(words, **given))).place(offer("cpus:99;mem:99999"))
+    return BatchState(batch_spec(batch_from_options(words, **given))).place(offer("cpus:99;mem:99999"))
 
 
 def commands(*words: str, **options: Any) -> list[tuple[tuple[str, ...], bool, str]]:

@@ -103,33 +103,33 @@ MAX_NAME_CHARS = 48
 """How much of a name becomes a part of the tasks' ids."""
 
 
-Given = partial[dict[str, Any]]
-"""`one_command` bound to the user's options. Call it with the command's words to get the batch."""
+TaskOptions = partial[dict[str, Any]]
+"""`batch_from_options` bound to the user's options. Call it with the command's words to get the batch."""
 
 
 def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
-    """Add the options of `one_command` to `command`, which receives them in its parameter `given`."""
-    shared = parameters_of(one_command)[1:]
+    """Add the options of `batch_from_options` to `command`, which receives them in its parameter `given`."""
+    shared = parameters_of(batch_from_options)[1:]
     parameters: list[Parameter] = []
     for parameter in parameters_of(command):
         parameters += shared if parameter.name == "given" else [parameter]
 
     def call(**typed: Any) -> None:
         options = {parameter.name: typed.pop(parameter.name) for parameter in shared}
-        command(given=partial(one_command, **options), **typed)
+        command(given=partial(batch_from_options, **options), **typed)
 
     call.__name__ = command.__name__
     call.__doc__ = command.__doc__
     return declare(call, parameters)
 
 
-def refuse_task_options(line: Typed, given: Given) -> None:
-    """Raise BadParameter if any option of `one_command` was given. Used where none applies."""
+def refuse_task_options(line: Typed, given: TaskOptions) -> None:
+    """Raise BadParameter if any option of `batch_from_options` was given. Used where none applies."""
     for name in _typed(line, given):
         raise BadParameter(f"{_option(name)} is for a command after --; a file says it for each of its tasks")
 
 
-def changed_fields(line: Typed, given: Given) -> dict[str, Any]:
+def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
     """Return the task fields that the given options change in a resubmitted batch. Raises BadParameter for an option
     that would change the work itself."""
     typed = _typed(line, given)
@@ -141,7 +141,7 @@ def changed_fields(line: Typed, given: Given) -> dict[str, Any]:
     return {CHANGEABLE[name]: group[CHANGEABLE[name]] for name in typed}
 
 
-def _typed(line: Typed, given: Given) -> list[str]:
+def _typed(line: Typed, given: TaskOptions) -> list[str]:
     """The options that were given, except those that pass on variables: they suit any batch."""
     passing = (
         ("env_all",) if any("=" in text or not text for text in given.keywords["env"] or ()) else ("env_all", "env")
@@ -153,7 +153,7 @@ def _option(name: str) -> str:
     return "--" + name.replace("_", "-")
 
 
-def one_command(
+def batch_from_options(
     command: Sequence[str],
     cpus: Annotated[str, Option(metavar="NUMBER", help="Cores for each task.")] = "1",
     mem: Annotated[str, Option(metavar="AMOUNT", help="Memory for each task, in MB or with a unit: 512MiB.")] = "128",

@@ -1,4 +1,4 @@
-"""`Job`, the handle of a command that `Commands.start` returns, and `JobOutput`, which reads its output."""
+"""`CommandHandle`, which `Commands.start` returns, and `CommandOutput`, which reads a command's output."""
 
 from __future__ import annotations
 
@@ -16,8 +16,8 @@ from ...jobs.batch.order import Group
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import TaskSpec
 from ..reads import STREAMS, Cursor
-from ..results import JobFailed, JobLocation, JobResult, JobState
-from ..runs import Attempt, Chunk, JobRun
+from ..results import CommandFailed, CommandLocation, CommandResult, CommandState
+from ..runs import Attempt, Chunk, CommandRun
 from ..scheduler import Kill, Read, Signal
 from .scheduler_thread import SchedulerThread
 
@@ -27,63 +27,103 @@ OnOutput = Callable[[str, bytes], object]
 """Called with `stdout` or `stderr`, and the next bytes of that stream."""
 
 
-class Job:
-    """One command on the cluster. All methods may be called from any thread or event loop, and do not block.
+class CommandHandle:
+    """One command on the cluster, as `Commands.start` returns it.
 
-    `await job` returns its JobResult. The futures cannot be cancelled; use `kill`. Their callbacks run in the thread of
-    `Commands`, and must not block.
+    All methods may be called from any thread or event loop, and do not block. The futures cannot be cancelled; use
+    `kill`. Their callbacks run in the thread of `Commands`, and must not block.
+
+    Example:
+        handle = commands.start(["sleep", "5"])
+        print(handle.started.result().hostname)
+        result = handle.done.result()  # or: await handle
     """
 
     def __init__(self, job_id: str, spec: TaskSpec, thread: SchedulerThread, on_output: OnOutput | None) -> None:
-        #: Unique in the cluster, and the id of the first attempt's task.
         self.id = job_id
+        """Unique in the cluster, and the id of the first attempt's task."""
         self.name = spec.name
-        self.state = JobState.PENDING
-        #: Where the latest attempt runs or ran; None before the first launch.
-        self.location: JobLocation | None = None
-        #: The location, once the command runs for the first time. Raises JobFailed if the job ends before that.
-        self.started: Future[JobLocation] = promise()
-        #: The result, whatever happens. It is never an exception.
-        self.done: Future[JobResult] = promise()
+        """The name of its tasks."""
+        self.state = CommandState.PENDING
+        """The latest state that is known here."""
+        self.location: CommandLocation | None = None
+        """Where the latest attempt runs or ran; None before the first launch."""
+        self.started: Future[CommandLocation] = promise()
+        """The location, once the command runs for the first time. Raises CommandFailed if it ends before that."""
+        self.done: Future[CommandResult] = promise()
+        """The result, whatever happens. It is never an exception."""
         self._thread = thread
-        self._run = JobRun(job_id, Group(spec), Listener(self, thread, on_output), STREAMS if on_output else ())
+        self._run = CommandRun(job_id, Group(spec), Listener(self, thread, on_output), STREAMS if on_output else ())
 
     def __repr__(self) -> str:
-        return f"<Job {self.id} {self.state}>"
+        return f"<CommandHandle {self.id} {self.state}>"
 
-    def __await__(self) -> Generator[Any, None, JobResult]:
+    def __await__(self) -> Generator[Any, None, CommandResult]:
         return asyncio.wrap_future(self.done).__await__()
 
     def kill(self, grace_s: float | None = None) -> None:
-        """End the job without a retry: SIGTERM, then SIGKILL after `grace_s` (default: its `kill_grace_s`). A pending
-        job never starts. Does nothing if the job has ended. Raises InvalidInput."""
+        """End the command without a retry. A pending one never starts. Does nothing if it has ended.
+
+        Example:
+            handle.kill(grace_s=0)
+
+        Args:
+            grace_s: The seconds from SIGTERM to SIGKILL. None: the command's `kill_grace_s`.
+
+        Raises:
+            InvalidInput: `grace_s` is negative or not a number.
+        """
         if grace_s is not None and not grace_s >= 0:
             raise InvalidInput(f"grace_s: {grace_s!r} is negative or not a number; give seconds from 0 on")
         if not self.done.done():
             self._thread.post(Kill(self._run, grace_s))
 
     def signal(self, number: int) -> Future[bool]:
-        """Send a signal to the command, at most once. The result is True if the agent confirmed the delivery, and False
-        if the command does not run or the agent or the master is away. Raises InvalidInput."""
+        """Send a signal to the command, at most once.
+
+        Example:
+            was_delivered = handle.signal(signal.SIGINT).result()
+
+        Args:
+            number: The signal's number.
+
+        Returns:
+            A future of True if the agent confirmed the delivery, and of False if the command does not run or the agent
+            or the master is away.
+
+        Raises:
+            InvalidInput: There is no signal with this number.
+        """
         if not 0 < number < signal.NSIG:
             raise InvalidInput(f"number: {number!r} is not a signal; give one such as signal.SIGINT")
         return self._thread.request(partial(Signal, self._run, int(number)), lambda _why: False)
 
-    def output(self, stream: str = "stdout", *, follow: bool = True) -> JobOutput:
-        """Return a reader of `stdout`, `stderr`, or another file given by its path in the sandbox.
+    def output(self, stream: str = "stdout", *, follow: bool = True) -> CommandOutput:
+        """Read a file of the command, from the first byte of its latest attempt.
 
-        It begins at the first byte of the latest attempt. With `follow` it ends when the job has ended, and includes
-        later attempts; otherwise at the current end of the file. Raises InvalidInput for a path outside the sandbox.
+        Example:
+            errors = handle.output("stderr").tail(1_000)
+
+        Args:
+            stream: `"stdout"`, `"stderr"`, or the path of another file in the sandbox.
+            follow: Read until the command has ended, also its later attempts. Otherwise stop at the file's present end.
+
+        Returns:
+            A reader with `read()` and `tail(size_bytes)`, which also yields chunks to `for` and `async for`. These
+            raise Unavailable if the file or its agent is gone, or `Commands` is closed.
+
+        Raises:
+            InvalidInput: The path is empty, too long or outside the sandbox.
         """
         check_text(stream, "stream")
         check_path(stream, "stream")
         if not 0 < len(stream) <= MAX_PATH_CHARS:
             raise InvalidInput(f"stream: has {len(stream)} characters; give a path of 1 to {MAX_PATH_CHARS}")
-        return JobOutput(self._thread, partial(Cursor, self._run, stream, follow))
+        return CommandOutput(self._thread, partial(Cursor, self._run, stream, follow))
 
 
-class JobOutput:
-    """A job's file, read from its agent on demand. `for` and `async for` yield chunks of at most 256 KiB.
+class CommandOutput:
+    """A command's file, read from its agent on demand. `for` and `async for` yield chunks of at most 256 KiB.
 
     Each use starts from the beginning. Bytes that rotation has deleted are left out, and a command that never ran has
     empty files. Raises Unavailable if the file cannot be read: it or its agent is gone, or `Commands` is closed.
@@ -115,7 +155,7 @@ class JobOutput:
         return last
 
     def _chunks(self, cursor: Cursor) -> Iterator[bytes]:
-        self._thread.refuse_blocking("reading a job's output")
+        self._thread.refuse_blocking("reading a command's output")
         while data := _data_of(self._next(cursor).result()):
             yield data
 
@@ -130,17 +170,17 @@ def _data_of(chunk: Chunk) -> bytes:
 
 
 class Listener:
-    """Copies the scheduler's news to a `Job`; see `JobListener`."""
+    """Copies the scheduler's news to a `CommandHandle`; see `CommandListener`."""
 
-    def __init__(self, job: Job, thread: SchedulerThread, on_output: OnOutput | None) -> None:
+    def __init__(self, job: CommandHandle, thread: SchedulerThread, on_output: OnOutput | None) -> None:
         self.job = job
         self._thread = thread
         self._on_output = on_output
 
-    def on_state(self, state: JobState, location: JobLocation | None) -> None:
+    def on_state(self, state: CommandState, location: CommandLocation | None) -> None:
         self.job.location = location
         self.job.state = state
-        if state is JobState.RUNNING and location is not None and not self.job.started.done():
+        if state is CommandState.RUNNING and location is not None and not self.job.started.done():
             with self._thread.calling_user():
                 self.job.started.set_result(location)
 
@@ -152,11 +192,11 @@ class Listener:
             with self._thread.calling_user():
                 self._on_output(stream, chunk.data)
 
-    def on_done(self, result: JobResult) -> None:
+    def on_done(self, result: CommandResult) -> None:
         self.job.state = result.state
         self._thread.forget(self.job._run)
         if not self.job.started.done():
             with self._thread.calling_user():
-                self.job.started.set_exception(JobFailed(result))
+                self.job.started.set_exception(CommandFailed(result))
         with self._thread.calling_user():
             self.job.done.set_result(result)

@@ -16,8 +16,8 @@ from msgspec.structs import asdict, replace
 from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, MAX_FOLLOWED, InstanceScheduler
 from ....features.commands.reads import STREAMS
-from ....features.commands.results import JobResult, JobState
-from ....features.commands.runs import Attempt, Chunk, JobRun
+from ....features.commands.results import CommandResult, CommandState
+from ....features.commands.runs import Attempt, Chunk, CommandRun
 from ....features.jobs.batch.output_names import DISCARD, file_name
 from ....features.jobs.shell.watchdog import Watchdog
 from ....features.jobs.specs.fields import index_texts
@@ -38,8 +38,8 @@ from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import dropped_text, note, truncated_text
 from . import advice, own_variables
 from .local_files import with_local_files
-from .one_command import (
-    Given,
+from .task_options import (
+    TaskOptions,
     with_task_options,
     without_spec_location,
 )
@@ -143,10 +143,10 @@ class Foreground(InstanceScheduler):
             told = "the task runs on" if running == 1 else f"{running} tasks run on"
         _tell(f"no contact with the cluster; {told}; trying for {rounded_up(self.failover_timeout_s)}")
 
-    def on_state(self, index: int, state: JobState, attempt: Attempt) -> None:
+    def on_state(self, index: int, state: CommandState, attempt: Attempt) -> None:
         super().on_state(index, state, attempt)
         task_id = attempt.location.task_id
-        if state is JobState.STARTING:
+        if state is CommandState.STARTING:
             if not self._has_launched:
                 self._has_launched = True
                 self._first_launch_s = self.now_s
@@ -154,7 +154,7 @@ class Foreground(InstanceScheduler):
                 self.progress_line.close()
             if self.follows:
                 _tell(f"{task_id} on {attempt.location.hostname}")
-        elif state is JobState.RUNNING:
+        elif state is CommandState.RUNNING:
             for name in {self._file(index, task_id, stream) for stream in STREAMS} - {"", DISCARD}:
                 if self._begun.get(name) != (failures := self._active[index].record.failures):
                     self._begun[name] = failures
@@ -163,7 +163,7 @@ class Foreground(InstanceScheduler):
                 elif self._writers[name]:
                     self._writers[name].add(task_id)
 
-    def _conclude(self, run: JobRun, result: JobResult) -> None:
+    def _conclude(self, run: CommandRun, result: CommandResult) -> None:
         super()._conclude(run, result)
         if not self.follows and not self.abort and self.now_s - self._told_s >= PROGRESS_S:
             self._told_s = self.now_s
@@ -192,7 +192,7 @@ class Foreground(InstanceScheduler):
 
     def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         task_id = attempt.location.task_id
-        if chunk.error and not (attempt.end is not None and attempt.end.state is JobState.LOST):
+        if chunk.error and not (attempt.end is not None and attempt.end.state is CommandState.LOST):
             self.output_lost = True
             _tell(f"the rest of {task_id}'s {stream} cannot be read from its host: {chunk.error.partition(': ')[2]}")
         if chunk.skipped_bytes:
@@ -232,7 +232,7 @@ class Foreground(InstanceScheduler):
             ran = ", ".join(f"{task.task_id} on {task.hostname}" for task in self.left[:MAX_NAMED])
             more = f" and {len(self.left) - MAX_NAMED} more" if len(self.left) > MAX_NAMED else ""
             _tell(
-                f"interrupted while no master answers: {ran}{more} may run on; {leaving_text(self._left_for_s or 0)}; "
+                f"interrupted while no master answers: {ran}{more} may run on; {leaving_text(self.left_for_s or 0)}; "
                 f"to end it sooner: mesos-actor cancel {self.framework_id}"
             )
             return Exit.INTERRUPTED
@@ -276,9 +276,9 @@ class Interactive(Foreground):
         self._cluster = cluster
         self._terminals: dict[TaskId, TaskTerminal] = {}
 
-    def on_state(self, index: int, state: JobState, attempt: Attempt) -> None:
+    def on_state(self, index: int, state: CommandState, attempt: Attempt) -> None:
         super().on_state(index, state, attempt)
-        if state is JobState.RUNNING:
+        if state is CommandState.RUNNING:
             self._terminal_of(attempt).attach(self._cluster, attempt.location)
 
     def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
@@ -297,7 +297,7 @@ class Interactive(Foreground):
         return self._terminals[task_id]
 
 
-def run_attended(
+def run_in_foreground(
     spec: BatchSpec, cluster: Connection, failover_timeout_s: float, is_typed: bool, labels: dict[str, str]
 ) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
@@ -336,7 +336,7 @@ def run_attended(
     try:
         run(batch, cluster.masters, key_dir=cluster.key_dir, insecure=cluster.insecure, log=log)
     finally:
-        watchdog.close(is_work_left=batch._left_for_s is not None)
+        watchdog.close(is_work_left=batch.left_for_s is not None)
         for number, handler in before.items():
             signal.signal(number, handler)
         batch.progress_line.close()
@@ -370,7 +370,7 @@ def run_command(
         ),
     ] = None,
     *,
-    given: Given,
+    given: TaskOptions,
     interactive: Annotated[
         bool, Option("--interactive", "-i", help="With -t: type into its terminal. Other input is always passed.")
     ] = False,
@@ -404,4 +404,6 @@ def run_command(
         raise without_spec_location(error, batch, "run") from None
     advice.refuse_slurm_scripts(spec.task)
     batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
-    raise SystemExit(run_attended(batch_spec(batch) if labels else spec, cluster, failover_timeout_s, is_typed, labels))
+    raise SystemExit(
+        run_in_foreground(batch_spec(batch) if labels else spec, cluster, failover_timeout_s, is_typed, labels)
+    )

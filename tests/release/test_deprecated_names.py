@@ -1,0 +1,13 @@
+"""The names of 0.2.0 that have changed."""
+
+import pytest
+
+import mesos_actor
+
+
+@pytest.mark.parametrize(("old", "new"), mesos_actor._RENAMED.items())
+def test_an_old_name_is_the_new_class_and_warns_its_user(old: str, new: str) -> None:
+    with pytest.warns(DeprecationWarning, match=f"use mesos_actor.{new}") as caught:
+        assert getattr(mesos_actor, old) is getattr(mesos_actor, new)
+
+    assert [warning.filename for warning in caught] == [__file__]

@@ -15,9 +15,9 @@ from mesos_actor.protocol.messages.scheduler import Rescind
 from mesos_actor.protocol.messages.values import MAX_CONDITION_TEXT, MAX_CONDITIONS, Condition
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import cluster
+from tests.actors.agent_bench import M1, Bench, bench, command, launch, only, registered, run, updates
 from tests.actors.master_world import World, task
-from tests.actors.test_agent import M1, Bench, bench, command, launch, only, registered, run, updates
-from tests.simulation.cluster.test_life import sleep
+from tests.simulation.cluster.sleeping_tasks import sleep
 from tests.simulation.workloads import One
 
 __all__ = ["bench"]

@@ -13,11 +13,10 @@ from hypothesis import given
 from mesos_actor.actors.actor import CancelTimer, Context, Send, SetTimer, Stop, WatchLink
 from mesos_actor.actors.executor import Executor, ExecutorActor
 from mesos_actor.protocol.errors import LocalError, PeerError
-from mesos_actor.protocol.ids import Address, AgentId, ContainerId, ExecutorId, FrameworkId, Node, TaskId, UpdateId
+from mesos_actor.protocol.ids import Address, AgentId, Node, TaskId, UpdateId
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.executors import (
     ExecutorAcknowledged,
-    ExecutorRegistered,
     ExecutorUpdate,
     KillExecutorTask,
     LaunchTasks,
@@ -26,85 +25,17 @@ from mesos_actor.protocol.messages.executors import (
     ShutdownYourself,
 )
 from mesos_actor.protocol.messages.scheduler import FromExecutor, Posted, Refused, ToExecutor
-from mesos_actor.protocol.messages.values import Command, ExecutorInfo, FrameworkInfo, Task
-from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
-
-AGENT = Address("tcp://10.0.1.1:5051/agent")
-NODE = Node("tcp://10.0.1.1:5051")
-FRAMEWORK, EXECUTOR, CONTAINER = FrameworkId("c0-0001"), ExecutorId("e"), ContainerId("e.c")
-INFO = ExecutorInfo(EXECUTOR, Command(("python3",)), data=b"hello")
-REGISTERED = ExecutorRegistered(AgentId("c0-S1"), INFO, FrameworkInfo("f"))
-
-
-class Recorder(Executor):
-    def __init__(self, **do: Callable[..., None]) -> None:
-        self.calls: list[tuple[Any, ...]] = []
-        self.do = do
-
-    def note(self, name: str, *args: Any) -> bool:
-        self.calls.append((name, *args))
-        if name in self.do:
-            self.do[name](self, *args)
-        return name in self.do
-
-    def on_registered(self) -> None:
-        self.note("on_registered")
-
-    def on_launch(self, task: Task) -> None:
-        self.note("on_launch", task.task_id)
-
-    def on_kill(self, task_id: TaskId, grace_s: float) -> None:
-        if not self.note("on_kill", task_id, grace_s):
-            super().on_kill(task_id, grace_s)
-
-    def on_message(self, data: bytes) -> None:
-        self.note("on_message", data)
-
-    def on_disconnected(self) -> None:
-        self.note("on_disconnected")
-
-    def on_shutdown(self, grace_s: float) -> None:
-        if not self.note("on_shutdown", grace_s):
-            super().on_shutdown(grace_s)
-
-    def on_posted(self, value: Any) -> None:
-        self.note("on_posted", value)
-
-
-class Bench:
-    def __init__(self, **do: Callable[..., None]) -> None:
-        self.executor = Recorder(**do)
-        self.driver = ExecutorActor(self.executor, AGENT, FRAMEWORK, EXECUTOR, CONTAINER)
-        self.ctx = Context("executor", Node("peer:e1"), 5, random.Random(1))
-
-    def effects(self, event: Callable[[], None]) -> list[Any]:
-        self.ctx.effects = []
-        event()
-        return self.ctx.effects
-
-    def start(self) -> list[Any]:
-        return self.effects(lambda: self.driver.on_start(self.ctx))
-
-    def get(self, message: Message, sender: Address = AGENT) -> list[Any]:
-        return self.effects(lambda: self.driver.on_message(self.ctx, sender, message))
-
-    def timer(self, name: str) -> list[Any]:
-        return self.effects(lambda: self.driver.on_timer(self.ctx, name))
-
-    def lose(self) -> list[Any]:
-        return self.effects(lambda: self.driver.on_link_lost(self.ctx, NODE))
-
-    def register(self) -> list[Any]:
-        self.start()
-        return self.get(REGISTERED)
-
-    def launch(self, *names: str) -> list[Any]:
-        return self.get(LaunchTasks(tuple(task(name) for name in names)))
-
-
-def task(name: str) -> Task:
-    return Task(TaskId(name), Resources(), executor=INFO)
+from tests.actors.executor_bench import (
+    AGENT,
+    CONTAINER,
+    EXECUTOR,
+    FRAMEWORK,
+    NODE,
+    REGISTERED,
+    Bench,
+    task,
+)
 
 
 def sent(effects: list[Any], kind: type[Message] = Message) -> list[Any]:

@@ -31,8 +31,8 @@ from mesos_actor.protocol.messages.executors import (
 from mesos_actor.protocol.messages.scheduler import ExecutorLost, Kill, Update
 from mesos_actor.protocol.messages.values import Command, ExecutorInfo
 from mesos_actor.protocol.task_state import TaskState
+from tests.actors.agent_bench import EXECUTOR, M1, Bench, F, command, custom, launch, only, registered, run, start
 from tests.actors.master_world import World, task
-from tests.actors.test_agent import EXECUTOR, M1, Bench, F, command, custom, launch, only, registered, run, start
 
 A = "tcp://a:1/agent"
 FRAMEWORK = "peer:f/framework"

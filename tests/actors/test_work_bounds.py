@@ -29,9 +29,8 @@ from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.protocol.messages.executors import LaunchTasks
 from mesos_actor.protocol.messages.scheduler import Accept, Revive, Subscribe, Suppress
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.actors import test_agent
-from tests.actors import test_executor as test_executor_driver
-from tests.actors.framework_parts import test_driver as test_framework_driver
+from tests.actors import agent_bench, executor_bench
+from tests.actors.framework_parts import driver_bench
 from tests.actors.master_world import World
 from tests.biggest import Biggest, Counted
 
@@ -81,33 +80,33 @@ def master(cls: type[Message]) -> Stage:
 
 def agent(cls: type[Message]) -> Stage:
     """Takes part, with an executor that has registered and one task of it."""
-    bench = test_agent.Bench()
-    bench.tell(test_agent.M1, test_agent.registered())
-    container_id = test_agent.launch(bench, test_agent.custom("t"))
+    bench = agent_bench.Bench()
+    bench.tell(agent_bench.M1, agent_bench.registered())
+    container_id = agent_bench.launch(bench, agent_bench.custom("t"))
     known = {
-        "framework_id": test_agent.F,
-        "executor_id": test_agent.RUNNER.executor_id,
+        "framework_id": agent_bench.F,
+        "executor_id": agent_bench.RUNNER.executor_id,
         "container_id": container_id,
         "term": 3,
         "what": "usage",
     }
     of_executor = cls.__module__ == executors.__name__
-    sender = test_agent.EXECUTOR if of_executor else test_agent.M1
+    sender = agent_bench.EXECUTOR if of_executor else agent_bench.M1
     return Stage(bench.agent, bench.context("cluster"), sender, Biggest(known, Counted))
 
 
 def framework(cls: type[Message]) -> Stage:
     """Is registered, and its author does nothing."""
-    bench = test_framework_driver.Bench()
+    bench = driver_bench.Bench()
     bench.register()
-    return Stage(bench.driver, bench.ctx, test_framework_driver.M1, Biggest({}))
+    return Stage(bench.driver, bench.ctx, driver_bench.M1, Biggest({}))
 
 
 def executor(cls: type[Message]) -> Stage:
     """Is registered, and its author does nothing."""
-    bench = test_executor_driver.Bench()
+    bench = executor_bench.Bench()
     bench.register()
-    return Stage(bench.driver, bench.ctx, test_executor_driver.AGENT, Biggest({}, Counted))
+    return Stage(bench.driver, bench.ctx, executor_bench.AGENT, Biggest({}, Counted))
 
 
 def calls_of(stage: Stage, message: Message) -> int:

@@ -25,7 +25,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from mesos_actor.protocol.messages.operations import TendVolume, VolumeDirectory
-from tests.isolation.disk.test_real_tasks import DiskBench
+from tests.isolation.disk.disk_bench import DiskBench
 
 pytestmark = pytest.mark.cgroup
 

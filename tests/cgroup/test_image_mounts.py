@@ -11,7 +11,7 @@ import pytest
 from mesos_actor.isolation.disk.quota import ProjectQuotas, QuotaError
 from mesos_actor.isolation.images.rootfs import RootfsPlan, copy_rootfs
 from tests.isolation.images.image_files import tree_of
-from tests.isolation.images.test_model import EXAMPLES, Node, unpacked_layers
+from tests.isolation.images.layer_model import EXAMPLES, Node, unpacked_layers
 
 pytestmark = pytest.mark.cgroup
 

@@ -38,7 +38,7 @@ from mesos_actor.protocol.messages.values import Command, ContainerSpec, PortMap
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.network import MARKS
 from tests.isolation.benches import RealBench
-from tests.isolation.network.test_isolator import Log, of_team
+from tests.isolation.network.network_bench import Log, of_team
 
 pytestmark = [pytest.mark.cgroup, pytest.mark.whole_kernel]
 

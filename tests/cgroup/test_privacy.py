@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.isolation.privacy.test_private_containers import Bench
+from tests.isolation.privacy.privacy_bench import Bench
 
 pytestmark = pytest.mark.cgroup
 

@@ -11,11 +11,11 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.simulation import build
 from mesos_actor.simulation.world.containers import Run, run_of
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.allocator.test_quota_book import quota
+from tests.actors.allocator.quotas import quota
 from tests.fuzz.wild_framework import EXECUTORS, STUBBORN, WildExecutor, WildFramework
 from tests.repetitions import thorough
-from tests.simulation.checks.test_sharing import set_quotas, submit
-from tests.simulation.cluster.test_competing_teams import set_teams
+from tests.simulation.checks.sharing_scene import set_quotas, submit
+from tests.simulation.cluster.competing_teams import set_teams
 
 HOST = "cpus:4;mem:4096;disk:10000;gpus:2;ports:[31000-31099]"
 BY_TASK_ID = ("gangs-are-whole", "gangs-know-their-peers", "groups-share-their-fate")

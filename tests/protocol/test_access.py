@@ -26,11 +26,7 @@ from mesos_actor.protocol.messages.values import (
 )
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.validation.access import changed_table
-
-
-def rule(name: str, **fields: str) -> AccessRule:
-    lists: dict[str, Any] = {field: tuple(text.split()) for field, text in fields.items()}
-    return AccessRule(name, **lists)
+from tests.protocol.access_rules import ACCESS, RULES, rule
 
 
 def framework(owner: str, *roles: str) -> FrameworkInfo:
@@ -38,14 +34,6 @@ def framework(owner: str, *roles: str) -> FrameworkInfo:
 
 
 SHARE = Resources.of(cpus=1, mem=32)
-RULES = (
-    rule("@ads", members="alice bob", users="ads", roles="ads *"),
-    rule("@web", members="wendy", users="web :agent", roles="eng/web *"),
-    rule("bob", users="bob", rights="kill"),
-    rule("monitor", rights="view"),
-    rule("olga", rights="all"),
-)
-ACCESS = Access(AccessTable(RULES, enforced=True))
 
 
 def test_a_table_that_is_not_enforced_changes_nothing() -> None:

@@ -10,8 +10,8 @@ from mesos_actor.protocol.messages.access import AuditLine, ChangeAccess
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.registry import AppendAudit, AuditRecord
 from mesos_actor.raft.registry_state import apply
-from tests.protocol.test_access import rule
-from tests.raft.test_registry_records import state
+from tests.protocol.access_rules import rule
+from tests.raft.registry_samples import state
 
 
 def lines(first: int, count: int, answer: str = "ok", principal: str = "a") -> tuple[AuditLine, ...]:

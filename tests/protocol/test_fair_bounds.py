@@ -22,7 +22,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.events import ClusterEvent, newest_events
 from mesos_actor.protocol.messages.values import Command, Demand, HugePages
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.protocol.test_access import rule
+from tests.protocol.access_rules import rule
 
 
 def test_each_client_gets_half_of_the_rest_and_the_cluster_all_of_it() -> None:

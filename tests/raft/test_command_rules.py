@@ -13,7 +13,7 @@ from mesos_actor.raft.accounts import size_of
 from mesos_actor.raft.command_rules import entry_error, job_after_removal, job_with_chunk
 from mesos_actor.raft.registry_state import apply
 from mesos_actor.raft.segment import MAX_COMMAND_BYTES
-from tests.raft.test_registry_records import F0, FOUND, denied, done, state
+from tests.raft.registry_samples import F0, FOUND, denied, done, state
 
 
 def service(name: str, digest: str = "d", chunks: int = 1) -> CreateJob:

@@ -4,30 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from mesos_actor.protocol.ids import OperationId, Role
-from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
+from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.raft import RequestVote, TakeOver, TransferLeadership
 from mesos_actor.raft.pysyncobj_core import NO_OP, Timing
 from mesos_actor.simulation.cluster.masters import SimMaster
 from mesos_actor.testing import NodeSettings, SimCluster, cluster
 from tests.raft.group import Group, Lone, entry
+from tests.raft.led_group import led
 from tests.repetitions import thorough
 
 ELECTION_S = 0.7
 """The random part of the timeout, a heartbeat's interval and the votes."""
 CASES = pytest.mark.parametrize(("teams", "setting_ms", "timeout_s"), [(0, 0, 0.5), (2, 0, 0.5), (0, 5_000, 5.0)])
-
-
-def led(teams: int, setting_ms: int) -> tuple[SimCluster, SimMaster]:
-    sim = cluster(agents=1, masters=3, master={"election_timeout_ms": setting_ms})
-    sim.until(lambda: sim.leading() is not None)
-    rules = tuple(AccessRule(name, roles=(Role(name),), users=(":agent",)) for name in ("ads", "web")[:teams])
-    if rules:
-        sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules, enforced=True))
-    sim.run(2)
-    leader = sim.leading_host()
-    assert leader is not None and len(sim.leader.cluster.access.table.rules) == teams
-    return sim, leader
 
 
 def has_successor(sim: SimCluster, leader: SimMaster) -> bool:

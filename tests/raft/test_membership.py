@@ -25,6 +25,7 @@ from mesos_actor.raft.snapshot import Snapshot, SnapshotStore
 from mesos_actor.raft.state_machine import RegistryStateMachine
 from mesos_actor.testing import NodeSettings, SimCluster, cluster
 from tests.raft.group import DISKS, Group, Letter, Lone, NotSoon, entry, founded
+from tests.raft.membership_cases import check_a_learner_has_no_vote_and_does_not_campaign, replaced
 
 SEGMENT = 1 << 20
 
@@ -134,14 +135,6 @@ def test_a_wiped_member_never_votes_under_its_old_name() -> None:
 # -- replacing --------------------------------------------------------------------------------------------------------
 
 
-def replaced(group: Group, name: str) -> None:
-    """Its disk is lost, and it begins with an empty one."""
-    if name in group.up:
-        group.crash(name)
-    group.files[name] = MemoryFiles()
-    group.start(name, "replace")
-
-
 def test_a_learner_is_let_in_and_then_counts() -> None:
     group = founded(3)
     group.write("a", 5)
@@ -236,23 +229,7 @@ def test_the_vote_of_a_learner_that_was_let_in_counts_before_it_knows() -> None:
 
 
 def test_a_learner_has_no_vote_and_does_not_campaign() -> None:
-    group = founded(3)
-    group.crash("b")
-    replaced(group, "c")
-    group.run(10)
-    assert group.up["c"].state == "learner"
-    assert group.up["c"].members.waiting
-    said: list[Letter] = []
-
-    def note(letter: Letter) -> bool:
-        said.append(letter)
-        return False
-
-    group.lose = note
-    group.up["c"].receive("a", RequestVote(group.up["a"].origin, 999, Term(99)), group.now_s)
-    group.crash("a")
-    group.run(10)
-    assert not any(isinstance(letter.message, RequestVote) for letter in said if letter.source == "c")
+    check_a_learner_has_no_vote_and_does_not_campaign()
 
 
 def test_a_majority_of_the_others_lets_a_learner_in() -> None:

@@ -24,7 +24,7 @@ from mesos_actor.raft.segment import Header, VoteRecord
 from mesos_actor.raft.snapshot import Snapshot
 from mesos_actor.raft.state_machine import RegistryStateMachine
 from mesos_actor.testing import Chances, InvariantViolation
-from tests.raft import test_dangers, test_membership
+from tests.raft import danger_cases, membership_cases
 from tests.raft.faults import HistoryError, Trial, setting
 from tests.raft.group import Group, Lone, NotSoon, entry
 from tests.raft.wild import run_wild, weather
@@ -106,7 +106,7 @@ def test_a_vote_that_is_not_written_down(monkeypatch: pytest.MonkeyPatch) -> Non
     monkeypatch.setattr(Journal, "setCurrentTerm", set_current_term)
     monkeypatch.setattr(Journal, "_header", header)
     with pytest.raises(AssertionError):
-        test_dangers.test_a_vote_is_given_once_a_term_and_kept_over_a_crash()
+        danger_cases.check_a_vote_is_given_once_a_term_and_kept_over_a_crash()
     found = caught_in_the_wild(range(318, 358), size=3, hasty=True, crash=0.02, submit=0.02, cut=0.0, drop=0.1)
     assert "both lead in term" in found
 
@@ -122,7 +122,7 @@ def test_acknowledgements_that_count_in_any_term(monkeypatch: pytest.MonkeyPatch
 
     monkeypatch.setitem(Replica._HANDLERS, Appended, on_appended)
     with pytest.raises(AssertionError):
-        test_dangers.test_r13_acknowledgements_of_an_earlier_term_do_not_count()
+        danger_cases.check_r13_acknowledgements_of_an_earlier_term_do_not_count()
 
 
 def test_votes_that_are_counted_by_message(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -138,7 +138,7 @@ def test_votes_that_are_counted_by_message(monkeypatch: pytest.MonkeyPatch) -> N
 
     monkeypatch.setitem(Replica._HANDLERS, Vote, on_vote_anew)
     with pytest.raises(AssertionError):
-        test_dangers.test_l7_votes_are_counted_by_voter()
+        danger_cases.check_l7_votes_are_counted_by_voter()
 
 
 @pytest.mark.slow
@@ -157,7 +157,7 @@ def test_a_learner_that_votes_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Membership, "counts", lambda self, name, storage_id: True)
     monkeypatch.setattr(Membership, "knows", lambda self, name, storage_id: True)
     with pytest.raises(AssertionError):
-        test_membership.test_a_learner_has_no_vote_and_does_not_campaign()
+        membership_cases.check_a_learner_has_no_vote_and_does_not_campaign()
     found = caught_in_the_wild(range(16, 56), size=3, crash=0.01, cut=0.02, submit=0.2, wipe=True)
     assert harmful(found)
 
@@ -193,7 +193,7 @@ def test_a_follower_that_cuts_off_what_agrees(monkeypatch: pytest.MonkeyPatch) -
 
     monkeypatch.setattr(Replica, "_write", write)
     with pytest.raises(AssertionError):
-        test_dangers.test_r3_an_old_message_cuts_off_nothing()
+        danger_cases.check_r3_an_old_message_cuts_off_nothing()
     assert caught_in_the_wild(range(8, 48), in_order=False, double=0.2)
 
 
@@ -235,7 +235,7 @@ def figure_8() -> None:
     lone = Lone()
     lone.hear("b", lone.append("b", 1, (2, 1), [entry(3, 1, 5)]))
     lone.settle()
-    replica = test_dangers.elected(lone, ("b",))
+    replica = danger_cases.elected(lone, ("b",))
     lone.hear("b", Appended(lone.origin("b", replica.engine.term), 1, 4, True))
     lone.settle()
     assert replica.engine.commit_index < 3
@@ -249,10 +249,10 @@ def test_an_entry_of_an_earlier_term_is_not_committed_by_counting_copies() -> No
 def test_a_machine_that_applies_repeats(monkeypatch: pytest.MonkeyPatch) -> None:
     """The master proposes again what was not answered in time: found where the answers are late."""
     monkeypatch.setattr(RegistryStateMachine, "_remember", lambda self, client, number, outcome: None)
-    from tests.raft import test_state_machine as test_machine
+    from tests.raft import machine_cases
 
     with pytest.raises(AssertionError):
-        test_machine.test_a_repeat_gets_the_records_as_they_stand_now()
+        machine_cases.check_a_repeat_gets_the_records_as_they_stand_now()
 
 
 def test_without_a_bug_nothing_is_caught() -> None:

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesos_actor.protocol.ids import Address, AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
+from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.jobs import Job
 from mesos_actor.protocol.messages.registry import (
@@ -47,17 +47,11 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.protocol.messages.values import AgentInfo, FrameworkInfo
 from mesos_actor.protocol.passed_variables import PREFIX
-from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.raft import registry_state as registry
 from mesos_actor.raft.command_rules import entry_error
 from mesos_actor.raft.registry_records import RegistryState
 from mesos_actor.raft.registry_state import Applied, NotApplied, apply
-
-INFO, OTHER = (AgentInfo(name, Address(f"tcp://{name}:1/agent"), Resources.parse("cpus:1")) for name in ("a", "b"))
-FRAMEWORK, CHANGED = FrameworkInfo("f"), FrameworkInfo("g")
-FOUND = FoundCluster(ClusterId("c"), (("h1:5050", "a"), ("h2:5050", "b")), "key", 5)
-S0, S1, F0 = AgentId("c-S0"), AgentId("c-S1"), FrameworkId("c-0000")
-
+from tests.raft.registry_samples import CHANGED, F0, FOUND, FRAMEWORK, INFO, OTHER, S0, S1, denied, done, state
 
 ANY: tuple[Any, ...] = (
     FOUND,
@@ -80,23 +74,6 @@ ANY: tuple[Any, ...] = (
     RedeemInvitation("i", "k" * 40, "h", 1),
     RemoveKeys("ann"),
 )
-
-
-def state(**limits: int) -> RegistryState:
-    new = RegistryState(**limits)
-    apply(new, FOUND)
-    return new
-
-
-def done(outcome: Applied | NotApplied) -> Any:
-    """The first record of what was applied."""
-    assert isinstance(outcome, Applied)
-    return outcome.records[0]
-
-
-def denied(outcome: Applied | NotApplied) -> tuple[str, str]:
-    assert isinstance(outcome, NotApplied)
-    return outcome.reason, outcome.text
 
 
 def test_nothing_is_applied_before_the_cluster_is_founded() -> None:

@@ -20,7 +20,7 @@ from mesos_actor.protocol.messages.registry import (
 )
 from mesos_actor.raft import registry_state
 from mesos_actor.raft.registry_state import Applied, apply
-from tests.raft.test_registry_records import F0, FRAMEWORK, INFO, S0, denied, done, state
+from tests.raft.registry_samples import F0, FRAMEWORK, INFO, S0, denied, done, state
 
 
 def invitation(letter: str, uses: int = 1, expires_us: int = 100, now_us: int = 1) -> AddInvitation:

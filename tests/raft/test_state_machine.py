@@ -28,10 +28,16 @@ from mesos_actor.raft.state_machine import (
     encode_image,
     encode_proposal,
 )
+from tests.raft.machine_cases import (
+    CLUSTER,
+    FOUND,
+    check_a_repeat_gets_the_records_as_they_stand_now,
+    founded,
+    value,
+    weight,
+)
 from tests.strategies import messages
 
-CLUSTER = ClusterId("c")
-FOUND = FoundCluster(CLUSTER, (("a", "1" * 32),), "", 0)
 COMMANDS = (
     "FoundCluster",
     "ReplaceMember",
@@ -171,28 +177,8 @@ def test_each_proposal_once_under_any_retries_and_order(order: list[int], data: 
     assert machine.state.records() == once.state.records()
 
 
-def weight(operation: str, milli: int, term: int = 1) -> bytes:
-    return encode_proposal(Proposal(OperationId(operation), Term(term), SetWeight(Role("r"), milli)))
-
-
-def founded() -> RegistryStateMachine:
-    machine = RegistryStateMachine()
-    machine.apply(1, encode_proposal(Proposal(OperationId("found"), Term(1), FOUND)))
-    return machine
-
-
-def value(machine: RegistryStateMachine) -> int:
-    return machine.state.weights[Role("r")].weight_milli
-
-
 def test_a_repeat_gets_the_records_as_they_stand_now() -> None:
-    machine = founded()
-    machine.apply(1, weight("x-P1", 10))
-    machine.apply(1, weight("x-P2", 20))
-    again = machine.apply(1, weight("x-P1", 10))
-    assert again is not None and isinstance(again.outcome, Applied)
-    assert value(machine) == 20
-    assert again.outcome.records == (machine.state.weights[Role("r")],)
+    check_a_repeat_gets_the_records_as_they_stand_now()
 
 
 def test_a_proposal_of_another_term_than_its_entrys_is_refused() -> None:
@@ -297,8 +283,8 @@ def test_a_wish_is_carried_out_once_whichever_leader_a_copy_of_it_reaches() -> N
     machine = RegistryStateMachine()
     machine.apply(1, encode_proposal(Proposal(OperationId("found"), Term(1), FoundCluster(ClusterId("c"), (), "", 0))))
     result = None
-    for number, (client, weight, wish) in enumerate((("a", 1000, "w1"), ("a", 2000, "w2"), ("b", 1000, "w1"))):
-        command = SetWeight(Role("r"), weight)
+    for number, (client, weight_milli, wish) in enumerate((("a", 1000, "w1"), ("a", 2000, "w2"), ("b", 1000, "w1"))):
+        command = SetWeight(Role("r"), weight_milli)
         result = machine.apply(1, encode_proposal(Proposal(OperationId(f"{client}-P{number}"), Term(1), command, wish)))
 
     assert machine.state.weights[Role("r")].weight_milli == 2000

@@ -23,7 +23,7 @@ from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.store import SqliteStore, Transaction
 from mesos_actor.runtime.supervisor import Supervisor
-from tests.runtime.test_loop import PEER, Wire, ping
+from tests.runtime.wire import PEER, Wire, ping
 
 
 class Writer(Actor):

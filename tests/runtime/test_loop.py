@@ -10,8 +10,8 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.actor import Actor, Context
-from mesos_actor.protocol.errors import ConfigError, DiskFull, InternalError, LocalError, StorageError, Unavailable
-from mesos_actor.protocol.ids import Address, Node, Principal, Term, address, local, node_of
+from mesos_actor.protocol.errors import ConfigError, DiskFull, InternalError, StorageError, Unavailable
+from mesos_actor.protocol.ids import Address, Node, Principal, address, local, node_of
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.records import UserRecord
@@ -23,15 +23,10 @@ from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.store import MemoryStore
 from mesos_actor.runtime.supervisor import RestartType
 from mesos_actor.runtime.turns import MIN_SWEEP, Timers
-from mesos_actor.transport.transport import Deliver, LinkLost
+from tests.runtime.wire import PEER, Wire, ping
 
-PEER = Address("tcp://10.0.0.9:5050/peer")
 CLUSTER = Principal("cluster")
 PATIENCE_S = 5.0
-
-
-def ping(number: int) -> Ping:
-    return Ping(Term(number))
 
 
 def run(what: Coroutine[Any, Any, None]) -> None:
@@ -41,35 +36,6 @@ def run(what: Coroutine[Any, Any, None]) -> None:
 async def until(reached: Callable[[], bool]) -> None:
     while not reached():
         await asyncio.sleep(0)
-
-
-class Wire:
-    """A transport that writes down what it is asked for; also the factory of itself."""
-
-    def __init__(self, story: list[object] | None = None) -> None:
-        self.node = Node("tcp://10.0.0.1:5050")
-        self.story: list[object] = [] if story is None else story
-        self.deliver: Deliver
-        self.link_lost: LinkLost
-
-    def __call__(self, deliver: Deliver, link_lost: LinkLost) -> Wire:
-        self.deliver = deliver
-        self.link_lost = link_lost
-        return self
-
-    def send(self, to: Address, sender: str, cause: str, message: Message) -> None:
-        if message == ping(666):
-            raise LocalError("666 cannot be encoded")
-        self.story.append((to, sender, message))
-
-    def flush(self) -> None:
-        self.story.append("flush")
-
-    def watch(self, node: Node) -> None:
-        self.story.append(("watch", node))
-
-    def close(self) -> None:
-        self.story.append("close")
 
 
 class Disk(MemoryStore):

@@ -13,7 +13,7 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import Chances, Run, SeededPlan, cluster, workload
 from tests.raft.changes import Administrator
-from tests.raft.test_election_timeout import led
+from tests.raft.led_group import led
 from tests.simulation.workloads import HALF_CPU, Holder, Jobs, One, Worker, worker
 
 

@@ -20,7 +20,7 @@ from mesos_actor.transport.buffer_guard import FREE_BYTES, GROWTH_BYTES, Buffere
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.zmq_sockets import Listener
 from tests.features.gateway.shell.port_sharing.sharing import sharing
-from tests.transport.test_zmq_flood import bob, connected
+from tests.transport.team_peers import bob, connected
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
 
 __all__ = ["bob"]

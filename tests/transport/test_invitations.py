@@ -17,7 +17,7 @@ from mesos_actor.transport import key_files
 from mesos_actor.transport.invitations import Joining, Token, has_joined
 from mesos_actor.transport.routes import relay_pass
 from mesos_actor.transport.security import Keys, create_cluster_key, load_keys, published_text
-from tests.transport.test_key_rotation import heard_as
+from tests.transport.team_peers import heard_as
 from tests.transport.zmq_world import ZmqEnd, ZmqWorld, cluster_keys
 
 

@@ -9,13 +9,13 @@ import pytest
 import zmq
 
 from mesos_actor.protocol.errors import SecurityError
-from mesos_actor.protocol.ids import ContainerId, Term, address
-from mesos_actor.protocol.messages.agents import Ping
+from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.transport import key_files, zap
 from mesos_actor.transport.link import Outgoing
 from mesos_actor.transport.security import Keys, create_client_key, load_keys, replace_file
 from mesos_actor.transport.zmq_links import empty_frame
-from tests.transport.zmq_world import ZmqEnd, ZmqWorld, cluster_keys
+from tests.transport.team_peers import heard_as
+from tests.transport.zmq_world import ZmqWorld, cluster_keys
 
 pytestmark = pytest.mark.zmq
 HOST = "127.0.0.1"
@@ -33,14 +33,6 @@ def client_of(own: Path, name: str) -> Keys:
     (own / "authorized" / f"{name}.pub").write_text(create_client_key(own.parent / name))
     shutil.copy(own / "cluster.pub", own.parent / name)
     return load_keys(own.parent / name)
-
-
-def heard_as(world: ZmqWorld, sender: ZmqEnd, receiver: ZmqEnd, actor: str = "master") -> str:
-    """The principal under which a message arrives; empty if the link is lost instead."""
-    delivered, lost = len(receiver.delivered), len(sender.lost)
-    sender.send(address(receiver.node, actor), Ping(Term(1)))
-    world.run_until(lambda: len(receiver.delivered) > delivered or len(sender.lost) > lost)
-    return receiver.delivered[-1].principal if len(receiver.delivered) > delivered else ""
 
 
 def test_both_keys_work_until_the_previous_is_retired_and_nothing_restarts(world: ZmqWorld, own: Path) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from pathlib import Path
 from unittest.mock import Mock
 
 import msgspec
@@ -24,24 +23,16 @@ from mesos_actor.transport.codec import (
     encode_header,
 )
 from mesos_actor.transport.intake import MESSAGE_COST_BYTES
-from mesos_actor.transport.security import CLUSTER, Keys, create_client_key, load_keys
+from mesos_actor.transport.security import CLUSTER, Keys
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq_receiving import Receiver
 from tests.transport.conformance import pings
+from tests.transport.team_peers import bob, connected
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
 
+__all__ = ["bob"]
+
 pytestmark = pytest.mark.zmq
-
-
-@pytest.fixture
-def bob(keys: Keys, tmp_path: Path) -> Keys:
-    """A client's own key."""
-    public = create_client_key(tmp_path / "bob")
-    (tmp_path / "bob" / "cluster.pub").write_bytes(keys.server_public)
-    assert keys.authorized is not None
-    keys.authorized.mkdir(exist_ok=True)
-    (keys.authorized / "bob.pub").write_text(public)
-    return load_keys(tmp_path / "bob")
 
 
 class Busy:
@@ -60,12 +51,6 @@ def send_frame(world: ZmqWorld, flooder: ZmqEnd, count: int) -> None:
     one.add("master", "flood", "", Teardown(FrameworkId("")))
     header = encode_header(flooder.node, dialled.outgoing.epoch, dialled.outgoing.stamp(), count)
     dialled.socket.send(header + one.envelopes() * count)
-
-
-def connected(world: ZmqWorld, client: ZmqEnd, master: ZmqEnd) -> None:
-    count = len(master.delivered)
-    client.send(address(master.node, "master"), Ping(Term(0)))
-    world.run_until(lambda: len(master.delivered) > count)
 
 
 def test_a_frame_of_too_many_messages_ends_the_link_and_says_why(world: ZmqWorld, keys: Keys, bob: Keys) -> None:

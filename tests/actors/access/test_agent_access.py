@@ -8,7 +8,7 @@ from mesos_actor.actors.agent_parts.agent_access import with_team_defaults
 from mesos_actor.actors.settings import AgentSettings
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.protocol.test_access import ACCESS
+from tests.protocol.access_rules import ACCESS
 
 SETTINGS = AgentSettings(
     hostname="h", masters=(), resources=Resources.of(cpus=4, mem=1_000, disk=100_000), isolation="linux"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from mesos_actor.actors.access.visibility import Viewer
-from tests.actors.master_parts.test_changes import among_teams, watch
+from tests.actors.master_parts.watchers import among_teams, watch
 
 
 def test_a_watcher_is_not_told_the_rules_or_the_teammates_of_others() -> None:

@@ -27,7 +27,7 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.kernel import ActorFailed, WorldSettings
 from mesos_actor.simulation.world.process import Process
 from mesos_actor.simulation.world.world import InvariantViolation
-from tests.simulation.checks.test_sharing import outcome, submit
+from tests.simulation.checks.sharing_scene import outcome, submit
 
 SLOT = Resources.of(cpus=1, mem=32)
 SHORT = "sleep 0.01"

@@ -20,13 +20,12 @@ from mesos_actor.protocol.messages.containers import (
     SandboxSizes,
 )
 from mesos_actor.protocol.messages.scheduler import Update
-from tests.actors.test_agent import M1, Bench, bench, command, launch, only, updates
+from tests.actors.agent_bench import FULL, M1, Bench, bench, command, launch, only, updates
 
 __all__ = ["bench"]
 
 MIB, GIB = 1 << 20, 1 << 30
 A, B = ContainerId("a"), ContainerId("b")
-FULL = DiskSpace(100, 1_900, "space", 0, "the disk of /w is full")
 ROOM = DiskSpace(2_000, 0)
 
 

@@ -15,9 +15,8 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, GroupVolume, Offer
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.actors.agent_parts.test_disk_pressure import FULL
-from tests.actors.test_agent import M1, Bench, bench, command, only, run
-from tests.simulation.cluster.test_competing_teams import among_teams
+from tests.actors.agent_bench import FULL, M1, Bench, bench, command, only, run
+from tests.simulation.cluster.competing_teams import among_teams
 
 __all__ = ["bench"]
 

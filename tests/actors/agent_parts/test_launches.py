@@ -9,7 +9,7 @@ import pytest
 from mesos_actor.actors.agent_parts.launches import exit_text, task_error
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.containers import ContainerExited
-from tests.actors.test_agent import command
+from tests.actors.agent_bench import command
 
 
 @pytest.mark.parametrize("name", ["..", "a/b", ""])

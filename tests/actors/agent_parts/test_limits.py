@@ -23,7 +23,7 @@ from mesos_actor.protocol.messages.containers import (
 from mesos_actor.protocol.messages.scheduler import Update
 from mesos_actor.protocol.messages.values import NO_LIMITS, Statistics, Status, TaskLimits
 from mesos_actor.protocol.task_state import Reason, TaskState
-from tests.actors.test_agent import (
+from tests.actors.agent_bench import (
     CPUS,
     EXECUTOR,
     M1,

@@ -13,7 +13,7 @@ from mesos_actor.protocol.messages.containers import (
     UpdateContainer,
 )
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.actors.test_agent import M1, SETTINGS, Bench, custom, only, registered, run
+from tests.actors.agent_bench import M1, SETTINGS, Bench, custom, only, registered, run
 
 
 def test_an_executor_keeps_its_ports_with_the_right_all_and_after_the_table_is_off() -> None:

@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, Task
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.actors.test_agent import M1, SETTINGS, Bench, command, custom, only, registered, run
+from tests.actors.agent_bench import M1, SETTINGS, Bench, command, custom, only, registered, run
 
 CUDA = "CUDA_VISIBLE_DEVICES"
 HOST, GPU = Resources.of(cpus=8, gpus=3), Resources.of(cpus=1, gpus=1)

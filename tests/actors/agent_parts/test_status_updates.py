@@ -5,8 +5,7 @@ from __future__ import annotations
 from mesos_actor.actors.agent_parts.status_updates import SAVE_TIMER
 from mesos_actor.protocol.messages.containers import ContainerStarted
 from mesos_actor.protocol.messages.records import StreamRecord
-from tests.actors.agent_parts.test_tasks import agent
-from tests.actors.test_agent import acknowledge_all, command, launch
+from tests.actors.agent_bench import acknowledge_all, agent, command, launch
 
 
 def test_every_acknowledgement_is_soon_on_disk() -> None:

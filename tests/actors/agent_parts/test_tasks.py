@@ -16,28 +16,20 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.scheduler import SetTimeLimits
 from mesos_actor.protocol.messages.values import Command, Uri
-from tests.actors.test_agent import (
+from tests.actors.agent_bench import (
     M1,
-    SETTINGS,
     WHO,
-    Bench,
     F,
     acknowledge_all,
+    agent,
     command,
     custom,
     launch,
     only,
-    registered,
     run,
     start,
     updates,
 )
-
-
-def agent(**settings: object) -> Bench:
-    bench = Bench(replace(SETTINGS, **settings))
-    bench.tell(M1, registered())
-    return bench
 
 
 def test_a_task_of_the_clusters_key_gets_the_secrets_that_it_names() -> None:

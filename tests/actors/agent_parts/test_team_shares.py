@@ -2,44 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Any
 from unittest.mock import Mock, patch
 
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.actor import Context
 from mesos_actor.actors.agent_parts import tasks as agent_tasks
 from mesos_actor.actors.framework import command_task
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.features.mesos_api.agent.view import AgentView
 from mesos_actor.isolation.pipeline.preparation import queue_of
-from mesos_actor.protocol.ids import Address, Principal
+from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer, StartCheck
-from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import SimCluster
-from tests.actors.agent_parts.test_tenants import SERVICE
+from tests.actors.agent_parts.team_senders import SMALL
+from tests.actors.agent_parts.tenant_samples import SERVICE
 from tests.features.jobs.job_cluster import submit
 from tests.features.mesos_api.agent.http_scene import Owner
-from tests.simulation.cluster.test_competing_teams import among_teams
-
-SMALL = Resources.of(cpus=0.1, mem=32)
-
-
-class Sender(Actor):
-    """Sends its messages at once, and ignores the answers."""
-
-    def __init__(self, to: Address, messages: Sequence[Message]) -> None:
-        self.to, self.messages = to, messages
-
-    def on_start(self, ctx: Context) -> None:
-        for message in self.messages:
-            ctx.send(self.to, message)
-
-    def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        return
+from tests.simulation.cluster.competing_teams import among_teams
 
 
 @pytest.fixture

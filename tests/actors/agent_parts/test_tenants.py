@@ -11,9 +11,8 @@ from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.isolation.pipeline.preparation import queue_of
 from mesos_actor.protocol.messages.containers import LaunchContainer, StartCheck
 from mesos_actor.testing import cluster
+from tests.actors.agent_parts.tenant_samples import SERVICE
 from tests.features.jobs.job_cluster import submit
-
-SERVICE = {"command": ["sleep", "1000"], "uris": ["http://host/file"], "health_check": {"shell": "true"}}
 
 
 @pytest.mark.parametrize(("principal", "tenants"), [("eve", 1), ("cluster", 2)])

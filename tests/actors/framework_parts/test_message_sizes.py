@@ -15,7 +15,7 @@ from mesos_actor.protocol.message_sizes import MAX_ACCEPT_BYTES, MAX_ORDER_BYTES
 from mesos_actor.protocol.messages.scheduler import Accept, Reconcile, Refused, ToExecutor
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.transport.codec import MAX_MESSAGE_BYTES
-from tests.actors.framework_parts.test_driver import AGENT, Bench, offer, sent, task
+from tests.actors.framework_parts.driver_bench import AGENT, Bench, offer, sent, task
 
 SHARE = Resources.of(cpus=1, mem=32)
 

@@ -30,7 +30,7 @@ from mesos_actor.protocol.messages.scheduler import (
 from mesos_actor.protocol.messages.values import Demand
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
-from tests.actors.framework_parts.test_driver import AGENT, FRAMEWORK, Bench, offer, sent, status, task, update
+from tests.actors.framework_parts.driver_bench import AGENT, FRAMEWORK, Bench, offer, sent, status, task, update
 
 ONE = Demand(Role("*"), Resources.of(cpus=1), 3)
 

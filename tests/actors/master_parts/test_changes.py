@@ -8,14 +8,13 @@ from mesos_actor.actors.master_parts import changes
 from mesos_actor.actors.master_parts import changes as change_rows
 from mesos_actor.features.gateway.mirroring.mirror import Mirror
 from mesos_actor.protocol.ids import OperationId, Term
-from mesos_actor.protocol.messages.access import AccessTable
 from mesos_actor.protocol.messages.scheduler import Refused
 from mesos_actor.protocol.messages.values import Discovery
 from mesos_actor.protocol.messages.watching import Changes, Watch
 from mesos_actor.protocol.task_state import TaskState
+from tests.actors.master_parts.watchers import among_teams, watch
 from tests.actors.master_world import World, task
 from tests.features.gateway.gateway_world import GATEWAY, follow
-from tests.protocol.test_access import rule
 
 
 def test_many_changes_are_told_in_one_message() -> None:
@@ -182,20 +181,6 @@ def test_another_leader_tells_everything_anew() -> None:
     follow(world, mirror)
 
     assert mirror.question.term == Term(2)
-
-
-def among_teams() -> World:
-    world = World()
-    rules = rule("@lab", members="eve mallory", roles="lab", users=":agent"), rule("ann", roles="ads")
-    world.master.led.cluster.access.load(AccessTable(rules, enforced=True))
-    return world
-
-
-def watch(world: World, position: int = 0, principal: str = "eve") -> list[Changes]:
-    """Send a Watch, and return the answers that its handler has given."""
-    where, asked = f"peer:{principal}/x", OperationId(f"w{world.now_us}")
-    world.deliver(where, Watch(asked, Term(bool(position)), position, as_client=True), principal)
-    return world.take(where, Changes)
 
 
 def test_a_client_that_never_moves_on_starts_again(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -38,8 +38,8 @@ from mesos_actor.protocol.messages.scheduler import (
     Subscribed,
 )
 from mesos_actor.protocol.task_state import Reason, TaskState
-from tests.actors import test_agent as agents
-from tests.actors.framework_parts import test_driver as drivers
+from tests.actors import agent_bench as agents
+from tests.actors.framework_parts import driver_bench as drivers
 from tests.actors.master_world import REGISTRY, World, report, task
 
 CLI = Address("peer:c11/client")

@@ -12,9 +12,9 @@ from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.protocol.messages.values import Command, Task
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.actors.master_parts.test_tasks import HALF, A, F, executor
+from tests.actors.master_parts.task_samples import HALF, A, F, executor
 from tests.actors.master_world import World, task
-from tests.protocol.test_access import rule
+from tests.protocol.access_rules import rule
 
 
 def launched(*tasks: Task, **settings: Any) -> tuple[list[Task], dict[str, str]]:

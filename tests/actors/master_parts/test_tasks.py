@@ -41,9 +41,7 @@ from mesos_actor.protocol.messages.scheduler import (
 )
 from mesos_actor.protocol.messages.values import (
     ArrayName,
-    Command,
     Demand,
-    ExecutorInfo,
     Filters,
     FrameworkInfo,
     InstanceEnd,
@@ -52,15 +50,8 @@ from mesos_actor.protocol.messages.values import (
 )
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, Source, TaskState
+from tests.actors.master_parts.task_samples import HALF, A, F, executor
 from tests.actors.master_world import FOUR, ONE, World, status_of, task
-
-F, A = "peer:f/framework", "tcp://a:1/agent"
-HALF = Resources.parse("cpus:0.5;mem:64")
-
-
-def executor(name: str = "e", **fields: Any) -> ExecutorInfo:
-    return ExecutorInfo(ExecutorId(name), Command(("run",)), fields.pop("resources", HALF), **fields)
-
 
 # -- the whole way
 

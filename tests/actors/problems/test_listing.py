@@ -2,40 +2,23 @@
 
 from __future__ import annotations
 
-import json
-import random
 import shlex
 from typing import Any
 
 import pytest
 
-from mesos_actor.actors.actor import Context, Send
 from mesos_actor.actors.problems.problem import command
 from mesos_actor.apps.cli.services import why_blocked
 from mesos_actor.apps.cli.views.status_view import problem_lines
 from mesos_actor.features.jobs.specs.jobs import service_spec
-from mesos_actor.protocol.ids import Address, Node, OperationId, Role
-from mesos_actor.protocol.messages.clients import Query, QueryResult
+from mesos_actor.protocol.ids import OperationId, Role
 from mesos_actor.protocol.messages.hosts import CordonAgent, Drain
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-from mesos_actor.testing import SimCluster, cluster
+from mesos_actor.testing import cluster
+from tests.actors.problems.listing import rows, titles
 from tests.features.jobs.job_cluster import ask, instruct, submit
 
 WEB = {"name": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
-
-
-def rows(sim: SimCluster, what: str, **match: str) -> list[Any]:
-    leader = sim.leading_host()
-    assert leader is not None
-    ctx = Context("master", Node("tcp://m:1"), leader.host.clock_us(), random.Random(0))
-    sim.leader.led.operators.on_query(ctx, Address("peer:x/client"), Query(OperationId("q"), what, match))
-    (sent,) = ctx.effects
-    assert isinstance(sent, Send) and isinstance(sent.message, QueryResult)
-    return [json.loads(row) for row in sent.message.rows]
-
-
-def titles(sim: SimCluster) -> list[tuple[str, str, str]]:
-    return [(row["severity"], row["kind"], row["title"]) for row in rows(sim, "problems")]
 
 
 def test_a_healthy_cluster_has_no_problems_even_while_a_service_starts_and_is_updated() -> None:

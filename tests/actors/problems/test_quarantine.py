@@ -20,11 +20,11 @@ from mesos_actor.protocol.messages.hosts import UncordonAgent
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.problems.test_listing import rows, titles
+from tests.actors.problems.listing import rows, titles
 from tests.features.jobs.job_cluster import ask, outcome, submit
-from tests.protocol.test_access import rule
+from tests.protocol.access_rules import rule
 from tests.repetitions import thorough
-from tests.simulation.cluster.test_competing_teams import set_teams
+from tests.simulation.cluster.competing_teams import set_teams
 
 FAILS, WORKS = Run(duration_us=150_000, exit_status=1), Run(duration_us=3_000_000)
 

@@ -11,7 +11,7 @@ from mesos_actor.protocol.ids import Address, OperationId, Role
 from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
 from mesos_actor.protocol.messages.scheduler import OperationResult, Refused
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.actors.allocator.test_quota_book import quota
+from tests.actors.allocator.quotas import quota
 from tests.actors.master_world import World, report, task
 from tests.features.gateway.gateway_cluster import Cluster
 

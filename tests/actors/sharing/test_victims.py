@@ -15,10 +15,10 @@ from mesos_actor.protocol.messages.agents import KillTask
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import SimCluster
-from tests.actors.allocator.test_quota_book import quota
+from tests.actors.allocator.quotas import quota
 from tests.repetitions import thorough
-from tests.simulation.checks.test_sharing import preempted, running, set_quotas, submit
-from tests.simulation.cluster.test_competing_teams import among_teams
+from tests.simulation.checks.sharing_scene import preempted, running, set_quotas, submit
+from tests.simulation.cluster.competing_teams import among_teams
 
 
 def one_at_a_time(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:

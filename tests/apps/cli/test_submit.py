@@ -17,7 +17,7 @@ from mesos_actor.protocol.errors import InvalidInput, NotFound
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.runtime.connection import Connection
-from tests.features.jobs.batch.test_state import offer, status, store
+from tests.features.jobs.batch.batch_states import offer, status, store
 
 CLUSTER = Connection("", "", False, 1.0)
 FILES = [{"name": "old.py", "data": ""}, {"name": "same.py", "data": ""}]

@@ -23,7 +23,7 @@ from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.values import Task
-from tests.features.jobs.batch.test_state import offer
+from tests.features.jobs.batch.batch_states import offer
 
 
 @pytest.mark.parametrize(

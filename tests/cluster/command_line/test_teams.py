@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import http.client
-import os
 import re
 import secrets
 import shutil
@@ -22,20 +21,15 @@ from mesos_actor.protocol.messages.access import PutSecret, SecretValue
 from mesos_actor.runtime.client import new_id
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.transport.security import create_client_key, user_key
+from tests.cluster.command_line.hiding import can_hide
 from tests.cluster.in_process import run_command
 from tests.cluster.real_cluster import LIMIT_S, RESOURCES, Cluster, until
-from tests.features.gateway.shell.test_tls import make_certificate
+from tests.features.gateway.shell.certificates import make_certificate
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs/operate/teams.md").read_text()
 SECRET = f"s{secrets.token_hex(4)}"
 """Replaces the guide's secret, and is as long. A worker's sandbox has a copy of the sources, so none may name it."""
 HAS_TLS = bool(shutil.which("openssl"))
-
-
-def can_hide() -> bool:
-    """Whether this host lets us make the mount namespace of a private task."""
-    command = ["unshare", "--mount" if os.geteuid() == 0 else "-Um", "--propagation", "unchanged", "true"]
-    return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
 
 pytestmark = pytest.mark.skipif(not can_hide(), reason="needs mount namespaces")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import subprocess
 from collections.abc import Callable, Iterator
@@ -10,7 +9,10 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.failures.small_disks import fill_up, small_disk
 from tests.cluster.real_cluster import Cluster, until
+
+__all__ = ["small_disk"]
 
 
 def test_two_masters_on_one_work_directory(shared: Cluster) -> None:
@@ -64,29 +66,6 @@ def test_state_that_is_damaged_is_not_taken_for_an_empty_one(bare: Cluster) -> N
     assert ended.status == 1, ended
     assert "is damaged" in ended.err
     assert "Traceback" not in ended.err
-
-
-@pytest.fixture
-def small_disk(tmp_path: Path) -> Iterator[Path]:
-    """A file system of 2 MB. Mounting one needs root; who has not is told that this was not tried."""
-    place = tmp_path / "disk"
-    place.mkdir()
-    command = ["mount", "-t", "tmpfs", "-o", "size=2m,mode=755", "tmpfs", str(place)]
-    try:
-        mounted = os.geteuid() == 0 and subprocess.run(command, capture_output=True, check=False).returncode == 0
-    except FileNotFoundError:
-        mounted = False
-    if not mounted:
-        pytest.skip("a full disk is tried on a small tmpfs, and this user may not mount one")
-    yield place
-    subprocess.run(["umount", "-l", str(place)], check=True)
-
-
-def fill_up(path: Path) -> None:
-    """Write to `path` until nothing more goes in."""
-    with open(path, "wb", buffering=0) as file, contextlib.suppress(OSError):
-        while True:
-            file.write(bytes(4096))
 
 
 def test_an_agent_lives_through_a_full_disk_and_starts_on_one(bare: Cluster, small_disk: Path, tmp_path: Path) -> None:

@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.raft.membership import removal_text
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.credentials import credentials
-from tests.cluster.failures.test_bad_places import fill_up, small_disk
+from tests.cluster.failures.small_disks import fill_up, small_disk
 from tests.cluster.real_cluster import LIMIT_S, Process, gate, is_alive, until
 from tests.cluster.real_masters import Masters, flip
 

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from mesos_actor import ClusterExecutor
-from tests.cluster.interfaces.test_laptops import python
+from tests.cluster.interfaces.laptop import python
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 PATIENCE_S = 4 * LIMIT_S

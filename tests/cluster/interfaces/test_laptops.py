@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import subprocess
-import sys
 from pathlib import Path
 
-from tests.cluster.real_cluster import LIMIT_S, Cluster, until
+from tests.cluster.interfaces.laptop import python
+from tests.cluster.real_cluster import Cluster, until
 
 KILLED = """
 import os, time, mesos_actor
@@ -19,20 +18,6 @@ pool.submit(abs, 1).result()
 mesos_actor.Cluster(namespace="killed").spawn(Idle).ask(Idle.ping).result()
 os.kill(os.getpid(), 9)
 """
-
-
-def python(cluster: Cluster, *arguments: str) -> subprocess.CompletedProcess[str]:
-    command, env = [sys.executable, *arguments], cluster.environment()
-    return subprocess.run(
-        command,
-        env=env,
-        cwd=cluster.directory,
-        input="",
-        capture_output=True,
-        text=True,
-        timeout=4 * LIMIT_S,
-        check=False,
-    )
 
 
 def test_the_client_needs_nothing_that_only_linux_has_and_prints_no_warning(shared: Cluster) -> None:

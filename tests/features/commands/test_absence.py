@@ -11,8 +11,8 @@ from mesos_actor.features.commands.scheduler import Close
 from mesos_actor.protocol.durations import FAILOVER_TIMEOUT_S
 from mesos_actor.simulation.cluster.sample_frameworks import CommandUser
 from mesos_actor.testing import SimCluster, cluster
-from tests.features.commands.test_input import Source, numbered
-from tests.features.commands.test_scheduler import Bench
+from tests.features.commands.command_bench import Bench
+from tests.features.commands.input_source import Source, numbered
 
 KINDS = ("offline", "asleep", "offline, then asleep")
 

@@ -11,7 +11,7 @@ from mesos_actor.features.commands.results import CommandState
 from mesos_actor.features.commands.runs import CommandRun
 from mesos_actor.features.commands.scheduler import Detach, Kill
 from mesos_actor.testing import InvariantViolation
-from tests.features.commands.test_scheduler import Bench, host_of
+from tests.features.commands.command_bench import Bench, host_of
 
 PENDING, STARTING, RUNNING, FINISHED, FAILED, KILLED, LOST = CommandState
 LONG, SHORT = ("sleep", "999"), ("sleep", "1")

@@ -16,7 +16,7 @@ from mesos_actor.protocol.messages.access import AccessRule, AccessTable, Change
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, outcome, submit
-from tests.features.page.test_server import SHOP, make_teams
+from tests.features.page.page_scene import SHOP, make_teams
 from tests.simulation.gateway_checks import check_pages
 from tests.simulation.gateways import FILES, JSON, SimGateway, SimPage, page_server
 

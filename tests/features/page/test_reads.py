@@ -16,7 +16,7 @@ from mesos_actor.protocol.ownership import LOCAL
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import ask, submit
-from tests.features.page.test_server import SHOP, make_teams
+from tests.features.page.page_scene import SHOP, make_teams
 from tests.features.user_actors.samples import Ledger
 from tests.simulation.gateways import page_server
 

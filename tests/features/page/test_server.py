@@ -14,7 +14,6 @@ from mesos_actor.features.page import budget, server, views
 from mesos_actor.features.page.tiles import Tiles
 from mesos_actor.features.page.visibility import Visibility
 from mesos_actor.protocol.ids import OperationId, Role
-from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import MarkAgentGone, Query
 from mesos_actor.protocol.messages.containers import ReadFile
@@ -25,20 +24,13 @@ from mesos_actor.simulation.world.containers import Run
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, instruct, submit
+from tests.features.page.page_scene import SHOP, make_teams
 from tests.repetitions import seeds
 from tests.simulation.chaos import blows, strike
 from tests.simulation.gateway_checks import check_pages
 from tests.simulation.gateways import SimPage, page_server
 
-SHOP = {"name": "shop", "role": "web", "instances": 2, "command": ["sleep", "9000"], "cpus": 1}
 SECRET = SHOP | {"name": "secret-plan", "role": "ads"}
-
-
-def make_teams(sim: SimCluster) -> None:
-    rules = [
-        AccessRule(name, users=(":agent",), roles=(Role(role),)) for name, role in (("ann", "web"), ("bob", "ads"))
-    ]
-    ask(sim, ChangeAccess(OperationId("teams"), tuple(rules)), "cluster")
 
 
 def view(sim: SimCluster, page: SimPage, **query: str) -> Any:

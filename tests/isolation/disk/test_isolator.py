@@ -3,11 +3,9 @@
 from __future__ import annotations
 
 import errno
-import heapq
 import os
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pytest
 
@@ -20,62 +18,12 @@ from mesos_actor.isolation.pipeline.isolator import Contribution, IsolatorError,
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer, Usage
 from mesos_actor.protocol.messages.values import Command
-from mesos_actor.protocol.ports import TimerHandle
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.disk.pretended_schedule import PretendedSchedule
 
 MIB = 1 << 20
 A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")
 FRAMEWORK = FrameworkId("f")
-T = TypeVar("T")
-
-
-class Timer:
-    def __init__(self) -> None:
-        self.cancelled = False
-
-    def cancel(self) -> None:
-        self.cancelled = True
-
-
-class PretendedSchedule:
-    """Time goes on when it is told to; work takes `work_s` and is done at once."""
-
-    def __init__(self) -> None:
-        self.time_s = 0.0
-        self.work_s = 0.0
-        self.closed = False
-        self.started_s: list[float] = []
-        self._number = 0
-        self._heap: list[tuple[float, int, Timer, Callable[[], None]]] = []
-
-    def now_s(self) -> float:
-        return self.time_s
-
-    def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle:
-        self._number += 1
-        timer = Timer()
-        heapq.heappush(self._heap, (self.time_s + delay_s, self._number, timer, fn))
-        return timer
-
-    def on_thread(self, work: Callable[[], T], then: Callable[[T], None], queue: str = "") -> None:
-        self.started_s.append(self.time_s)
-        found = work()
-
-        def done() -> None:
-            then(found)
-
-        self.call_later(self.work_s, done)
-
-    def close(self) -> None:
-        self.closed = True
-
-    def advance(self, seconds: float) -> None:
-        end_s = self.time_s + seconds
-        while self._heap and self._heap[0][0] <= end_s:
-            self.time_s, _, timer, fn = heapq.heappop(self._heap)
-            if not timer.cancelled:
-                fn()
-        self.time_s = end_s
 
 
 class PretendedQuotas(ProjectQuotas):

@@ -20,7 +20,7 @@ from mesos_actor.protocol.messages.containers import (
     SandboxSizes,
 )
 from mesos_actor.runtime.storage.reserve import PIECES, Reserve
-from tests.isolation.disk.test_isolator import PretendedSchedule
+from tests.isolation.disk.pretended_schedule import PretendedSchedule
 
 GIB = 1 << 30
 AGENT, OWN = local("agent"), Principal("local")

@@ -38,8 +38,8 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, TaskLimits, Uri, Volume
 from mesos_actor.protocol.resources.bundle import Resources
+from tests.isolation.conformance import *  # noqa: F403 - the same promises, kept by this one too
 from tests.isolation.docker.pretended_engine import PretendedContainer, PretendedEngine
-from tests.isolation.test_conformance import *  # noqa: F403 - the same promises, kept by this one too
 
 A, B = ContainerId("a.000000000001"), ContainerId("b.000000000002")
 SPEC = ContainerSpec("app", "docker")

@@ -20,7 +20,7 @@ from mesos_actor.isolation.images.rootfs import copy_rootfs
 from mesos_actor.isolation.images.store import ImageStore, provide
 from mesos_actor.protocol.messages.values import ContainerSpec
 from tests.isolation.images.image_files import archive, write_layout
-from tests.isolation.images.test_model import ACROSS, EXAMPLES, Node, members_of
+from tests.isolation.images.layer_model import ACROSS, EXAMPLES, Node, members_of
 
 IMAGES = Path(os.environ["MESOS_ACTOR_IMAGES"])
 REPLACED = [[("file", "a", b"1", 0o644)], [("file", "a/b", b"22", 0o644)]]

@@ -7,17 +7,16 @@ import tempfile
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import given, reject, settings
 from hypothesis import strategies as st
 
 from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.images.rootfs import RootfsPlan, StoredLayer, copy_rootfs
-from tests.isolation.images.image_files import archive, link, member, tree_of, unpack
+from mesos_actor.isolation.images.rootfs import RootfsPlan, copy_rootfs
+from tests.isolation.images.image_files import tree_of
+from tests.isolation.images.layer_model import ACROSS, EXAMPLES, Node, unpacked_layers
 
-Node = tuple[Any, ...]
 Tree = dict[str, Node]
 NAMES = ("a", "b", "c")
 PATHS = [*NAMES, *(f"{x}/{y}" for x in NAMES for y in NAMES), *(f"a/{x}/{y}" for x in NAMES for y in NAMES)]
@@ -237,34 +236,6 @@ def scratch() -> Iterator[Path]:
         shutil.rmtree(path)
 
 
-def members_of(layer: list[Node]) -> Iterator[Any]:
-    for entry in layer:
-        kind, path = entry[0], entry[1]
-        head, slash, name = path.rpartition("/")
-        if kind == "file":
-            yield member(path, entry[2], mode=entry[3])
-        elif kind == "directory":
-            yield member(path, mode=entry[2])
-        elif kind in ("link", "hard"):
-            yield link(path, entry[2], hard=kind == "hard")
-        elif kind == "hide":
-            yield member(f"{head}{slash}.wh.{name}", b"")
-        else:
-            yield member(f"{path}/.wh..wh..opq", b"")
-
-
-def unpacked_layers(described: list[list[Node]], store: Path) -> tuple[StoredLayer, ...]:
-    """As a store has them: equal ones once."""
-    found: list[StoredLayer] = []
-    for number, layer in enumerate(described):
-        known = described.index(layer)
-        if known < number:
-            found.append(found[known])
-        else:
-            found.append(StoredLayer(str(number), unpack(archive(*members_of(layer)), store / str(number))))
-    return tuple(found)
-
-
 def model_of(described: list[list[Node]]) -> Tree:
     merged: Tree = {}
     for number, layer in enumerate(described):
@@ -315,34 +286,6 @@ def test_layer_that_an_image_has_twice_covers_itself(described: list[list[Node]]
 
         assert len(once.layers) < len(plan.layers)
         assert tree_of(store / "once") == tree_of(store / "all")
-
-
-EXAMPLES: list[list[list[Node]]] = [
-    [[("file", "a/b", b"1", 0o644)], [("hide", "a")], [("file", "a/c", b"22", 0o644)]],
-    [[("directory", "a", 0o1777)], [("file", "a/b", b"1", 0o644)]],
-    [[("directory", "a", 0o1777), ("file", "a/b", b"1", 0o644)], [("opaque", "a"), ("file", "a/c", b"", 0o644)]],
-    [[("file", "a", b"1", 0o644)], [("file", "a/b", b"22", 0o644)]],
-    [[("file", "a/b", b"1", 0o644), ("hard", "c", "a/b")], [("hide", "a/b")]],
-    [[("file", "a/b/c", b"1", 0o644)], [("link", "a", "/etc")], [("directory", "a", 0o755)]],
-    [[("file", "a/b", b"1", 0o644)], [("directory", "a", 0o755), ("hide", "a")]],
-    [[("file", "a/b", b"1", 0o644)], [("directory", "a", 0o755), ("opaque", "a"), ("hide", "a/b")]],
-    [[("link", "a", "/c")], [("directory", "a", 0o755), ("file", "a/a", b"22", 0o644)]],
-    [[], [("file", "a/b", b"1", 0o644)], [], [("file", "c", b"1", 0o644)], []],
-    [[("file", "a/b", b"1", 0o644)], [("hide", "a/b"), ("file", "a/c", b"", 0o644)], [("file", "a/b", b"1", 0o644)]],
-]
-"""Layers that overlayfs shows as they are, but for the second and third."""
-
-ACROSS: list[list[list[Node]]] = [
-    [[("link", "a", "/c"), ("file", "c/b", b"1", 0o644)], [("file", "a/a", b"22", 0o644), ("hide", "a/b")]],
-    [[("link", "a", "/c")], [("file", "a/a", b"22", 0o644)]],
-    [[("file", "a/b", b"1", 0o644)], [("hard", "c", "a/b"), ("hide", "a/b")]],
-    [[("file", "a/b", b"1", 0o644), ("link", "b", "c")], [("hard", "b/a", "a/b"), ("file", "a/b", b"22", 0o644)]],
-    [[("file", "a", b"1", 0o644)], [("hard", "b", "a/b")]],
-    [[("link", "a", "/c"), ("file", "c", b"1", 0o644)], [("file", "a/b", b"22", 0o644)]],
-    [[("file", "b", b"1", 0o644)], [("file", "a/c", b"1", 0o644), ("hide", "a/b")]],
-    [[("file", "a", b"1", 0o644)], [("hide", "a/b"), ("opaque", "b/a"), ("hide", "c/a/b")]],
-]
-"""What a layer says by way of those below it, which overlayfs does not hear."""
 
 
 @pytest.mark.parametrize("described", [*EXAMPLES, *ACROSS])

@@ -20,7 +20,7 @@ from mesos_actor.isolation.launcher.process_tree import children_of, stat_of
 from mesos_actor.isolation.launcher.spawn import Program
 from mesos_actor.isolation.launcher.wire import OUTPUT_NAME
 from mesos_actor.isolation.launcher.zygotes import IDLE_S, Zygotes, _key_of
-from tests.isolation.launcher.test_launcher import Host, _until
+from tests.isolation.launcher.launcher_host import Host, _until
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 

@@ -21,8 +21,8 @@ from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolation, Iso
 from mesos_actor.isolation.pipeline.preparation import Preparation
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
+from tests.isolation.network.network_bench import ALL, A, Log, agent, of_team
 from tests.isolation.network.pretended_network import PretendedNetwork
-from tests.isolation.network.test_isolator import ALL, A, Log, agent, of_team
 
 GATEWAY = "127.0.0.2"
 

@@ -19,8 +19,8 @@ from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Li
 from mesos_actor.protocol.ids import ContainerId
 from mesos_actor.protocol.messages.values import PortMapping
 from mesos_actor.protocol.resources import ranges
+from tests.isolation.network.network_bench import KEY, A, B, C, Log, MakesContainers, agent, launch, of_team, refused
 from tests.isolation.network.pretended_network import PretendedNetwork
-from tests.isolation.network.test_isolator import KEY, A, B, C, Log, MakesContainers, agent, launch, of_team, refused
 
 SUBNET = "172.30.0.0/16"
 

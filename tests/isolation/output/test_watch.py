@@ -18,7 +18,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import ForgetContainer, KnownSandbox, LaunchContainer, RecoverContainers
 from mesos_actor.protocol.messages.values import Command, OutputLimit
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.isolation.disk.test_isolator import PretendedSchedule
+from tests.isolation.disk.pretended_schedule import PretendedSchedule
 
 F = FrameworkId("f")
 KIB, MIB = 1 << 10, 1 << 20

@@ -18,13 +18,9 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.isolation.confinement import syscalls
-from mesos_actor.isolation.confinement.isolator import RootIsolator
 from mesos_actor.isolation.images.errors import ImageError
-from mesos_actor.isolation.pipeline.fetch import Hidden, Sources
-from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
 from mesos_actor.isolation.pipeline.records import ExecContexts
 from mesos_actor.isolation.privacy import plan, secret_files
-from mesos_actor.isolation.privacy.secret_files import PrivacyCleanup
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.access import SecretValue
 from mesos_actor.protocol.messages.containers import (
@@ -35,51 +31,12 @@ from mesos_actor.protocol.messages.containers import (
 )
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, Uri
 from mesos_actor.protocol.resources.bundle import Resources
-from tests.cluster.command_line.test_teams import can_hide
-from tests.isolation.benches import RealBench
+from tests.cluster.command_line.hiding import can_hide
 from tests.isolation.images.image_files import archive, link, member, write_layout
+from tests.isolation.privacy.privacy_bench import Bench
 
 BUSYBOX = Path("/usr/bin/busybox")
 pytestmark = pytest.mark.skipif(not can_hide(), reason="needs mount namespaces")
-
-
-class Bench(RealBench):
-    """An agent's containerizer, with a key directory beside its work directory."""
-
-    inner: ProcessContainerizer
-
-    def __init__(self, top: Path) -> None:
-        self.keys, self.serial = top / "config" / "keys", 0
-        self.keys.mkdir(parents=True)
-        (self.keys / "key").write_text("the key")
-        (top / "work").mkdir()
-        sources = Sources(hidden=(Hidden.of(self.keys), Hidden.of(top / "work")))
-
-        def make(path: Path) -> PrivacyCleanup:
-            self.inner = self.containerizer(path, sources)
-            return PrivacyCleanup(self.inner, path)
-
-        super().__init__(top / "work", make)
-
-    def containerizer(self, path: Path, sources: Sources) -> ProcessContainerizer:
-        return ProcessContainerizer(
-            path, launcher_idle_s=5, isolators=[RootIsolator(path, hidden=sources.hidden)], sources=sources
-        )
-
-    def launcher_pid(self) -> int:
-        self.until(lambda: bool(self.inner.launcher_pid), "a launcher")
-        return self.inner.launcher_pid
-
-    def launch(self, script: str, container: ContainerSpec | None = None, user: str = "", *uris: Uri) -> ContainerId:
-        self.serial += 1
-        name, secrets = ContainerId(f"c{self.serial}"), (SecretValue("db", b"swordfish\n"),)
-        command = Command((script,), shell=True, user=user, container=container, uris=uris)
-        self.send(LaunchContainer(name, FrameworkId("f"), command, Resources(), private=True, secrets=secrets))
-        return name
-
-    def output(self, name: ContainerId) -> str:
-        self.expect(ContainerExited, name)
-        return (self.work_dir / "sandboxes" / "f" / name / "stdout").read_text()
 
 
 @pytest.fixture

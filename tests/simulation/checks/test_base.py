@@ -14,7 +14,7 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import INVARIANTS
 from mesos_actor.testing import InvariantViolation, NotReached, Plan, Run, SimCluster, cluster
 from tests.simulation import bugs, days
-from tests.simulation.cluster.test_life import running, sleep
+from tests.simulation.cluster.sleeping_tasks import running, sleep
 from tests.simulation.workloads import Holder, Jobs, One, posted
 
 

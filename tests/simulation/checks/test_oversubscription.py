@@ -15,9 +15,9 @@ from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.resources.bundle import MIB, Resources
 from mesos_actor.protocol.validation.rules import task_error
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
-from tests.actors.allocator.test_quota_book import quota
+from tests.actors.allocator.quotas import quota
 from tests.actors.master_world import task
-from tests.simulation.checks.test_sharing import outcome, preempted, running, set_quotas, submit
+from tests.simulation.checks.sharing_scene import outcome, preempted, running, set_quotas, submit
 
 IDLE, BUSY, LARGE = 1_001, 1_002, 1_003
 """Durations of `sleep` that choose a behaviour."""

@@ -6,58 +6,28 @@ import random
 from collections.abc import Callable, Sequence
 from typing import Any
 
-import msgspec
 import pytest
 
 from mesos_actor.actors.allocator import run
 from mesos_actor.actors.allocator.quota_book import Meter
 from mesos_actor.actors.allocator.state import AllocatorState
-from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.sharing import gang_launches as gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
 from mesos_actor.actors.sharing.preemption import Preemption
 from mesos_actor.actors.sharing.victims import Planner
-from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
-from mesos_actor.features.jobs.specs.jobs import BatchSpec, service_spec
+from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.ids import ExecutorId, Role
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
-from mesos_actor.protocol.messages.values import Command, Demand, ExecutorInfo, Offer, Task
+from mesos_actor.protocol.messages.values import Command, Demand, ExecutorInfo, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TERMINAL, TaskState
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import InvariantViolation, Run, SimCluster, cluster
-from tests.actors.allocator.test_quota_book import quota
+from tests.actors.allocator.quotas import quota
 from tests.repetitions import thorough
-
-
-def submit(
-    sim: SimCluster, instances: int, seconds: float, role: str = "*", priority: int = 0, by: str = "", **group: Any
-) -> SimFramework:
-    task = {"name": f"t{len(sim.frameworks)}", "command": ["sleep", str(seconds)], "mem": 32, "instances": instances}
-    # Not by batch_spec, which gives a gang ports: these agents have none.
-    spec = msgspec.convert({"name": "b", "role": role, "priority": priority, "task": [task | group]}, BatchSpec)
-    return sim.add_framework(lambda: Batch(spec), principal=by)
-
-
-def set_quotas(sim: SimCluster, *quotas: Quota) -> None:
-    sim.clients.ask(lambda operation_id: UpdateQuotas(operation_id, quotas, force=True))
-    sim.until(lambda: all(sim.leader.cluster.quotas.get(one.role) == one for one in quotas))
-
-
-def running(mine: SimFramework) -> int:
-    return sum(task.state is TaskState.RUNNING for task in mine.framework.tasks.values()) if mine.up else 0
-
-
-def preempted(mine: SimFramework) -> int:
-    return sum(status.is_preempted for status in mine.statuses)
-
-
-def outcome(sim: SimCluster, mine: SimFramework, within_s: float) -> str:
-    sim.until(lambda: mine.ended, within_s)
-    return str(mine.framework.state.outcome)
+from tests.simulation.checks.sharing_scene import Stubborn, outcome, preempted, running, set_quotas, submit
 
 
 def full(role: str = "flood", seconds: float = 1_000, by: str = "", **options: Any) -> tuple[SimCluster, SimFramework]:
@@ -174,19 +144,6 @@ def test_a_task_is_preempted_with_its_sidecar() -> None:
     sim.until(lambda: running(pod) == 2)
     assert outcome(sim, submit(sim, 1, 1, priority=1, by="ann", cpus=4), 2) == "finished"
     assert (outcome(sim, pod, 20), preempted(pod)) == ("finished", 1)
-
-
-class Stubborn(Executor):
-    """Ignores every request to end."""
-
-    def on_launch(self, task: Task) -> None:
-        self.update(task.task_id, TaskState.RUNNING)
-
-    def on_kill(self, task_id: str, grace_s: float) -> None:
-        pass
-
-    def on_shutdown(self, grace_s: float) -> None:
-        pass
 
 
 class Squatter(Framework):

@@ -15,13 +15,12 @@ from mesos_actor.actors.sharing import preemption
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.ids import FrameworkId, Role
-from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.values import Demand, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.allocator.test_quota_book import build, quota
-from tests.protocol.test_access import rule
-from tests.simulation.checks.test_sharing import outcome, preempted, running, set_quotas, submit
+from tests.actors.allocator.quotas import build, quota
+from tests.simulation.checks.sharing_scene import outcome, preempted, running, set_quotas, submit
+from tests.simulation.cluster.competing_teams import among_teams
 
 # -- guarantees
 
@@ -38,21 +37,6 @@ def test_a_guarantee_that_is_used_again_and_again_is_served_at_once_beside_a_flo
 
 
 # -- holds
-
-
-def among_teams(agents: int, **master: int) -> SimCluster:
-    """Agents of four cpus, and the teams of `set_teams`."""
-    sim = cluster(agents=agents, resources="cpus:4;mem:1024", master=master)
-    set_teams(sim)
-    return sim
-
-
-def set_teams(sim: SimCluster) -> None:
-    """Enforce a table with the teams `lab` (eve, mallory), `ads` (ann) and `web` (wendy)."""
-    members = {"lab": "eve mallory", "ads": "ann", "web": "wendy"}
-    rules = tuple(rule(f"@{team}", members=names, roles=team, users=":agent") for team, names in members.items())
-    sim.clients.ask(lambda operation_id: ChangeAccess(operation_id, rules))
-    sim.until(lambda: (leader := sim.leading()) is not None and leader.cluster.access.enforced)
 
 
 def holders(sim: SimCluster) -> list[str]:

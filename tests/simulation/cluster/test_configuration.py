@@ -20,7 +20,7 @@ from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, data_of, submit
 from tests.repetitions import thorough
-from tests.simulation.cluster.test_endpoints import listed, rows
+from tests.simulation.cluster.endpoint_rows import listed, rows
 
 FOREVER = ["sleep", "1000000"]
 UPSTREAM = "{% for one in service.web %}{{ one.task }} {% endfor %}$host"

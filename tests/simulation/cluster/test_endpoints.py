@@ -7,10 +7,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from mesos_actor.actors.access.visibility import Viewer
 from mesos_actor.actors.agent_parts.task_kills import TaskKills
 from mesos_actor.actors.endpoint_list import EndpointList
-from mesos_actor.actors.inspection import endpoints
 from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
@@ -21,6 +19,7 @@ from mesos_actor.protocol.messages.containers import KillContainer
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, submission, submit
+from tests.simulation.cluster.endpoint_rows import listed, rows, running
 
 WEB = {"name": "web", "command": ["sleep", "1000000"], "instances": 2, "ports": 2}
 BOTH = ["web.0.1", "web.1.1"]
@@ -32,22 +31,6 @@ def serving(masters: int = 1, **fields: Any) -> SimCluster:
     sim.add_framework(lambda: Service(service_spec(WEB | fields)))
     sim.until(lambda: sim.leading() is not None and listed(sim) == BOTH)
     return sim
-
-
-def rows(sim: SimCluster, service: str = "web", after: str = "") -> list[dict[str, Any]]:
-    state, at = sim.leader.cluster, endpoints.position(after)
-    found = endpoints.candidates(
-        Viewer(state, "cluster"), state, sim.leader.term, {"service": service}, at, sim.world.now_us
-    )
-    return [build() for _, build, _ in found if build is not None]
-
-
-def listed(sim: SimCluster, service: str = "web") -> list[str]:
-    return [one.task_id for one in EndpointList().updated(rows(sim, service)).endpoints]
-
-
-def running(sim: SimCluster) -> int:
-    return sum(len(agent.running()) for agent in sim.agents)
 
 
 def kill_first(sim: SimCluster, grace_ms: int = -1) -> None:

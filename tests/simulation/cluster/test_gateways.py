@@ -20,7 +20,7 @@ from mesos_actor.testing import SeededPlan, cluster
 from tests.features.mesos_api.mesos_client import Client, add_gateway
 from tests.repetitions import seeds
 from tests.simulation.chaos import blows, chances, strike
-from tests.simulation.cluster.test_competing_teams import among_teams
+from tests.simulation.cluster.competing_teams import among_teams
 from tests.simulation.gateway_checks import settle
 from tests.simulation.gateways import JSON, HttpScheduler
 

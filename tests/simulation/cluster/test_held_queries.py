@@ -14,7 +14,7 @@ from mesos_actor.protocol.messages.questions import Query
 from mesos_actor.simulation.world.world import NotReached
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.features.jobs.job_cluster import submit
-from tests.simulation.cluster.test_teams import ID, ask
+from tests.simulation.cluster.team_scene import ID, ask
 
 
 def with_batch(masters: int = 1) -> tuple[SimCluster, str]:

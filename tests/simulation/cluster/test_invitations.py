@@ -17,9 +17,9 @@ from mesos_actor.raft import registry_state
 from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import Plan, cluster
-from tests.protocol.test_access import rule
+from tests.protocol.access_rules import rule
 from tests.repetitions import thorough
-from tests.simulation.cluster.test_teams import ask, rows
+from tests.simulation.cluster.team_scene import ask, rows
 
 HOUR_MS = 3_600_000
 TOKEN = "t" * 40

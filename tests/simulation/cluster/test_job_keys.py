@@ -10,7 +10,7 @@ from mesos_actor.protocol.messages.access import Invite, Join, RevokeKeys
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.testing import cluster
 from tests.features.jobs.job_cluster import submit
-from tests.simulation.cluster.test_teams import ID, ask
+from tests.simulation.cluster.team_scene import ID, ask
 
 
 @pytest.mark.parametrize("is_revoked", [False, True])

@@ -11,32 +11,20 @@ from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.protocol.errors import ConfigError, PeerError
 from mesos_actor.protocol.messages.records import AgentFrameworkRecord, AgentIdentityRecord, StreamRecord
 from mesos_actor.protocol.messages.registry import FrameworkRecord
-from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Reason, TaskState
 from mesos_actor.simulation.runs.trial import Shape, Trial
 from mesos_actor.simulation.world.faults import Crash, Cut
 from mesos_actor.testing import ActorFailed, Host, Plan, Run, SimCluster, SimFramework, cluster, play, run_of
+from tests.simulation.cluster.sleeping_tasks import FAILED, FINISHED, RUNNING, running, sleep
 from tests.simulation.workloads import ONE_CPU, Holder, Jobs, One, Worker, posted, worker
 
-RUNNING, FINISHED, FAILED = TaskState.RUNNING, TaskState.FINISHED, TaskState.FAILED
 KILLING, KILLED, UNREACHABLE = TaskState.KILLING, TaskState.KILLED, TaskState.UNREACHABLE
-
-
-def sleep(seconds: float) -> Task:
-    return command_task("t", ["sleep", str(seconds)], ONE_CPU)
 
 
 def framework_records(sim: SimCluster) -> list[FrameworkRecord]:
     records = sim.masters[0].replica.machine.state.records()
     return [record for record in records if isinstance(record, FrameworkRecord)]
-
-
-def running(sim: SimCluster, seconds: float = 60, failover_s: float = 0, agents: int = 1) -> SimFramework:
-    """A framework whose only task runs."""
-    mine = sim.add_framework(lambda: One(sleep(seconds), failover_s))
-    sim.until(lambda: mine.states("t") == [RUNNING], 10)
-    return mine
 
 
 def the_agent(sim: SimCluster) -> int:

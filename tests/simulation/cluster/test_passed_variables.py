@@ -10,8 +10,8 @@ from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
 from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.protocol.passed_variables import PREFIX, SECRET_LABEL
 from tests.features.jobs.job_cluster import submit
-from tests.simulation.cluster.test_team_removal import YEAR_MS, secret, three_masters
-from tests.simulation.cluster.test_teams import ID, ask, rows, teams
+from tests.simulation.cluster.team_scene import ID, ask, rows, teams
+from tests.simulation.cluster.team_secrets import YEAR_MS, secret, three_masters
 
 NAME = PREFIX + "1"
 

@@ -15,7 +15,7 @@ from mesos_actor.protocol.messages.scheduler import Offers
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
-from tests.simulation.cluster.test_builtins import SERVICE, instruct
+from tests.simulation.cluster.builtin_jobs import SERVICE, instruct
 
 
 def zoned() -> SimCluster:

@@ -21,10 +21,10 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import cluster
 from mesos_actor.testing import SimCluster
-from tests.simulation.checks.test_sharing import outcome, running, submit
-from tests.simulation.cluster.test_competing_teams import among_teams
-from tests.simulation.cluster.test_team_bounds import Deaf, Talkative, why
-from tests.simulation.cluster.test_teams import ask
+from tests.simulation.checks.sharing_scene import outcome, running, submit
+from tests.simulation.cluster.competing_teams import among_teams
+from tests.simulation.cluster.team_scene import ask
+from tests.simulation.cluster.unruly_schedulers import Deaf, Talkative, why
 from tests.simulation.workloads import worker
 
 SIZE, LABELS = Resources.of(cpus=0.1, mem=32), {"x": "y" * 10_000}

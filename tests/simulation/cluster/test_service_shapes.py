@@ -16,7 +16,7 @@ from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.repetitions import thorough
-from tests.simulation.cluster.test_drains import drain, fail_over, fewest, load, uncordon
+from tests.simulation.cluster.drain_scene import drain, fail_over, fewest, load, uncordon
 
 SPEC = {"name": "db", "command": ["sleep", "99999"], "cpus": 1, "update": {"start_within": "20s"}}
 LOST_S = 120

@@ -12,7 +12,7 @@ from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.testing import InvariantViolation, SimCluster, cluster
 from tests.features.jobs.job_cluster import instruct, submit
-from tests.simulation.cluster.test_drains import drain, fewest, load, rows, serve, start
+from tests.simulation.cluster.drain_scene import drain, fewest, load, rows, serve, start
 
 CHECK = {"tcp": True, "port": 80, "delay": 0, "interval": 1, "consecutive_failures": 1}
 

@@ -16,33 +16,28 @@ from mesos_actor.actors.access import principal_limits
 from mesos_actor.actors.actor import Actor, Context
 from mesos_actor.actors.agent_parts import recovery
 from mesos_actor.actors.agent_parts.workload import acknowledged_streams
-from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.master_parts import operators, term_metrics
 from mesos_actor.protocol.ids import Address, AgentId, FrameworkId, OperationId, Role, TaskId
 from mesos_actor.protocol.messages.access import ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.bounds import MAX_REASON_CHARS
-from mesos_actor.protocol.messages.clients import Instruct, Query
+from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.operations import ChangeResources
 from mesos_actor.protocol.messages.scheduler import Accept, Refused, Subscribe, Subscribed
-from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer, Task
+from mesos_actor.protocol.messages.values import Demand, FrameworkInfo, Launch, Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.resources.operations import reserve
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.allocator.test_quota_book import quota
-from tests.protocol.test_access import rule
-from tests.simulation.checks.test_sharing import Stubborn, preempted, running, set_quotas, submit
-from tests.simulation.cluster.test_competing_teams import among_teams, set_teams
-from tests.simulation.cluster.test_teams import ID, ask
+from tests.actors.allocator.quotas import quota
+from tests.protocol.access_rules import rule
+from tests.simulation.checks.sharing_scene import Stubborn, preempted, running, set_quotas, submit
+from tests.simulation.cluster.competing_teams import among_teams, set_teams
+from tests.simulation.cluster.team_scene import ID, ask
+from tests.simulation.cluster.unruly_schedulers import Deaf, Talkative, why
 from tests.simulation.workloads import One, worker
-
-
-def why(sim: SimCluster, principal: str, owner: str) -> list[Any]:
-    name = list(sim.leader.cluster.frameworks_of[owner])[-1].framework_id  # type: ignore[index]
-    return [json.loads(row) for row in ask(sim, principal, Query(ID, "why", {"framework_id": name})).rows]
 
 
 @pytest.mark.parametrize("reason", ["taken", "reserved", "quota", "claimed"])
@@ -136,24 +131,6 @@ def test_the_demands_of_a_teams_frameworks_are_bounded_together(monkeypatch: pyt
         sim.run(1)
 
     assert [len(one.demands) for one in sim.leader.cluster.frameworks.values()] == [1, 0, 1]
-
-
-class Deaf(Framework):
-    """Launches its tasks one after another, and acknowledges nothing."""
-
-    manual_acknowledge = True
-
-    def __init__(self, role: str, tasks: list[Task]) -> None:
-        self.roles, self.left = (role,), tasks
-
-    def on_offers(self, offers: Sequence[Offer]) -> None:
-        for offer in offers:
-            self.accept(offer, [self.left.pop()] if self.left else [], refuse_s=0.3)
-
-
-class Talkative(Executor):
-    def on_launch(self, task: Task) -> None:
-        self.update(task.task_id, TaskState.FINISHED, data=bytes(10_000))
 
 
 def ended_tasks(sim: SimCluster, limit: str, principal: str, role: str) -> int:

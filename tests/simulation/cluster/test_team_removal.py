@@ -15,7 +15,7 @@ from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.actors.registry_client import MAX_REQUESTS
 from mesos_actor.protocol.access import Access
 from mesos_actor.protocol.ids import Address, ExecutorId, FrameworkId, OperationId, Role, TaskId
-from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess, PutSecret, SecretValue
+from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import KillByOperator, Query
 from mesos_actor.protocol.messages.containers import STDIN, ReadFile, WriteFile
@@ -37,15 +37,15 @@ from mesos_actor.raft import operator_requests, registry_state
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.simulation.world.world import InvariantViolation
 from mesos_actor.testing import SimCluster, cluster
-from tests.actors.agent_parts.test_team_shares import SMALL, Sender
+from tests.actors.agent_parts.team_senders import SMALL, Sender
 from tests.features.jobs.job_cluster import submit
 from tests.features.mesos_api.agent.http_scene import Owner
-from tests.protocol.test_access import rule
-from tests.simulation.cluster.test_competing_teams import among_teams, set_teams
-from tests.simulation.cluster.test_teams import ID, ask, rows, task_of, teams
+from tests.protocol.access_rules import rule
+from tests.simulation.cluster.competing_teams import among_teams
+from tests.simulation.cluster.team_scene import ID, ask, rows, task_of, teams
+from tests.simulation.cluster.team_secrets import YEAR_MS, secret, three_masters
 from tests.simulation.workloads import worker
 
-YEAR_MS = 365 * 24 * 3_600_000
 ALICE_MOVES = (
     rule("@ads", members="bob", users="ads", roles="ads"),
     rule("@web", members="wendy alice", users="web ads", roles="web"),
@@ -68,16 +68,6 @@ def tell(sim: SimCluster, principal: str, *messages: Message) -> None:
 def delay_commits(sim: SimCluster) -> None:
     for follower in (one for one in sim.masters if not one.leads):
         follower.host.pause(300_000)
-
-
-def secret(name: str, role: str = "lab") -> PutSecret:
-    return PutSecret(OperationId(name), Role(role), SecretValue(name, b"x"))
-
-
-def three_masters(**settings: int) -> SimCluster:
-    sim = cluster(agents=0, masters=3, master=settings)
-    set_teams(sim)
-    return sim
 
 
 @pytest.mark.parametrize(("count", "label_chars"), [(2 * MAX_REQUESTS, 0), (0, 9_000)], ids=["displaced", "refused"])

@@ -11,8 +11,8 @@ from mesos_actor.actors.master_parts import launches, sessions
 from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
-from tests.simulation.checks.test_sharing import submit
-from tests.simulation.cluster.test_competing_teams import among_teams
+from tests.simulation.checks.sharing_scene import submit
+from tests.simulation.cluster.competing_teams import among_teams
 
 
 class Prompt(Framework):

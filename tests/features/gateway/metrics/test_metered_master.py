@@ -19,7 +19,7 @@ from mesos_actor.protocol.messages.values import Launch
 from mesos_actor.protocol.task_state import TaskState
 from tests.actors.master_world import World, task
 from tests.features.gateway.gateway_cluster import Cluster
-from tests.protocol.test_access import rule
+from tests.protocol.access_rules import rule
 
 TWO_TEAMS = (rule("eve", roles="lab", users=":agent"), rule("ann", roles="ads", users=":agent"))
 

@@ -10,24 +10,12 @@ import pytest
 
 from mesos_actor.features.gateway.shell import http_server
 from mesos_actor.features.gateway.shell import http_server as accounts
-from mesos_actor.features.gateway.shell.fair_queue import FairQueue
-from mesos_actor.features.gateway.shell.http_server import HttpServer
-from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.http import HttpRequest
-from tests.features.gateway.shell.test_http_server import Outlet, post, talk
+from tests.features.gateway.shell.http_bench import ALICE, BOB, STRANGER, outlet_of, post, talk
 
-ALICE, BOB, STRANGER = (post("/", b"", f"User: {name}", close=False) for name in ("alice", "bob", ""))
 EXECUTORS = [post("/", b"", f"User: executor:{name}", close=False) for name in "abc"]
 UPLOAD = post("/", b"x" * 10_000, "User: alice")
 TRAILER = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\n\r\n0\r\nX: " + b"x" * (1 << 20)
-
-
-def outlet_of(users: set[str], queue: FairQueue | None = None) -> Outlet:
-    outlet = Outlet()
-    outlet.server = HttpServer(
-        "127.0.0.1", 0, lambda headers, _: Principal("".join(users & {headers.get("user", "")})), queue
-    )
-    return outlet
 
 
 async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:

@@ -12,7 +12,7 @@ from mesos_actor.features.gateway.shell.fair_queue import FairQueue
 from mesos_actor.features.gateway.shell.http_server import HttpServer
 from mesos_actor.protocol.ids import Principal
 from mesos_actor.protocol.messages.http import HttpRequest
-from tests.features.gateway.shell.test_http_server import ME, Outlet, post
+from tests.features.gateway.shell.http_bench import ME, Outlet, post
 
 HOUR_S = 3_600.0
 

@@ -12,8 +12,7 @@ from mesos_actor.features.gateway.shell.fair_queue import FairQueue
 from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 from mesos_actor.features.gateway.shell.paced_input import SLICE_BYTES
 from mesos_actor.protocol.messages.http import HttpBody, HttpRequest
-from tests.features.gateway.shell.test_accounts import ALICE, outlet_of
-from tests.features.gateway.shell.test_http_server import post, talk
+from tests.features.gateway.shell.http_bench import ALICE, outlet_of, post, talk
 
 CHUNKS = 10_000
 HEAD = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n"

@@ -7,7 +7,6 @@ import http.client
 import shutil
 import socket
 import ssl
-import subprocess
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -19,14 +18,7 @@ from mesos_actor.protocol.errors import ConfigError
 from mesos_actor.protocol.ids import Address, Principal
 from mesos_actor.protocol.messages.http import HttpRequest, HttpResponse
 from mesos_actor.protocol.ownership import LOCAL
-
-
-def make_certificate(key_dir: Path) -> None:
-    """Write a self-signed certificate for 127.0.0.1."""
-    command = "openssl req -x509 -newkey ed25519 -nodes -subj /CN=test -addext subjectAltName=IP:127.0.0.1"
-    subprocess.run(
-        [*command.split(), "-keyout", "tls.key", "-out", "tls.crt"], cwd=key_dir, check=True, capture_output=True
-    )
+from tests.features.gateway.shell.certificates import make_certificate
 
 
 def context_for(tls: Tls, first: bytes) -> ssl.SSLContext | None:

@@ -23,7 +23,7 @@ from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.checks.base import tasks_in
 from mesos_actor.simulation.cluster.cluster import SimCluster
-from tests.features.jobs.batch.test_state import ids, offer, state, status, store
+from tests.features.jobs.batch.batch_states import ids, offer, state, status, store
 
 # -- a batch queues short tasks, and only those ------------------------------------------------------------------------
 

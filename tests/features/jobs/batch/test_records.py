@@ -19,7 +19,7 @@ from mesos_actor.features.jobs.hosting.log import JobLog
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
-from tests.features.jobs.batch.test_state import ids, offer, state, status, store
+from tests.features.jobs.batch.batch_states import ids, offer, state, status, store
 
 DONE, LAUNCHED = InstanceRecord("done", 0, 0), InstanceRecord("launched", 0, 0, AgentId("a"))
 SPEC = state({"name": "c", "array": "3,5-9:2", "after": ["a"]}, {"name": "a", "instances": 3}, {"name": "b"}).spec

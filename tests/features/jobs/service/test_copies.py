@@ -5,7 +5,7 @@ from __future__ import annotations
 import msgspec
 
 from mesos_actor.features.jobs.service.state import ServiceState
-from tests.features.jobs.service.test_state import spec
+from tests.features.jobs.service.service_states import spec
 
 
 def test_an_update_goes_on_from_records_as_they_are_stored() -> None:

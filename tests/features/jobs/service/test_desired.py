@@ -8,9 +8,8 @@ from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.values import Status
 from mesos_actor.protocol.task_state import Source, TaskState
-from tests.features.jobs.service.test_rollouts import run
-from tests.features.jobs.service.test_state import note, offer, spec
-from tests.features.jobs.service.test_updates import BETTER, Clock, applied
+from tests.features.jobs.service.service_states import note, offer, spec
+from tests.features.jobs.service.update_steps import BETTER, Clock, applied, run
 
 
 def test_a_first_version_that_runs_is_returned_to_although_it_was_never_proven() -> None:

@@ -9,7 +9,7 @@ from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.features.jobs.specs.jobs import START_FIRST, STOP_FIRST
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.task_state import TaskState
-from tests.features.jobs.service.test_state import S, note, offer, running, spec
+from tests.features.jobs.service.service_states import S, note, offer, running, spec
 
 ENDS = (TaskState.FAILED, TaskState.FINISHED, TaskState.KILLED, TaskState.UNREACHABLE)
 MOST = 5

@@ -14,15 +14,10 @@ from mesos_actor.features.jobs.service.state import ServiceState
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.ids import AgentId
 from mesos_actor.protocol.task_state import TaskState
-from tests.features.jobs.service.test_state import S, note, offer, running, spec
-from tests.features.jobs.service.test_updates import BETTER, Clock, applied
+from tests.features.jobs.service.service_states import S, note, offer, running, spec
+from tests.features.jobs.service.update_steps import BETTER, Clock, applied, run
 
 ORDERS = pytest.mark.parametrize("order", ["start-first", "stop-first"])
-
-
-def run(clock: Clock, seconds: int, runs: bool = True) -> None:
-    for _ in range(seconds):
-        clock.step(1, runs)
 
 
 def sicken(clock: Clock, task_id: str) -> None:

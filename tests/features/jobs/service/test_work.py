@@ -17,7 +17,7 @@ from mesos_actor.protocol.messages.values import Offer
 from mesos_actor.protocol.resources.attributes import Attributes
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import TaskState
-from tests.features.jobs.service.test_state import S, note, offer, spec
+from tests.features.jobs.service.service_states import S, note, offer, spec
 
 STEPS = 10
 

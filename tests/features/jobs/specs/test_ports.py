@@ -16,7 +16,7 @@ from mesos_actor.protocol.validation.network import port_taken_text
 from mesos_actor.simulation.world.containers import Run
 from mesos_actor.testing import SimCluster, cluster
 from tests.features.jobs.job_cluster import instruct, submit
-from tests.simulation.cluster.test_endpoints import listed, rows, running
+from tests.simulation.cluster.endpoint_rows import listed, rows, running
 
 WEB = {"name": "web", "command": ["sleep", "1000000"]}
 RESOURCES = "cpus:4;mem:1024;ports:[100-199]"

@@ -6,10 +6,8 @@ values: a cluster is never the same twice. DIFFERENCES has what is answered diff
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
@@ -20,8 +18,8 @@ from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.protocol.task_state import Source, TaskState
 from tests.actors.master_world import World, task
 from tests.features.gateway.gateway_cluster import Answer, Cluster
+from tests.features.mesos_api.master.captured_answers import captured
 
-CAPTURES = Path(__file__).parent / "captures"
 AGENT = Resources.parse(
     "cpus:1.3;cpus(r9):0.5;cpus(r10):0.2;mem:22985;mem(r9):64;mem(r10):32;disk:252899;ports:[31000-32000]"
 )
@@ -56,10 +54,6 @@ DIFFERENCES = (
     ),
 )
 """`(request, what, reason)`: the first two are regular expressions, and a row without `what` is for all of it."""
-
-
-def captured(name: str) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in (CAPTURES / f"{name}.jsonl").read_text().splitlines()]
 
 
 def objects(value: object, kind: str) -> Iterator[tuple[str, set[str]]]:

@@ -19,7 +19,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.features.mesos_api.conversion.translation import Json
-from tests.features.mesos_api.master.test_captures import captured
+from tests.features.mesos_api.master.captured_answers import captured
 from tests.features.mesos_api.mesos_client import Client
 from tests.simulation.gateways import task_info
 

@@ -6,8 +6,8 @@ import pytest
 
 from mesos_actor.actors.master_parts import changes as change_rows
 from tests.features.mesos_api.mesos_client import add_gateway
-from tests.simulation.checks.test_sharing import submit
-from tests.simulation.cluster.test_competing_teams import among_teams
+from tests.simulation.checks.sharing_scene import submit
+from tests.simulation.cluster.competing_teams import among_teams
 
 
 def test_no_answer_during_the_first_synchronisation_names_another_team(monkeypatch: pytest.MonkeyPatch) -> None:

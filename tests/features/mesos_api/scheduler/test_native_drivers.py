@@ -27,7 +27,7 @@ from mesos_actor.protocol.messages.scheduler import (
     Unsubscribe,
 )
 from mesos_actor.protocol.task_state import TaskState
-from tests.features.mesos_api.scheduler.test_scheduler_api import FRAMEWORK, INFO, MASTERS, Bench, offer, update
+from tests.features.mesos_api.scheduler.scheduler_bench import FRAMEWORK, INFO, MASTERS, Bench, offer, update
 from tests.simulation.gateways import task_info
 
 DRIVER = "scheduler-1@10.0.0.9:4711"

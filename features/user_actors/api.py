@@ -368,8 +368,12 @@ class Actor:
         self._services.persist(key, value)
 
     def persisted(self, key: str, default: Any = None, type: Any = Any) -> Any:
-        """Return a copy of the value under `key`, decoded as `type`, or `default`. Raises InvalidInput if it has
-        another type. Without a `type`, a dataclass returns as a dict, and a tuple or set as a list."""
+        """Return a copy of the value under `key`, or `default` if there is none.
+
+        The standard library's value types return as they were persisted, at any depth. Your own dataclasses, named
+        tuples and enums need their class: give it as `type`, such as `list[Point]`, or give a `default` of it.
+        Otherwise they return as dicts, lists and plain values. Raises InvalidInput if the value has another type.
+        """
         return self._services.persisted(key, default, type)
 
     def persisted_keys(self, prefix: str = "") -> list[str]:

@@ -2,27 +2,45 @@
 
 from __future__ import annotations
 
+import dataclasses
+import enum
+import hashlib
 import inspect
 import typing
-from collections.abc import Callable
+from collections import Counter, deque
+from collections.abc import Callable, Iterable
 from functools import lru_cache
 from typing import Any
 
 import msgspec
+import msgspec.inspect
 from msgspec.msgpack import Decoder, Encoder, Ext
 
 from ...protocol.errors import InvalidInput
 from .api import Actor, Group, Handler, Ref, Sender, checked_name, error_of
-from .frames import MAX_MESSAGE_BYTES, Outcome, encode
+from .frames import MAX_MESSAGE_BYTES, MAX_RECORD_BYTES, Outcome, encode
+from .state import StoredValue
+from .value_types import NATIVE, TEXT_TYPES, Layout, flatten, restore
 
 MAX_CACHED = 1_024
 """Limit on each cache of signatures and decoders."""
 _REF = 1
 _GROUP = 2
 _ARRAY = 3
+_TEXT = 4
+_RANGE = 5
+_DEQUE = 6
 """The msgpack extension types."""
 _ARGUMENTS = Decoder(tuple[list[msgspec.Raw], dict[str, msgspec.Raw]])
 _ARRAYS = Decoder(tuple[str, tuple[int, ...], bytes])
+_LAYOUTS = Decoder(tuple[bytes, Layout])
+_ARRIVING = (*NATIVE, *TEXT_TYPES.values(), list, dict, range, deque, Counter, Ref, Group)
+"""The classes of which a value can arrive for an annotation that msgspec does not know."""
+_SUPPORTED = (
+    "use None, bool, numbers, str, bytes, list, tuple, set, dict, deque, Counter, range, dates and times, Path, UUID, "
+    "IP addresses, enums, dataclasses, msgspec.Struct, NumPy arrays of numbers, Ref or Group"
+)
+_DECODING_ERRORS = (msgspec.DecodeError, ValueError, TypeError, ArithmeticError, RecursionError)
 MakeArray = Callable[[str, tuple[int, ...], bytes], Any]
 _Plan = tuple[list[Decoder[Any]], list[Decoder[Any]]]
 """The decoders of a call's positional and keyword arguments."""
@@ -37,10 +55,15 @@ def _extension(value: Any) -> Any:
         if type(value).__name__ != "ndarray":
             return value.item()
         return Ext(_ARRAY, encode((value.dtype.str, value.shape, value.tobytes())))
-    raise TypeError(
-        f"{type(value).__name__} cannot be sent; use None, bool, numbers, str, bytes, list, tuple, set, dict, "
-        "datetime, enums, dataclasses, msgspec.Struct, NumPy arrays of numbers, Ref or Group"
-    )
+    if isinstance(value, range):
+        return Ext(_RANGE, encode((value.start, value.stop, value.step)))
+    if isinstance(value, deque):
+        return Ext(_DEQUE, _ENCODER.encode((list(value), value.maxlen)))
+
+    name = type(value).__name__
+    if TEXT_TYPES.get(name) is type(value):
+        return Ext(_TEXT, f"{name} {value}".encode(errors="surrogateescape"))
+    raise TypeError(f"{name} cannot be sent; {_SUPPORTED}")
 
 
 _ENCODER = Encoder(enc_hook=_extension)
@@ -55,6 +78,31 @@ def encoded(what: str, value: Any, max_bytes: int = MAX_MESSAGE_BYTES) -> bytes:
     if len(data) > max_bytes:
         raise InvalidInput(f"{what}: has {len(data)} bytes, and at most {max_bytes} are allowed; split it")
     return data
+
+
+def encode_stored(what: str, value: Any) -> StoredValue:
+    """Encode a value that is persisted. Raises InvalidInput, naming `what`, as `encoded` does."""
+    try:
+        flat, layout = flatten(value)
+    except (TypeError, RecursionError) as error:
+        raise InvalidInput(f"{what}: {error}") from None
+
+    data = encoded(what, flat, MAX_RECORD_BYTES)
+    if layout is None:
+        return StoredValue(data)
+    return StoredValue(data, encoded(what, (_digest(data), layout), MAX_RECORD_BYTES))
+
+
+def _layout_of(stored: StoredValue) -> Layout | None:
+    """A worker of 0.2.0 replaces a value without its layout. The digest tells such an outdated layout."""
+    if stored.layout is None:
+        return None
+    digest, layout = _LAYOUTS.decode(stored.layout)
+    return layout if digest == _digest(stored.data) else None
+
+
+def _digest(data: bytes) -> bytes:
+    return hashlib.blake2b(data, digest_size=8).digest()
 
 
 def name_of(handler: Handler) -> str:
@@ -91,8 +139,25 @@ class Codec:
         """Return the value in `data` as `kind`."""
         try:
             return self._decoder(kind).decode(data)
-        except (msgspec.DecodeError, ValueError, TypeError, RecursionError) as error:
+        except _DECODING_ERRORS as error:
             raise InvalidInput(f"{what}: {error}") from None
+
+    def decode_stored(self, what: str, stored: StoredValue, default: Any, kind: Any) -> Any:
+        """Return a persisted value, as `Actor.persisted` describes it."""
+        if kind is not Any:
+            return self.decode(what, stored.data, kind)
+        if _is_user_defined(default):
+            return self.decode(what, stored.data, type(default))
+
+        flat = self.decode(what, stored.data, Any)
+        layout = _layout_of(stored)
+        is_flat_list = isinstance(flat, list) and NATIVE.issuperset(map(type, flat))
+        if layout is None and is_flat_list and type(default) in (set, frozenset, tuple):
+            layout = Layout(type(default).__name__)  # 0.2.0 stored no layouts
+        try:
+            return restore(flat, layout)
+        except TypeError as error:
+            raise InvalidInput(f"{what}: {error}; name the class of its items, as in type=set[Point]") from None
 
     def ending(self, handler: Handler, outcome: Outcome, data: bytes) -> tuple[Any, Exception | None]:
         """Return a call's result, as the type of the handler's return annotation, and None; or None and its error."""
@@ -110,10 +175,12 @@ class Codec:
             args, kwargs = _ARGUMENTS.decode(data)
             positional, named = self._plan(function, len(args), tuple(kwargs))
             return (
-                [codec.decode(raw) for codec, raw in zip(positional, args, strict=True)],
-                {key: codec.decode(kwargs[key]) for codec, key in zip(named, kwargs, strict=True)} if kwargs else {},
+                [decoder.decode(raw) for decoder, raw in zip(positional, args, strict=True)],
+                {key: decoder.decode(kwargs[key]) for decoder, key in zip(named, kwargs, strict=True)}
+                if kwargs
+                else {},
             )
-        except (msgspec.DecodeError, ValueError, TypeError, RecursionError) as error:
+        except _DECODING_ERRORS as error:
             raise InvalidInput(f"the arguments of {function.__qualname__}: {error}") from None
 
     def check(self, kind: type[Actor], arguments: bytes) -> None:
@@ -122,6 +189,7 @@ class Codec:
             for name, annotation in annotations_of(function).items():
                 try:
                     self._decoder(annotation)
+                    _check_arrival(msgspec.inspect.type_info(annotation), set())
                 except (TypeError, NameError) as error:
                     raise InvalidInput(f"{function.__qualname__}, {name}: {error}") from None
         self.arguments(constructor_of(kind), arguments)
@@ -132,16 +200,45 @@ class Codec:
         bound = signature.bind(None, *range(count), **{key: key for key in keywords})
         decoders: dict[int | str | None, Decoder[Any]] = {}
         for name, places in bound.arguments.items():
-            several = places.values() if isinstance(places, dict) else places if isinstance(places, tuple) else [places]
+            if isinstance(places, dict):  # **kwargs
+                several = list(places.values())
+            elif isinstance(places, tuple):  # *args
+                several = list(places)
+            else:
+                several = [places]
             decoders |= dict.fromkeys(several, self._decoder(kinds.get(name, Any)))
         return [decoders[at] for at in range(count)], [decoders[key] for key in keywords]
 
     def _new_decoder(self, kind: Any) -> Decoder[Any]:
-        return Decoder(kind, ext_hook=self._extension, dec_hook=_as_annotated)
+        return Decoder(kind, ext_hook=self._extension, dec_hook=self._as_annotated)
+
+    def _as_annotated(self, kind: Any, value: Any) -> Any:
+        """Convert a value for an annotation that msgspec does not know. msgspec then checks the result's class."""
+        origin = typing.get_origin(kind) or kind
+        if origin is deque and isinstance(value, deque | list):
+            return deque(self._typed_items(kind, value), getattr(value, "maxlen", None))
+        if origin is Counter and isinstance(value, dict):
+            return Counter(dict(zip(self._typed_items(kind, value), value.values(), strict=True)))
+        return _as_numpy_scalar(kind, value)
+
+    def _typed_items(self, container: Any, items: Iterable[Any]) -> list[Any]:
+        (item_type,) = typing.get_args(container) or (Any,)
+        decoder = self._decoder(item_type)
+        return [decoder.decode(_ENCODER.encode(item)) for item in items]
 
     def _extension(self, code: int, data: memoryview) -> Any:
         if code == _ARRAY:
             return self._make_array(*_ARRAYS.decode(data))
+        if code == _RANGE:
+            return range(*msgspec.msgpack.decode(data))
+        if code == _DEQUE:
+            return deque(*self._decoder(Any).decode(data))
+        if code == _TEXT:
+            name, _, text = str(data, "utf-8", "surrogateescape").partition(" ")
+            if name not in TEXT_TYPES:
+                raise ValueError(f"the type {name!r:.60} is not known here")
+            return TEXT_TYPES[name](text)
+
         members = [Ref[Any](checked_name("reference", name), self._sender) for name in str(data, "utf-8").split()]
         if code == _GROUP:
             return Group(members)
@@ -163,8 +260,30 @@ def _without_arguments(self: Actor) -> None:
 _without_arguments.__qualname__ = "__init__"
 
 
-def _as_annotated(kind: type, value: Any) -> Any:
-    """Restore a NumPy scalar, which travels as a plain number. msgspec then checks the value's class."""
+def _is_user_defined(value: Any) -> bool:
+    """Whether `value` is a record or an enum's member, whose class no layout can name."""
+    is_named_tuple = isinstance(value, tuple) and hasattr(value, "_fields")
+    return is_named_tuple or dataclasses.is_dataclass(value) or isinstance(value, msgspec.Struct | enum.Enum)
+
+
+def _check_arrival(node: object, seen: set[int]) -> None:
+    """Raise TypeError if a part of an annotation, as `msgspec.inspect` describes it, can match no decoded value."""
+    if isinstance(node, msgspec.inspect.CustomType):
+        is_numpy = node.cls.__module__ == "numpy"
+        if not is_numpy and not any(issubclass(arriving, node.cls) for arriving in _ARRIVING):
+            raise TypeError(
+                f"{node.cls.__name__} cannot be sent; {_SUPPORTED}. If this is no handler, begin its name with _"
+            )
+    elif isinstance(node, tuple):
+        for part in node:
+            _check_arrival(part, seen)
+    elif isinstance(node, msgspec.inspect.Type | msgspec.inspect.Field) and id(node) not in seen:
+        seen.add(id(node))  # a dataclass may contain itself
+        _check_arrival(msgspec.structs.astuple(node), seen)
+
+
+def _as_numpy_scalar(kind: type, value: Any) -> Any:
+    """Restore a NumPy scalar, which travels as a plain number."""
     if kind.__module__ == "numpy" and kind.__name__.lstrip("u").rstrip("_0123456789") == type(value).__name__:
         try:
             return kind(value)

@@ -25,10 +25,19 @@ MAX_RECEIPT_BYTES = 4 << 10
 MAX_RECEIPTS_BYTES = 512 << 10
 """Limit on all receipts. Above it, those of the channel that was idle longest are dropped."""
 RECEIPT_OVERHEAD_BYTES = 24
-USER = "u"
+_VALUE = "u"
+_LAYOUT = "t"
 _RECEIPTS = "r"
 _DROPPED = "d"
-"""Prefixes of the record keys: the user's values, the receipts of one channel, and the last epoch that dropped any."""
+"""Prefixes of the record keys: the user's values, their layouts, the receipts of one channel, and the last epoch that
+dropped any."""
+
+
+class StoredValue(msgspec.Struct, frozen=True):
+    """A persisted value. Its layout (value_types.py) is a record of its own, which a worker of 0.2.0 passes over."""
+
+    data: bytes
+    layout: bytes | None = None
 
 
 class _Receipts(msgspec.Struct, array_like=True):
@@ -47,13 +56,13 @@ class DurableState:
     """The state of the incarnation `epoch`, which starts from `records`."""
 
     def __init__(self, records: Mapping[str, bytes], epoch: int) -> None:
-        self.values = {key[1:]: value for key, value in records.items() if key[0] == USER}
+        self.records = {key: value for key, value in records.items() if key[0] in (_VALUE, _LAYOUT)}
         self.committed = 0
         """The number of the last commit that the supervisor has confirmed."""
         self.in_flight: dict[str, bytes | None] = {}
         """The changes of the next commit, once it was sent."""
         self._epoch = epoch
-        self._size_bytes = sum(record_bytes(key, value) for key, value in self.values.items())
+        self._size_bytes = sum(record_bytes(key, value) for key, value in self.records.items())
         self._receipts = {
             key: msgspec.msgpack.decode(value, type=_Receipts) for key, value in records.items() if key[0] == _RECEIPTS
         }
@@ -79,24 +88,47 @@ class DurableState:
 
     # -- turns --------------------------------------------------------------------------------------------------------
 
-    def write(self, key: str, value: bytes | None) -> None:
+    def read(self, key: str) -> StoredValue | None:
+        """Return the value under `key`, with the changes of the current turn."""
+        data = self.records.get(_VALUE + key)
+        if data is None:
+            return None
+        return StoredValue(data, self.records.get(_LAYOUT + key))
+
+    def keys(self, prefix: str) -> list[str]:
+        """Return the keys that start with `prefix`, sorted."""
+        return sorted(key.removeprefix(_VALUE) for key in self.records if key.startswith(_VALUE + prefix))
+
+    def write(self, key: str, value: StoredValue | None) -> None:
         """Change a value in the current turn. Raises InvalidInput, and changes nothing, above a limit."""
         if not 0 < len(key) <= MAX_KEY_CHARS or not key.isprintable():
             raise InvalidInput(f"persist: the key {key[:40]!r} must have 1 to {MAX_KEY_CHARS} printable characters")
-        old = self.values.get(key)
-        size_bytes = self._size_bytes + record_bytes(key, value) - record_bytes(key, old)
+
+        changes: dict[str, bytes | None] = {_VALUE + key: None}
+        if _LAYOUT + key in self.records:
+            changes[_LAYOUT + key] = None
+        if value is not None:
+            changes[_VALUE + key] = value.data
+            if value.layout is not None:
+                changes[_LAYOUT + key] = value.layout
+
+        size_bytes = self._size_bytes
+        for name, data in changes.items():
+            size_bytes += record_bytes(name, data) - record_bytes(name, self.records.get(name))
         if size_bytes > MAX_STATE_BYTES:
             text = f"with {key!r} the state has {size_bytes} bytes, and at most {MAX_STATE_BYTES} are allowed"
             raise InvalidInput(f"persist: {text}; delete keys, or keep bulk data in a database")
-        self._undo.setdefault(key, old)
-        self._set(key, value)
+
+        for name, data in changes.items():
+            self._undo.setdefault(name, self.records.get(name))
+            self._set(name, data)
 
     def keep_turn(self) -> bool:
         """Add the current turn's writes to the next commit. Returns whether there were any."""
         if not self._undo:
             return False
         for key in self._undo:
-            self._changes[USER + key] = self.values.get(key)
+            self._changes[key] = self.records.get(key)
         self._undo = {}
         return True
 
@@ -107,9 +139,9 @@ class DurableState:
         self._undo = {}
 
     def _set(self, key: str, value: bytes | None) -> None:
-        self._size_bytes += record_bytes(key, value) - record_bytes(key, self.values.pop(key, None))
+        self._size_bytes += record_bytes(key, value) - record_bytes(key, self.records.pop(key, None))
         if value is not None:
-            self.values[key] = value
+            self.records[key] = value
 
     # -- commits ------------------------------------------------------------------------------------------------------
 

@@ -19,11 +19,10 @@ from ...protocol.errors import InvalidInput, LocalError
 from .api import Actor, DeadLetter, Handler, Ref, Rejected, SpawnOptions, checked_name, error_of
 from .caller import Call
 from .cluster import checked_spec, new_name
-from .codec import Codec, constructor_of, encoded, handlers_of, name_of
+from .codec import Codec, constructor_of, encode_stored, encoded, handlers_of, name_of
 from .frames import (
     BATCH_BYTES,
     MAX_MESSAGE_BYTES,
-    MAX_RECORD_BYTES,
     MAX_TEXT_CHARS,
     MAX_WINDOW_BYTES,
     MAX_WINDOW_CALLS,
@@ -560,16 +559,18 @@ class Turns:
 
     def persist(self, key: str, value: Any) -> None:
         self._check_turn()
-        self._state.write(key, None if value is None else encoded(f"persist {key!r}", value, MAX_RECORD_BYTES))
+        self._state.write(key, None if value is None else encode_stored(f"persist {key!r}", value))
 
     def persisted(self, key: str, default: Any, kind: Any) -> Any:
         self._check_turn()
-        data = self._state.values.get(key)
-        return default if data is None else self._codec.decode(f"persisted {key!r}", data, kind)
+        stored = self._state.read(key)
+        if stored is None:
+            return default
+        return self._codec.decode_stored(f"persisted {key!r}", stored, default, kind)
 
     def persisted_keys(self, prefix: str) -> list[str]:
         self._check_turn()
-        return sorted(key for key in self._state.values if key.startswith(prefix))
+        return self._state.keys(prefix)
 
     def set_timer(self, name: str, delay_s: float | None) -> None:
         if delay_s is None:

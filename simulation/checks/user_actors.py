@@ -38,7 +38,7 @@ class ActorInvariants:
 
     def on_loaded(self, incarnation: Incarnation) -> None:
         life = _life(incarnation)
-        values = incarnation.state.values
+        values = incarnation.state.records
         self._check_children()
         latest = self._latest.get(life)
         if latest is None or latest.assignment.epoch < incarnation.assignment.epoch:
@@ -49,7 +49,7 @@ class ActorInvariants:
 
     def on_turn(self, incarnation: Incarnation) -> None:
         life = _life(incarnation)
-        values = incarnation.state.values
+        values = incarnation.state.records
         if (latest := self._latest[life]) is not incarnation:
             self._fail("one-incarnation-at-a-time", f"{incarnation.task_id} runs after {latest.task_id} has started")
         if values != self._candidates[life][-1]:

@@ -204,18 +204,23 @@ def test_pure_modules_import_nothing_that_touches_the_world() -> None:
         "mesos_actor._version",
         "msgspec",
         "re2",
+        "prometheus_client",  # for its formats alone
         "nacl.secret",
         "nacl.public",
         "nacl.exceptions",
     }
     allowed |= {"google.protobuf", "google.protobuf.message"}
-    found = [(_shown(path), line, name) for path in _pure_modules() for name, line in _imports(path)]
-    pure = {_name(path) for path in _pure_modules()}
+    allowed |= {_name(path) for path in _pure_modules()}
+    for_their_types = {"features/user_actors/value_types.py": {"datetime", "pathlib", "uuid"}}
+    impure = []
+    for path in _pure_modules():
+        allowed_here = allowed | for_their_types.get(_shown(path), set())
+        for name, line in _imports(path):
+            if not allowed_here & {name, name.partition(".")[0]}:
+                impure.append(f"{_shown(path)}:{line}: {name}")
 
-    assert (
-        found
-        and [one for one in found if not allowed & {one[2], one[2].partition(".")[0]} and one[2] not in pure] == []
-    )
+    assert _pure_modules()
+    assert impure == []
 
 
 def _called(function: ast.expr) -> str:

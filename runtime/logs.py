@@ -2,18 +2,19 @@
 
 An event is a constant name with fields (`actor`, `cause`, `task`, `agent`, `offer`, ...), so that lines can be counted
 and searched. Writing never raises: a full disk or a closed pipe must not stop a cluster. Lines that could not be
-written are counted in `lost`.
+written are counted in `lost`. In a program that embeds us, the lines go to Python's `logging` instead (`ProgramLog`).
 """
 
 from __future__ import annotations
 
+import logging
 import string
 import sys
 import time
 import traceback
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Mapping
-from typing import Any, Literal, TextIO, get_args
+from typing import Any, Literal, TextIO
 
 import msgspec
 from msgspec import Struct
@@ -33,7 +34,7 @@ MAX_WATCHED = 1_024
 MAX_FIELD_CHARS = 4_096
 """A longer value is cut, with a mark. A traceback may be four times as long."""
 
-_RANK = {level: rank for rank, level in enumerate(get_args(Level))}
+_RANK = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 _COLOURS = {"debug": "\033[2m", "info": "", "warning": "\033[33m", "error": "\033[31m"}
 
 
@@ -72,7 +73,7 @@ class Log:
         self, level: str, event: str, fields: Mapping[str, Any] | None = None, *, actor: str = "", cause: str = ""
     ) -> None:
         """Write one line. Never raises. The exception in a field `error` is printed with its traceback."""
-        rank = _RANK.get(level, 3)
+        rank = _RANK.get(level, logging.ERROR)
         if rank >= _RANK["warning"]:
             self.problems[level, event] += 1
         if rank < self._threshold:
@@ -161,6 +162,29 @@ class Log:
             self.lost += 1
 
 
+class ProgramLog(Log):
+    """Passes events to the logger `mesos_actor`, so that the user's program chooses their level, format and place.
+
+    Each record also has the attributes `event` and `fields`. Floods are limited as in any `Log`.
+    """
+
+    def __init__(self) -> None:
+        super().__init__(level="debug")
+        self._logger = logging.getLogger("mesos_actor")
+
+    def event(
+        self, level: str, event: str, fields: Mapping[str, Any] | None = None, *, actor: str = "", cause: str = ""
+    ) -> None:
+        if self._logger.isEnabledFor(_RANK.get(level, logging.ERROR)):
+            super().event(level, event, fields, actor=actor, cause=cause)
+
+    def _write(self, now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any]) -> None:
+        rank = _RANK.get(level, logging.ERROR)
+        # Python's handler of last resort prints the bare message, which must then say whose it is.
+        prefix = "" if self._logger.hasHandlers() else "mesos-actor: "
+        self._logger.log(rank, prefix + _message(event, cause, fields), extra={"event": event, "fields": fields})
+
+
 class MemoryLog(Log):
     """Keeps its lines in `lines`, each a dictionary: for tests. Nothing is limited or dropped."""
 
@@ -220,16 +244,24 @@ def _encodable(line: dict[str, Any]) -> dict[str, Any]:
 def _text_line(
     now_s: float, level: str, event: str, actor: str, cause: str, fields: Mapping[str, Any], colour: bool
 ) -> str:
+    clock = time.strftime("%H:%M:%S", time.localtime(now_s)) + f".{int(now_s * 1000) % 1000:03d}"
+    line = f"{clock} {level:<7} {actor or '-':<13} {_message(event, cause, fields)}"
+    if colour and _COLOURS.get(level):
+        line = f"{_COLOURS[level]}{line}\033[0m"
+    return line + "\n"
+
+
+def _message(event: str, cause: str, fields: Mapping[str, Any]) -> str:
+    """Return `event name=value …`. Values of several lines, such as tracebacks, follow indented."""
     words = [f"{name}={_word(value)}" for name, value in fields.items() if not _long(value)]
     if cause:
         words.append(f"cause={_word(cause)}")
-    clock = time.strftime("%H:%M:%S", time.localtime(now_s)) + f".{int(now_s * 1000) % 1000:03d}"
-    line = " ".join([clock, f"{level:<7}", f"{actor or '-':<13}", event, *words])
+
+    message = " ".join([event, *words])
     for name, value in fields.items():
         if _long(value):
-            line += f"\n  {name}: " + "\n  ".join(map(_escaped, value.split("\n")))
-    line = line.encode("utf-8", "backslashreplace").decode()
-    return f"{_COLOURS[level]}{line}\033[0m\n" if colour and _COLOURS.get(level) else line + "\n"
+            message += f"\n  {name}: " + "\n  ".join(map(_escaped, value.split("\n")))
+    return message.encode("utf-8", "backslashreplace").decode()
 
 
 def _long(value: Any) -> bool:

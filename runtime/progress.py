@@ -1,7 +1,8 @@
 """The progress line: shows on standard error what a command has been waiting for, once that takes over a second.
 
-It is off until the command line calls `enable`, and only ever drawn on a terminal. A timer signal draws it, because a
-thread would make forks unsafe. Any other output erases the line first.
+It is off until the command line calls `enable`, and only ever drawn on a terminal. tqdm makes the line, and is
+loaded when the first one is due. A timer signal draws it, because a thread would make forks unsafe. Any other output
+erases the line first.
 """
 
 from __future__ import annotations
@@ -17,11 +18,13 @@ from .standard_streams import complain
 TYPE_CHECKING = False
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
+    from types import FrameType
     from typing import Any
 
 SHOW_AFTER_S = 1.0
 TICK_S = 0.2
-BAR_LENGTH = 16
+WITH_BAR = "{elapsed}<{remaining} |{bar:16}| {desc}"
+WITHOUT_BAR = "{elapsed} {desc}"
 ERASE = b"\r\x1b[K"
 
 
@@ -35,13 +38,21 @@ class Activity:
 
     def line(self, now_s: float, width: int) -> str:
         """Return the progress line, shorter than `width`."""
-        bar = ""
-        if self.fraction is not None:
-            bar = f"[{'#' * int(min(1.0, self.fraction) * BAR_LENGTH):.<{BAR_LENGTH}}] "
-        seconds = int(now_s - self.began_s)
+        from tqdm import tqdm
+
         # Only ASCII, so that a peer's text neither controls the terminal nor is wider than it is long.
-        text = "".join(c if " " <= c <= "~" else "?" for c in self.text)
-        return f"{seconds // 60}:{seconds % 60:02} {bar}{text}"[: width - 1]
+        text = "".join(character if " " <= character <= "~" else "?" for character in self.text)
+        layout = WITHOUT_BAR if self.fraction is None else WITH_BAR
+        done = min(1.0, self.fraction or 0.0)
+        return tqdm.format_meter(done, 1, now_s - self.began_s, width - 1, text, ascii=".#", bar_format=layout)
+
+
+def _is_importing(frame: FrameType | None) -> bool:
+    while frame is not None:
+        if frame.f_code.co_filename.startswith("<frozen importlib"):
+            return True
+        frame = frame.f_back
+    return False
 
 
 class _Line:
@@ -55,7 +66,9 @@ class _Line:
         self.is_busy = False
         """Whether other output is being written, or has left the cursor within a line."""
 
-    def draw(self, *_: object) -> None:
+    def draw(self, _signal: int, frame: FrameType | None) -> None:
+        if _is_importing(frame):
+            return  # tqdm might need the very module that is half loaded; the next tick draws
         now_s = time.monotonic()
         due = [waiting for waiting in self.activities if now_s - waiting.began_s >= SHOW_AFTER_S]
         with contextlib.suppress(OSError):  # the terminal has closed, or is not ours

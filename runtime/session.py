@@ -35,7 +35,7 @@ from ..transport.transport import Deliver, LinkLost, Transport
 from ..transport.zmq import ZmqTransport
 from .connection import Connection
 from .credentials import Masters, credentials
-from .logs import Log
+from .logs import Log, ProgramLog
 from .loop import Runtime, RuntimeSettings, TransportFactory
 from .loop_signals import loop_signals
 from .store import MemoryStore, SqliteStore
@@ -66,7 +66,7 @@ def run(
     `masters`: `host:port[,host:port…]` or a list; by default MESOS_ACTOR_MASTERS, else those of the current context.
     `state_dir` stores the framework's id and records, so that the next run can resume; without it nothing is persisted.
     `key_dir` holds the cluster's keys (default: MESOS_ACTOR_KEY_DIR, else the context's). `insecure` switches
-    encryption and authentication off. `log`: warnings and errors on stderr by default.
+    encryption and authentication off. `log`: by default the logger `mesos_actor`.
 
     Raises any exception from a callback, PeerError if the master permanently refuses the framework, ConfigError,
     SecurityError, StorageError. SIGINT and SIGTERM, unless they have other handlers, disconnect gracefully (tasks keep
@@ -258,7 +258,7 @@ def run_executor(executor: Executor, log: Log | None = None) -> None:
                 await session.ended()
         session.result()
 
-    asyncio.run(main(log or Log(level="warning")))
+    asyncio.run(main(log or ProgramLog()))
 
 
 def _variable(name: str) -> str:
@@ -283,7 +283,7 @@ def _framework_session(framework: F, cluster: Connection, state_dir: str | Path 
         raise ConfigError(f"framework: {framework.__name__} is a class; give one object of it, {framework.__name__}(…)")
     if framework._over:
         raise LocalError(f"this {type(framework).__name__} has run already; make a new one for the next run")
-    log = log or Log(level="warning")
+    log = log or ProgramLog()
     addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)
     runtime = _runtime(addresses, keys, state_dir, log)
     return Session(framework, lambda host: FrameworkActor(framework, addresses, host), runtime, "framework")

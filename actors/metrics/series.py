@@ -1,9 +1,11 @@
-"""Prometheus series: their families, their names with labels, histograms, and the text format."""
+"""Prometheus series: their families, histograms, and the keys under which their values travel between processes."""
 
 from __future__ import annotations
 
+import json
+import re
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from itertools import accumulate
 from typing import Literal, NamedTuple
 
@@ -17,6 +19,7 @@ SUFFIXES = {"gauge": ("",), "counter": ("_total",), "histogram": ("_bucket", "_c
 UNITS = {"mem": 1 << 20, "disk": 1 << 20}
 """Bytes in one unit of these resources."""
 _ESCAPES = str.maketrans({"\\": "\\\\", '"': '\\"', "\n": "\\n"})
+_LABEL = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*")')
 
 
 class Family(NamedTuple):
@@ -155,18 +158,18 @@ def mesos_named(metrics: Mapping[str, float]) -> Metrics:
     return dict(sorted(pair for pair in metrics.items() if not pair[0].startswith(PREFIX)))
 
 
-def heading(name: str, kind: str, text: str, open_metrics: bool) -> list[str]:
-    """Return a family's TYPE and HELP lines. Only OpenMetrics names a counter without `_total`."""
-    name += "_total" if kind == "counter" and not open_metrics else ""
-    return [f"# TYPE {name} {kind}", f"# HELP {name} {text}"]
+class Series(NamedTuple):
+    """The parts of a key that `series` or `Histogram.series` has made."""
+
+    family: str
+    name: str
+    labels: dict[str, str]
 
 
-def series_lines(metrics: Mapping[str, float], open_metrics: bool) -> Iterator[str]:
-    """Format the series in `metrics` by family. Those of a newer leader's unknown families are left out."""
-    samples: dict[str, list[str]] = {}
-    for name, value in metrics.items():
-        if family := _FAMILY_OF.get(name.partition("{")[0]):
-            samples.setdefault(family, []).append(f"{name} {float(value)!r}")
-    for family, lines in sorted(samples.items()):
-        yield from heading(PREFIX + family, FAMILIES[family].kind, FAMILIES[family].help, open_metrics)
-        yield from lines
+def parse_series(key: str) -> Series | None:
+    """Return the parts of a key of `Metrics`; None for a name of Mesos, or a family that only a newer peer knows."""
+    name, _, label_text = key.partition("{")
+    if name not in _FAMILY_OF:
+        return None
+    labels = {label: json.loads(quoted, strict=False) for label, quoted in _LABEL.findall(label_text)}
+    return Series(_FAMILY_OF[name], name, labels)

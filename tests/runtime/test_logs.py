@@ -10,8 +10,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor import InProcessCluster, Ref
 from mesos_actor.protocol.errors import ConfigError
-from mesos_actor.runtime.logs import BURST, BURST_OF_KIND, MAX_FIELD_CHARS, MAX_WATCHED, WINDOW_S, Log
+from mesos_actor.runtime.logs import BURST, BURST_OF_KIND, MAX_FIELD_CHARS, MAX_WATCHED, WINDOW_S, Log, ProgramLog
 
 
 class Clock:
@@ -192,3 +193,21 @@ def test_numbered_actors_share_the_limit_of_an_event() -> None:
     log.event("info", "refused", actor="master")
 
     assert [stream.getvalue().count(name) for name in ("http-framework", "master")] == [BURST_OF_KIND, 1]
+
+
+def test_an_embedding_program_gets_the_warnings_through_logging(caplog: pytest.LogCaptureFixture) -> None:
+    with InProcessCluster() as cluster:
+        Ref("nobody", cluster).tell("greet")
+
+    (record,) = caplog.records
+    assert (record.name, record.levelname, vars(record)["event"]) == ("mesos_actor", "WARNING", "actors")
+    assert "nobody" in record.getMessage()
+
+
+def test_the_program_chooses_the_level_at_any_time(caplog: pytest.LogCaptureFixture) -> None:
+    log = ProgramLog()
+    log.event("info", "unwanted")
+    caplog.set_level("INFO", logger="mesos_actor")
+    log.event("info", "wanted", {"name": "100%s"})
+
+    assert caplog.messages == ["wanted name=100%s"]

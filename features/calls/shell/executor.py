@@ -34,7 +34,7 @@ from ....protocol.validation.secrets import secrets_error
 from ....runtime.config_values import name_of
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
-from ....runtime.logs import Log
+from ....runtime.logs import Log, ProgramLog
 from ....runtime.session import run
 from ....transport.lane import LaneDialer
 from ....transport.routes import Routes, relay_pass
@@ -164,7 +164,7 @@ class ClusterExecutor(Executor):
             data=msgspec.msgpack.encode(settings),
         )
         self._functions = FunctionCache()
-        log = log or Log(level="warning")
+        log = log or ProgramLog()
         self._calls = calls = Calls(max_pending, log)
         share = Resources.of(cpus=cpus, mem=mem_mb, **others)
         framework = CallableFramework(

@@ -24,7 +24,7 @@ from ....protocol.messages.scheduler import Accept
 from ....protocol.messages.values import Launch, Task
 from ....runtime.connection import Connection
 from ....runtime.credentials import Masters, credentials
-from ....runtime.logs import Log
+from ....runtime.logs import Log, ProgramLog
 from ....runtime.session import run
 from ...jobs.specs.jobs import TaskSpec
 from ..scheduler import CommandScheduler
@@ -83,7 +83,7 @@ class Commands:
         log: Log | None = None,
     ) -> None:
         addresses, _ = credentials(masters, key_dir, insecure, log)  # raise errors here, not in the thread
-        events = log or Log(level="warning")
+        events = log or ProgramLog()
         scheduler = CommandScheduler(lambda text: events.event("warning", "jobs_wait", {"text": text}))
         scheduler.name = name
         scheduler.roles = (role,)

@@ -6,7 +6,7 @@ Values are computed from the mirror. Metrics that this cluster does not measure 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from msgspec.json import encode
@@ -19,11 +19,9 @@ from ....actors.metrics.series import (
     Histogram,
     Metrics,
     amount_series,
-    heading,
     resource_series,
     scalar_sums,
     series,
-    series_lines,
 )
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.http import HostLoad
@@ -224,9 +222,6 @@ def _framework(framework: MirroredFramework, counts: Counts) -> Metrics:
 
 # -- for Prometheus ---------------------------------------------------------------------------------------------------
 
-PLAIN = ("system/", "registrar/", "allocator/mesos/allocation_run_", "master/event_queue_")
-"""Prefixes of the metrics that become gauges of the same name."""
-
 
 class Family(NamedTuple):
     """A Prometheus family, named as in mesos_exporter after `mesos_master_` or `mesos_slave_`. Its value is the Mesos
@@ -269,30 +264,6 @@ FAMILIES = (
     ),
     Family("allocation_runs", "counter", "Runs of the allocator.", "allocator/mesos/allocation_runs"),
 )
-
-
-def exposition(metrics: Metrics, open_metrics: bool, prefix: str, families: Sequence[Family]) -> str:
-    """Format `metrics` in Prometheus' text format, or in OpenMetrics."""
-    lines: list[str] = []
-    for declared in families:
-        family = f"mesos_{prefix}_{declared.name}"
-        total = "_total" if declared.kind == "counter" else ""
-        lines += heading(family, declared.kind, declared.help, open_metrics)
-        for suffix in declared.suffixes:
-            labels = f'{{{declared.label}="{declared.renamed.get(suffix, suffix)}"}}' if declared.label else ""
-            if declared.metric + suffix in metrics:
-                lines.append(f"{family}{total}{labels} {metrics[declared.metric + suffix]!r}")
-    for name in MEASURED:
-        family = f"mesos_{prefix}_{name}"
-        lines += [f"# TYPE {family} gauge", f"# HELP {family} Free and used {name}; mem and disk in MiB."]
-        have = metrics[f"{prefix}/{name}_total"]
-        used = metrics[f"{prefix}/{name}_used"]
-        lines += [f'{family}{{type="free"}} {have - used!r}', f'{family}{{type="used"}} {used!r}']
-    for name in sorted(name for name in metrics if name.startswith(PLAIN)):
-        family = "mesos_" + name.replace("/", "_")
-        lines += [*heading(family, "gauge", f"Mesos' metric {name}.", open_metrics), f"{family} {metrics[name]!r}"]
-    lines += series_lines(metrics, open_metrics)
-    return "\n".join([*lines, "# EOF"] if open_metrics else lines) + "\n"
 
 
 # -- the cluster's own series ------------------------------------------------------------------------------------------

@@ -17,7 +17,7 @@ from ...gateway.routes import Route, query_of
 from ..conversion.terms import MESOS_VERSION
 from ..conversion.translation import Json
 from ..encoding.codec import WRITERS, accepted_kind
-from .metrics import Family, exposition
+from .metrics import Family
 
 VERSION: Json = {
     "version": MESOS_VERSION,
@@ -105,12 +105,14 @@ class ProcessEndpoints:
         self._measure(ctx, request.exchange, lambda ctx, found: answer_json(ctx, request, mesos_named(found)))
 
     def _metrics(self, ctx: Context, request: HttpRequest) -> None:
+        from .prometheus import Scrape  # a process that nobody scrapes does not pay for the library
+
         open_metrics = OPEN_METRICS in request.headers.get("accept", "")
         kind = f"{OPEN_METRICS}; version=1.0.0" if open_metrics else "text/plain; version=0.0.4"
 
         def tell(ctx: Context, metrics: Metrics) -> None:
-            text = exposition(metrics, open_metrics, self._prefix, self._families)
-            answer_data(ctx, request, text.encode(), f"{kind}; charset=utf-8")
+            scrape = Scrape(metrics, self._prefix, self._families)
+            answer_data(ctx, request, scrape.encode(open_metrics=open_metrics), f"{kind}; charset=utf-8")
 
         self._measure(ctx, request.exchange, tell)
 

@@ -15,7 +15,7 @@ from typing import Any
 
 from ....protocol.errors import LocalError, MesosActorError
 from ....runtime.client_thread import ClientThread
-from ....runtime.logs import Log
+from ....runtime.logs import Log, ProgramLog
 from ....runtime.loop_signals import ends_by_interrupt
 from ..api import Handler
 from ..caller import Call
@@ -74,7 +74,7 @@ class ThreadedCluster(BaseCluster):
     """A subclass provides the thread's coroutine, `_run`, and calls `_start` at the end of its constructor."""
 
     def __init__(self, timeout_s: float, log: Log | None, role: str = "*") -> None:
-        self._log = log or Log(level="warning")
+        self._log = log or ProgramLog()
         super().__init__(random.SystemRandom(), timeout_s, self._warn, role, make_array)
         self._client: Client
         self._calls: deque[Call] = deque()

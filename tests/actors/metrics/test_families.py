@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mesos_actor.actors.metrics.series import series_lines
+from mesos_actor.actors.metrics.series import parse_series
 
 EXAMPLES = Path(__file__).resolve().parents[3] / "examples" / "monitoring"
 
@@ -17,4 +17,4 @@ def test_every_metric_in_a_query_exists(name: str) -> None:
     used = set(re.findall(r"mesos_actor_\w+", (EXAMPLES / name).read_text()))
 
     assert len(used) > 5
-    assert [one for one in used if not list(series_lines({one: 0}, open_metrics=False))] == []
+    assert [metric for metric in used if parse_series(metric) is None] == []

@@ -9,6 +9,8 @@ import sys
 
 import pytest
 
+from mesos_actor.runtime.progress import Activity
+
 WATCH = """
 from mesos_actor.apps.terminal.screen import watch_command
 from mesos_actor.protocol.errors import Unavailable
@@ -64,4 +66,15 @@ def test_a_watch_keeps_the_last_output_through_an_outage_and_restores_the_screen
 def test_the_progress_line_gives_way_to_other_output() -> None:
     seen = on_terminal(PROGRESS)
 
-    assert "[########........] copying ?[2J\r\x1b[Khalf a line is not drawn over\r\n" in seen
+    assert "|########........| copying ?[2J\r\x1b[Khalf a line is not drawn over\r\n" in seen
+
+
+@pytest.mark.parametrize(
+    ("fraction", "expected"), [(None, "00:10 copying {a} to the other h"), (0.25, "00:10<00:30 |####............| c")]
+)
+def test_the_progress_line_estimates_the_rest_and_fits_the_terminal(fraction: float | None, expected: str) -> None:
+    shown = Activity("copying {a} to the other host")
+    shown.began_s = 0
+    shown.fraction = fraction
+
+    assert shown.line(now_s=10, width=33) == expected

@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
+
 import pytest
 
 from mesos_actor import command_task
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.master import Master
-from mesos_actor.actors.metrics.series import Histogram, series, series_lines
+from mesos_actor.actors.metrics.series import Histogram, series
 from mesos_actor.features.extensions import MASTER_EXTENSIONS
 from mesos_actor.features.gateway.metrics.metered_master import MeteredMaster
 from mesos_actor.features.mesos_api.master import metrics
 from mesos_actor.features.mesos_api.master import metrics as cluster_series
+from mesos_actor.features.mesos_api.master.prometheus import Scrape
 from mesos_actor.protocol.ids import OfferId, OperationId
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.scheduler import Accept, AcceptGang, Decline, Teardown
@@ -85,7 +88,7 @@ def test_tasks_and_resources_have_series_by_role_and_a_failover_counts_no_end_tw
     world.update(framework, agent_id, TaskState.RUNNING)
 
     found = samples(cluster)
-    assert found['tasks{role="*",state="running"}'] == found['resource_allocated{role="*",resource="cpus"}'] == 1
+    assert found['tasks{role="*",state="running"}'] == found['resource_allocated{resource="cpus",role="*"}'] == 1
     assert (found['agents{state="ready"}'], found['tasks_ended_total{role="*",state="failed"}']) == (1, 0)
     assert (found['task_start_duration_seconds_bucket{le="0.1"}'], found["task_start_duration_seconds_count"]) == (0, 1)
 
@@ -102,7 +105,8 @@ def test_label_values_are_escaped_and_buckets_are_cumulative() -> None:
         histogram.add(duration_s)
     metrics = {series("agent_condition", 'a"\\\n'): 1.0, **histogram.series("task_start_duration_seconds")}
 
-    lines = [line.removeprefix("mesos_actor_") for line in series_lines(metrics, open_metrics=True)]
+    text = Scrape(defaultdict(float, metrics), "master", ()).encode(open_metrics=True).decode()
+    lines = [line.removeprefix("mesos_actor_") for line in text.splitlines()]
     assert r'agent_condition{kind="a\"\\\n"} 1.0' in lines
     for bound, count in (("0.001", 1), ("120.0", 2), ("+Inf", 3)):
         assert f'task_start_duration_seconds_bucket{{le="{bound}"}} {count}.0' in lines
@@ -115,7 +119,7 @@ def test_a_quota_is_reported_with_its_consumption() -> None:
     cluster.call("UPDATE_QUOTA", {"force": True, "quota_configs": [{"role": "*", "limits": limits}]})
 
     found = samples(cluster)
-    assert (found['quota_consumed{role="*",resource="cpus"}'], found['quota_limit{role="*",resource="mem"}']) == (
+    assert (found['quota_consumed{resource="cpus",role="*"}'], found['quota_limit{resource="mem",role="*"}']) == (
         1,
         2**20,
     )

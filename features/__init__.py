@@ -12,6 +12,6 @@ A feature is pure, like `actors/`, except for its `shell/`. It may import the fe
     commands      `Commands`: single commands as futures
     dns           names of services
 
-`extensions.py` lists what features add to a master.
+`extensions.py` lists what features add to a master, and `optional.py` those that can be deleted.
 A feature's messages are in `protocol/messages/`, its commands in `apps/cli/`, its invariants in `simulation/checks/`.
 """

@@ -5,7 +5,17 @@ from __future__ import annotations
 from .history.recorder import Recorder
 from .jobs.hosting.pools import SchedulerPools
 from .jobs.hosting.requests import Jobs
-from .slurm.query import JobQuery
+from .optional import has_feature
 
-MASTER_EXTENSIONS = (SchedulerPools, Jobs, Recorder, JobQuery)
+
+def _master_extensions() -> tuple[type, ...]:
+    parts: list[type] = [SchedulerPools, Jobs, Recorder]
+    if has_feature("slurm"):
+        from .slurm.query import JobQuery
+
+        parts.append(JobQuery)
+    return tuple(parts)
+
+
+MASTER_EXTENSIONS = _master_extensions()
 """For `Master(extensions=)`. A part may use those before it."""

@@ -28,7 +28,6 @@ from mesos_actor.simulation.cluster.cluster import SimCluster
 from mesos_actor.simulation.cluster.fault_builder import Faults
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.simulation.cluster.masters import SimMaster
-from mesos_actor.simulation.cluster.user_actors import SimProgram
 from mesos_actor.simulation.runs.trial import Shape, Trial, draw_trial, play
 from mesos_actor.simulation.world import faults
 from mesos_actor.simulation.world.containers import Run, run_of
@@ -43,16 +42,18 @@ from mesos_actor.simulation.world.trace import Event
 from mesos_actor.simulation.world.world import Invariant, InvariantViolation, NotReached, World
 
 if TYPE_CHECKING:
+    from mesos_actor.simulation.cluster.user_actors import SimProgram
     from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster
     from mesos_actor.simulation.runs.strategies import SIM_SETTINGS, ClusterMachine, fault_plans, workloads
 
 _LATER = {
+    "SimProgram": "mesos_actor.simulation.cluster.user_actors",
     "LocalCluster": "mesos_actor.simulation.pytest_plugin.local_cluster",
     **dict.fromkeys(
         ("SIM_SETTINGS", "ClusterMachine", "fault_plans", "workloads"), "mesos_actor.simulation.runs.strategies"
     ),
 }
-"""Loaded on first use: `LocalCluster` needs ZeroMQ, and the strategies need hypothesis."""
+"""Loaded on first use: `LocalCluster` needs ZeroMQ, `SimProgram` users' actors, and the strategies hypothesis."""
 
 
 def __getattr__(name: str) -> Any:

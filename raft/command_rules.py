@@ -39,19 +39,21 @@ def needed_version(command: Command) -> int:
     """The version to write the command with. Later versions only add commands: a downgrade works until one is used."""
     if isinstance(command, MarkUnreachable) and command.volumes != ():
         return 4
-    if _creates_namespace(command):
-        return 4
-    return FIRST_VERSION.get(type(command), 2)
+    return max(2, _first_version(command))
 
 
-def _creates_namespace(command: Command) -> bool:
-    return isinstance(command, CreateJob) and command.job.kind == "actors"
+def _first_version(command: Command) -> int:
+    """The first version of the rules that can apply the command."""
+    version = FIRST_VERSION.get(type(command), 1)
+    if isinstance(command, CreateJob):
+        return max(version, command.job.properties.registry_version)
+    return version
 
 
 def entry_error(command: Command, version: int, size_bytes: int) -> str | None:
     """Why the command must not enter a log whose readers know the rules up to `version`, or None."""
     kind = type(command).__name__
-    if (4 if _creates_namespace(command) else FIRST_VERSION.get(type(command), 1)) > version:
+    if _first_version(command) > version:
         return f"{kind} needs this release on every master: upgrade or start the others, and unset max_registry_version"
     if size_bytes > MAX_COMMAND_BYTES:
         return f"{kind} has {size_bytes} bytes; at most {MAX_COMMAND_BYTES} can be kept"
@@ -127,7 +129,8 @@ def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | 
     known = state.by_operation.get(state.operation(info, command.admit.operation_id))
     if known:
         return state.frameworks.get(known)
-    if kind == "batch":
+    scope = command.job.properties.name_unique_in
+    if scope is None:
         return None
     named = (record for record in state.frameworks.values() if not record.removed and record.info.name == info.name)
     jobs = (
@@ -135,21 +138,21 @@ def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | 
         for record in named
         if record.job and record.job.kind == kind and state.access.share_names(record.info, info)
     )
-    if kind == "actors":  # each principal has namespaces of its own
+    if scope == "principal":
         jobs = (record for record in jobs if record.info.principal == info.principal)
     return min(jobs, key=lambda record: (record.info.principal != info.principal, record.framework_id), default=None)
 
 
 def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
     """Why a new service would share its name in service discovery with another framework's service, or None."""
-    if command.job.kind != "service":
+    if not command.job.properties.has_copies:
         return None
     own = existing_job(state, command)
     info = (own or command.admit).info
     services = (
         record
         for record in state.frameworks.values()
-        if not record.removed and record.job and record.job.kind == "service"
+        if not record.removed and record.job and record.job.properties.has_copies
     )
     for service in (service for service in services if state.access.share_names(service.info, info)):
         if service is not own and dns_name(service.info.name) == dns_name(info.name):
@@ -189,8 +192,8 @@ def job_with_chunk(job: Job, command: AppendToJob) -> Job | str:
 def job_after_removal(job: Job | None, outcome: str) -> Job | None:
     """Return the job of a removed framework. Only an unfinished batch keeps its log, for `submit --again`. A finished
     one keeps its submission, for `show`, if that is small."""
-    if job is None or (job.kind == "batch" and outcome != "finished"):
+    if job is None or (job.properties.runs_to_completion and outcome != "finished"):
         return job
-    if job.kind == "batch" and job.chunks and len(job.chunks[0]) <= MAX_KEPT_SUBMISSION_BYTES:
+    if job.properties.runs_to_completion and job.chunks and len(job.chunks[0]) <= MAX_KEPT_SUBMISSION_BYTES:
         return replace(job, chunks=job.chunks[:1])
     return replace(job, chunks=())

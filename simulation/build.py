@@ -8,13 +8,13 @@ from typing import Any
 from ..actors.allocator.drf_allocator import DrfAllocator
 from ..actors.allocator.interface import Allocator
 from ..actors.settings import MasterSettings
+from ..features.optional import has_feature
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
 from . import recording
 from .checks import access, agent_api, base, history, hosts, jobs, orders, sharing, tasks, updates, volumes
 from .checks import registry as replicas
 from .checks.base import ClusterInvariant, Watch
-from .checks.user_actors import ActorInvariants
 from .cluster.agents import Runs
 from .cluster.cluster import SimCluster
 from .world.containers import run_of
@@ -75,8 +75,11 @@ def cluster(
     sim.agent_settings = agent or {}
     for _ in range(agents):
         sim.add_agent(resources, attributes, agent)
-    if invariants:
+    if invariants and has_feature("user_actors"):
+        from .checks.user_actors import ActorInvariants
+
         ActorInvariants(sim)
+    if invariants:
         watched = [kind(sim) for kind in INVARIANTS]
         sim.final_checks += [invariant.finish for invariant in watched]
         world.invariants.append(Watch(watched))

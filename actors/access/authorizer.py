@@ -124,18 +124,22 @@ class Authorizer(TermPart):
         if framework is not None and isinstance(message, Teardown) and framework.framework_id == message.framework_id:
             if may_act_for(framework.info.principal, ctx.principal):
                 return sender
-        elif isinstance(message, Instruct) and (is_read(message) or self._locates_own_actors(ctx, message)):
+        elif isinstance(message, Instruct) and (is_read(message) or self._polls_own_job(ctx, message)):
             return self.client(ctx, sender, message)
         self._audit(ctx, sender, message, urgent=self.access.has(ctx.principal, "kill"))
         return self.client(ctx, sender, message)
 
-    def _locates_own_actors(self, ctx: Context, message: Instruct) -> bool:
-        """Whether a principal asks where its own actors are. Every program with actors does so every few seconds."""
+    def _polls_own_job(self, ctx: Context, message: Instruct) -> bool:
+        """Whether this is the question that a job's owner repeats every few seconds, such as where its actors are."""
         framework = self.cluster.frameworks.get(message.framework_id)
-        if framework is None or framework.job is None or framework.job.kind != "actors":
+        if framework is None or framework.job is None or framework.info.principal != ctx.principal:
             return False
-        verb = _parsed(message) if message.data.startswith(b'{"do":"locate"') else None
-        return verb is not None and verb.do == "locate" and framework.info.principal == ctx.principal
+
+        polled = framework.job.properties.polled_instruction
+        if not polled or not message.data.startswith(b'{"do":"%b"' % polled.encode()):
+            return False
+        verb = _parsed(message)
+        return verb is not None and verb.do == polled
 
     def _audit(self, ctx: Context, sender: Address, message: Message, urgent: bool) -> None:
         self.auditor.begin(ctx, sender, message, self._text(ctx, message), self._source(ctx, sender), urgent)

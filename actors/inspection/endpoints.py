@@ -18,6 +18,7 @@ from itertools import chain, islice
 from typing import Any
 
 from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
+from ...protocol.messages.job_kinds import claimed_properties
 from ...protocol.messages.values import NamedPort
 from ...protocol.resources.entry import MAX_ROLE_CHARS
 from ...protocol.task_state import TaskState
@@ -81,7 +82,7 @@ def candidates(
 
 
 def _is_service(framework: FrameworkEntry) -> bool:
-    return framework.info.labels.get("mesos-actor/kind") == "service"
+    return claimed_properties(framework.info.labels).has_copies
 
 
 def _copy_of(task: TaskEntry) -> str:
@@ -205,7 +206,7 @@ def _qualified(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sourc
 
 
 def _is_registered(framework: FrameworkEntry) -> bool:
-    return framework.job is not None and framework.job.kind == "service"
+    return framework.job is not None and framework.job.properties.has_copies
 
 
 def _name_of(task: TaskEntry) -> str:

@@ -288,8 +288,11 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
     does. None for other frameworks, and until an instance has ended."""
     progress = framework.progress
     (first_us, ended_then) = framework.first_report
-    if progress is None or framework.job is None or framework.job.kind != "batch" or not framework.connected:
+    if progress is None or framework.job is None or not framework.connected:
         return None
+    if not framework.job.properties.runs_to_completion:
+        return None
+
     ended = progress.done + progress.failed + progress.skipped
     if not progress.running or ended <= ended_then:
         return None

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from ...protocol.ids import Address, FrameworkId, Node, Principal, node_of
 from ...protocol.messages.agents import ShutdownFramework
 from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
+from ...protocol.messages.job_kinds import KIND_LABEL
 from ...protocol.messages.registry import (
     AdmitFramework,
     Committed,
@@ -505,7 +506,7 @@ def _owner(request: Request, message: Subscribe) -> Principal:
 
 def _discovery_name(info: FrameworkInfo) -> tuple[object, ...]:
     """What decides the framework's names in service discovery."""
-    return info.name, info.roles[:1], info.labels.get("mesos-actor/kind")
+    return info.name, info.roles[:1], info.labels.get(KIND_LABEL)
 
 
 def _replacement(framework: FrameworkEntry, message: Subscribe) -> str:

@@ -21,7 +21,7 @@ from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.history import LaunchOrigin
-from ...protocol.messages.jobs import KIND_LABEL
+from ...protocol.messages.job_kinds import claimed_properties
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
 from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
 from ...protocol.resources import ranges
@@ -490,5 +490,7 @@ def _launch_origin(ctx: Context, framework: FrameworkEntry, offer_id: str, offer
     gang share that of the first."""
     if not any(type(effect) is Send and type(effect.message) is RunTasks for effect in ctx.effects):
         ctx.cause = offer_id
-    is_batch = framework.info.labels.get(KIND_LABEL) == "batch"
-    return LaunchOrigin(ctx.now_us, offered_us, framework.admitted_us if is_batch else 0, ctx.cause)
+    submitted_us = 0
+    if claimed_properties(framework.info.labels).runs_to_completion:
+        submitted_us = framework.admitted_us
+    return LaunchOrigin(ctx.now_us, offered_us, submitted_us, ctx.cause)

@@ -16,6 +16,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
 from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW
+from ...protocol.messages.job_kinds import claimed_properties
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
 from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Offer
 from ...protocol.resources.bundle import Resources, total
@@ -242,8 +243,9 @@ class Offers(TermPart):
         """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
         info = self.cluster.frameworks[framework_id].info
         access = self.cluster.access
-        is_job = info.labels.get("mesos-actor/kind") in ("batch", "service", "commands")
-        return is_job and (not access.enforced or access.has(info.principal, "all"))
+        if not claimed_properties(info.labels).may_fix_ports:
+            return False
+        return not access.enforced or access.has(info.principal, "all")
 
     def _unsuitable_on_offer(self, framework_id: FrameworkId, role: Role) -> int:
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""

@@ -12,6 +12,7 @@ from msgspec.structs import asdict, replace
 
 from ...protocol.ids import TaskId, node_of
 from ...protocol.messages.clients import Needs
+from ...protocol.messages.job_kinds import PLAIN_FRAMEWORK
 from ...protocol.messages.jobs import Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
@@ -283,7 +284,7 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
 def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
     """What keeps one of the tasks that the framework has declared from every host."""
     written = {text for pending in (framework.progress or Progress()).pending for text in pending.constraints}
-    is_service = framework.job is not None and framework.job.kind == "service"
+    is_service = framework.job is not None and framework.job.properties.has_copies
     for demand in framework.demands[:MAX_DEMANDS]:
         if demand.count > demand.spare and demand.role not in framework.suppressed and not demand.shape.revocable():
             of_volume = is_service and bool(framework.faults_since_us) and not written.issuperset(demand.constraints)
@@ -335,7 +336,7 @@ def _of_fault(
     name = framework.info.name
     framework_id = framework.framework_id
     severity: Severity = "critical" if progress.ready < progress.wanted else "warning"
-    unit = ("actor", "actors") if framework.job is not None and framework.job.kind == "actors" else ("copy", "copies")
+    unit = (framework.job.properties if framework.job else PLAIN_FRAMEWORK).unit
     ready = f"{name} has {progress.ready:,} of {counted(progress.wanted, *unit)} ready"
     copies = counted(fault.count, *unit)
     logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--framework", framework_id)))

@@ -19,7 +19,7 @@ class ProgressReports(TermPart):
             ctx.warn("unexpected_message", kind="ReportProgress", sender=framework.address)
             return
         new = message.progress
-        if framework.job.kind == "service" and framework.progress and (text := _change(framework.progress, new)):
+        if framework.job.properties.has_copies and framework.progress and (text := _change(framework.progress, new)):
             self.journal.add(ctx, "service-changed", text, framework_id=framework.framework_id)
         if new.running and not framework.first_report[0]:
             framework.first_report = (ctx.now_us, new.done + new.failed + new.skipped)

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
-from ...protocol.messages.jobs import KIND_LABEL
+from ...protocol.messages.job_kinds import claimed_properties
 from ...protocol.messages.values import Demand, Offer
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
@@ -435,7 +435,7 @@ class Sites:
         pods: dict[TaskEntry, list[TaskEntry]] = {}
         for task in agent.tasks:
             framework = frameworks[task.framework_id]
-            if task.held and (with_services or framework.info.labels.get(KIND_LABEL) != "service"):
+            if task.held and (with_services or not claimed_properties(framework.info.labels).runs_until_stopped):
                 main = is_sidecar(task.task_id) and framework.tasks.get(TaskId(task.task_id.rpartition(":")[0]))
                 if main and main.held and main.role == task.role and main in agent.tasks:
                     pods.setdefault(main, []).append(task)

@@ -16,11 +16,10 @@ from pathlib import Path
 
 import msgspec
 
-from ...features.jobs.hosting.runner import OtherKinds, SchedulerRunner
+from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
 from ...features.jobs.shell.port import ProcessConfig
-from ...features.slurm.scheduler import SlurmJob
-from ...features.user_actors.supervisor import supervisor_of
+from ...features.optional import load_schedulers
 from ...isolation import zygote
 from ...isolation.portable_calls import pidfd_open
 from ...runtime.logs import Log
@@ -29,6 +28,8 @@ from ...runtime.session import dialling
 from ...runtime.supervisor import Supervisor
 from ...transport.security import Keys
 
+OTHER_KINDS = load_schedulers()
+"""Loaded with this module, so that the zygote has them."""
 NICENESS = 5
 """Added to the master's niceness. Three busy processes then weigh as much as their master."""
 MAX_DATA_BYTES = 2 << 30
@@ -64,9 +65,8 @@ async def _run(config: ProcessConfig, connection: socket.socket, log: Log) -> No
     # A failed runner ends the process: a restarted one would not know which schedulers run.
     settings = RuntimeSettings(slow_handler_ms=1_000)
     runtime = Runtime(transport=transport, log=log, supervisor=Supervisor(intensity=0), settings=settings)
-    others: OtherKinds = {"actors": supervisor_of, "slurm": SlurmJob}
     runtime.spawn(
-        "runner", lambda: SchedulerRunner(config.master, config.token, CronSchedule, others), restart="permanent"
+        "runner", lambda: SchedulerRunner(config.master, config.token, CronSchedule, OTHER_KINDS), restart="permanent"
     )
     async with runtime:
         asyncio.get_running_loop().add_reader(connection, runtime.request_stop)

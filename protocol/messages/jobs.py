@@ -14,6 +14,7 @@ from ..ids import FrameworkId, OperationId, Principal
 from ..resources.bundle import Resources
 from .base import Message, Value
 from .bounds import Few, Id, Many
+from .job_kinds import KINDS, KindProperties
 from .values import FrameworkInfo
 
 MAX_CHUNK_BYTES = 512 << 10
@@ -23,7 +24,6 @@ MAX_SUBMITTED_CHUNKS = 30
 MAX_CHUNKS = 4_000
 """The chunks in the log of one job."""
 
-KIND_LABEL = "mesos-actor/kind"
 JobKind = Literal["batch", "service", "cron", "actors"]
 Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
 
@@ -39,6 +39,11 @@ class Job(Value, frozen=True):
     chunks: tuple[bytes, ...] = ()
     next_index: int = 0
     """The number of chunks written so far, including dropped ones."""
+
+    @property
+    def properties(self) -> KindProperties:
+        """How the kernel treats a job of this kind."""
+        return KINDS[self.kind]
 
     @property
     def is_complete(self) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ...features.user_actors.frames import PROGRAM, WireCall
+from ...features.user_actors.supervisor import ActorSupervisor
 from ...features.user_actors.worker import Incarnation
 from ..cluster.cluster import SimCluster
 from ..world.world import InvariantViolation
@@ -63,9 +64,9 @@ class ActorInvariants:
 
     def _check_children(self) -> None:
         """A kill may be delayed without limit, so this judges what the supervisors want, and not what still runs."""
-        for directory in (
-            supervisor.directory for master in self._sim.masters for supervisor in master.schedulers.supervisors
-        ):
+        schedulers = [scheduler for master in self._sim.masters for scheduler in master.schedulers.of_other_kinds]
+        directories = [scheduler.directory for scheduler in schedulers if isinstance(scheduler, ActorSupervisor)]
+        for directory in directories:
             for child in directory.entries.values():
                 owner = child.spec.owner
                 if child.is_wanted and owner and not owner.startswith(PROGRAM) and owner not in directory.launched:

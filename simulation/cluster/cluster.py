@@ -18,7 +18,7 @@ determined by the arguments, the seed and the plan; the invariants (checks/) are
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from ...actors.actor import SECOND_US
 from ...actors.allocator.interface import Allocator
@@ -28,8 +28,7 @@ from ...actors.master import Master
 from ...actors.settings import AgentSettings, MasterSettings
 from ...features.extensions import MASTER_EXTENSIONS
 from ...features.history.shell.port import Retention
-from ...features.user_actors.api import checked_name
-from ...features.user_actors.supervisor import NamespaceSpec
+from ...features.optional import has_feature
 from ...protocol.errors import ConfigError
 from ...protocol.ids import ContainerId, FrameworkId, TaskId
 from ...protocol.resources.bundle import Attributes, Resources
@@ -43,8 +42,11 @@ from .fault_builder import Faults
 from .frameworks import SimFramework
 from .masters import SimMaster
 from .play import Play
-from .user_actors import SimActors, SimProgram
 from .workload import AnyStep
+
+if TYPE_CHECKING:
+    from .user_actors import SimProgram
+
 
 F = TypeVar("F", bound=Framework)
 
@@ -76,7 +78,10 @@ class SimCluster:
         self.agents: list[SimAgent] = []
         self.frameworks: list[SimFramework] = []
         self.executors = SimExecutors(world)
-        self.user_actors = SimActors(world, self.executors)
+        if has_feature("user_actors"):
+            from .user_actors import SimActors
+
+            self.user_actors = SimActors(world, self.executors)
         self.final_checks: list[Callable[[], None]] = []
         """Called by `check`. Each raises InvariantViolation when something does not hold."""
         self.plays: list[Play] = []
@@ -187,6 +192,10 @@ class SimCluster:
 
     def actors(self, *, namespace: str = "default", role: str = "*", principal: str = "ada") -> SimProgram:
         """Start a program on a host of its own (`program0`, `program1`, ...), and return its `mesos_actor.Cluster`."""
+        from ...features.user_actors.api import checked_name
+        from ...features.user_actors.supervisor import NamespaceSpec
+        from .user_actors import SimProgram
+
         spec = NamespaceSpec(checked_name("namespace", namespace), role)
         return SimProgram(self.user_actors, [master.address for master in self.masters], spec, principal)
 

@@ -7,14 +7,15 @@ import errno
 import sqlite3
 import weakref
 from collections.abc import Callable
+from functools import partial
 from typing import Any, TypeVar, cast
 
+from ...actors.framework import Framework
 from ...actors.master import Master
 from ...features.history.shell.port import HistoryPort, Retention
-from ...features.jobs.hosting.runner import OtherKinds, SchedulerRunner
+from ...features.jobs.hosting.runner import SchedulerRunner
 from ...features.jobs.shell.cron_schedule import CronSchedule
-from ...features.slurm.scheduler import SlurmJob
-from ...features.user_actors.supervisor import ActorSupervisor, supervisor_of
+from ...features.optional import load_schedulers
 from ...isolation.disk.fullness import Space
 from ...protocol.ids import Address, Principal, address, local
 from ...protocol.messages.base import Message
@@ -33,6 +34,7 @@ from ..world.world import World
 from .agents import DISK_BYTES, look_at_disk
 
 T = TypeVar("T")
+OTHER_KINDS = load_schedulers()
 WORK_US = 2_000
 """The time before each use of the database, and again before its result. A crash may fall into either."""
 
@@ -86,8 +88,8 @@ class SimSchedulerProcesses:
         self._world = world
         self._master = master
         self._started = 0
-        self.supervisors: list[ActorSupervisor] = []
-        """Every supervisor of actors that has run here."""
+        self.of_other_kinds: list[Framework] = []
+        """Every scheduler of `OTHER_KINDS` that has run here, for invariants."""
 
     def start(self, outlet: Outlet) -> None:
         self._outlet = outlet
@@ -102,9 +104,10 @@ class SimSchedulerProcesses:
         for token in list(self.running):
             self._kill(token)
 
-    def _supervisor_of(self, spec: object) -> ActorSupervisor:
-        self.supervisors.append(supervisor_of(spec))
-        return self.supervisors[-1]
+    def _make_scheduler(self, kind: str, spec: object) -> Framework:
+        scheduler = OTHER_KINDS[kind](spec)
+        self.of_other_kinds.append(scheduler)
+        return scheduler
 
     def _spawn(self, sender: Address, message: StartSchedulers) -> None:
         def exited(kind: str) -> None:
@@ -119,7 +122,7 @@ class SimSchedulerProcesses:
         host.restartable = False
         host.when_down = exited
         host.skew_us = self._master.skew_us
-        others: OtherKinds = {"actors": self._supervisor_of, "slurm": SlurmJob}
+        others = {kind: partial(self._make_scheduler, kind) for kind in OTHER_KINDS}
         host.spawn("runner", lambda: SchedulerRunner(master, message.token, CronSchedule, others)).start()
 
     def _kill(self, token: str) -> None:

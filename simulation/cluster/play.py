@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
@@ -35,10 +35,12 @@ from .clients import Clients, RegistryUser
 from .frameworks import SimFramework
 from .intruder import Intruder
 from .masters import SimMaster
-from .sample_actors import ActorUser
 from .sample_frameworks import CommandUser, Reserver, SampleFramework, Worker
-from .user_actors import SimActors
 from .workload import AnyStep
+
+if TYPE_CHECKING:
+    from .sample_actors import ActorUser
+    from .user_actors import SimActors
 
 
 class Cluster(Protocol):
@@ -134,6 +136,8 @@ class Play:
             case workload.RunCommands():
                 self.frameworks.append(sim.add_framework(lambda: CommandUser(step.jobs), name=name))
             case workload.UseActors():
+                from .sample_actors import ActorUser
+
                 self._programs.append(ActorUser(sim.user_actors, [master.address for master in sim.masters], step))
             case workload.Redefine():
                 self._redefine(step)

@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
+from ...features.optional import has_feature
 from ...raft.node_settings import NodeSettings
 from ..build import cluster
 from ..cluster import workload
@@ -434,7 +435,8 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
         trial = _with_steps(
             trial, workload.RunJob(max(0, fault_us - rng.randrange(SECOND_US)), instances=150, milliseconds=20)
         )
-    if rng := sometimes("actors", 0.15):
+    rng = sometimes("actors", 0.15)
+    if rng and has_feature("user_actors"):
         calls = 3 * bad_us // SECOND_US
         trial = _with_steps(trial, workload.UseActors(rng.randrange(3 * SECOND_US), calls, rng.random() < 0.3))
     return replace(trial, shape=shape)

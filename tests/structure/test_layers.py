@@ -47,6 +47,7 @@ PURE_STANDARD_LIBRARY = {
     "graphlib",
     "hashlib",
     "heapq",
+    "importlib.util",  # to ask whether a feature is there
     "inspect",
     "ipaddress",
     "itertools",

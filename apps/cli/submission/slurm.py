@@ -7,7 +7,7 @@ import shutil
 from pathlib import Path
 from typing import Annotated
 
-from ....features.slurm.shell.commands import COMMANDS, is_ours, write_commands
+from ....features.optional import has_feature
 from ...terminal.parameters import Argument
 from ..options import Group
 from ..output import fail, note
@@ -19,6 +19,10 @@ def install(directory: Annotated[Path, Argument(metavar="DIR", help="Such as ~/.
     Programs that find them take this cluster for a Slurm cluster. A real Slurm's commands are never replaced. To
     uninstall, delete the files.
     """
+    if not has_feature("slurm"):
+        fail("this installation lacks features/slurm; install a complete mesos-actor")
+    from ....features.slurm.shell.commands import COMMANDS, is_ours, write_commands
+
     directory = directory.expanduser().absolute()
     for path in (directory / name for name in COMMANDS):
         if (path.exists() or path.is_symlink()) and not is_ours(str(path)):

@@ -72,20 +72,18 @@ def _successor(known: dict[str, Row], framework_id: str) -> str:
 
 def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict[str, Any], dict[str, bytes]]:
     """Return the spec and the records of an ended batch. `row` is empty if the cluster has forgotten the batch."""
-    from ....features.slurm.request import LABEL as SLURM_LABEL
-
     if not row:
         raise NotFound(f"--again {framework_id}: the cluster knows no such batch, or it ended too long ago; submit it")
     if (kind := row.get("job", {}).get("kind")) != "batch":
         advice = f"see mesos-actor {kind} apply" if kind else "give what submit has printed"
         raise InvalidInput(f"--again {framework_id}: that is not a submitted batch; {advice}")
-    if SLURM_LABEL in row["labels"]:
-        raise InvalidInput(f"--again {framework_id}: that is a job of sbatch or srun; submit it anew with those")
     if row["state"] != "removed":
         raise InvalidInput(f"--again {framework_id}: the batch has not ended; see: mesos-actor wait {framework_id}")
     if row["outcome"] == "finished":
         raise InvalidInput(f"--again {framework_id}: {NOTHING_LEFT}")
     submission, kept = jobs.read(cluster, framework_id)
+    if submission.scheduler:
+        raise InvalidInput(f"--again {framework_id}: that is a job of sbatch or srun; submit it anew with those")
     return with_changes(submission.spec, kept) | {"hold": False}, kept
 
 

@@ -244,10 +244,19 @@ class BaseCluster(abc.ABC):
 
     def _ask_supervisor(self, send: Callable[[OnAnswer], None]) -> list[Location] | MesosActorError:
         """Call `send`, and wait for the answer that it leads to."""
+        return list(self._send_order(send).result())
+
+    def _send_order(self, send: Callable[[OnAnswer], None]) -> Settleable:
         answer = self._new_answer()
-        send(lambda found: answer.settle(found, None))
-        found: list[Location] | MesosActorError = answer.result()
-        return found
+
+        def on_answer(found: list[Location] | MesosActorError) -> None:
+            if isinstance(found, MesosActorError):
+                answer.settle(None, found)
+            else:
+                answer.settle(found, None)
+
+        send(on_answer)
+        return answer
 
     def _token(self) -> str:
         return f"{self._rng.getrandbits(64):016x}"

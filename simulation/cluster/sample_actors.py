@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import random
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 from ...actors.actor import SECOND_US
 from ...features.user_actors.api import Actor, ActorError, Answer, OutcomeUnknown, Ref
-from ...features.user_actors.cluster import Settleable
-from ...features.user_actors.frames import Stop
+from ...features.user_actors.client import OnAnswer
+from ...features.user_actors.frames import Location, Stop
 from ...features.user_actors.supervisor import NamespaceSpec
-from ...protocol.errors import InvalidInput
+from ...protocol.errors import InvalidInput, MesosActorError
 from ...protocol.ids import Address
 from ..world.world import InvariantViolation
 from .user_actors import SimActors, SimProgram
@@ -65,8 +65,8 @@ class ActorUser(SimProgram):
         self._script = self._play(step, random.Random(self.identity))
         self._resume(())
 
-    def _wait(self, answer: Settleable) -> Any:
-        self._orders.append(answer)
+    def _ask_supervisor(self, send: Callable[[OnAnswer], None]) -> list[Location] | MesosActorError:
+        self._orders.append(self._send_order(send))
         return []
 
     def _resume(self, awaited: Sequence[Answer[Any]]) -> None:

@@ -61,4 +61,6 @@ class EndpointList(msgspec.Struct, frozen=True):
         kept = [endpoint for endpoint in self.endpoints if endpoint.agent_id in unknown]
         listed = msgspec.convert(rows[start + 1 :], list[Endpoint])
         by_task = {(endpoint.framework_id, endpoint.task_id): endpoint for endpoint in (*kept, *listed)}
-        return EndpointList(tuple(by_task[key] for key in sorted(by_task)), True, len(recovering))
+        return EndpointList(
+            tuple(by_task[key] for key in sorted(by_task)), exists=True, recovering_agents=len(recovering)
+        )

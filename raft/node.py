@@ -599,7 +599,7 @@ class RegistryPort:
         else:
             self._operators.change(sender, principal, message, self.leader())
             return
-        self._outlet.send(sender, OperationResult(message.operation_id, False, "invalid", text))
+        self._outlet.send(sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=text))
 
     def _refuse_stranger(self, sender: Address, principal: Principal, message: Message) -> None:
         """Refuse an unauthorized message, logging once per sender and kind. Raft messages get no answer."""

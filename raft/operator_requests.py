@@ -133,7 +133,9 @@ class OperatorRequests:
             else:
                 self._read(Order(sender, principal, "ReadRegistry"), message, leader)
         except InvalidInput as error:
-            self._outlet.send(sender, OperationResult(message.operation_id, False, "invalid", str(error)))
+            self._outlet.send(
+                sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=str(error))
+            )
 
     def _audit(self, order: Order, refusal: str = "") -> None:
         self._outlet.send(self._master, served(order.principal, node_of(order.sender), order.text, refusal))
@@ -152,7 +154,9 @@ class OperatorRequests:
             else self._replica.leadership.transfer(message.to)
         )
         if refusal:
-            self._outlet.send(order.sender, OperationResult(message.operation_id, False, "invalid", refusal))
+            self._outlet.send(
+                order.sender, OperationResult(message.operation_id, ok=False, reason="invalid", text=refusal)
+            )
             self._audit(order, f"invalid: {refusal}")
         else:
             self._transfers[message.operation_id] = (order, self._replica.engine.term)
@@ -177,7 +181,7 @@ class OperatorRequests:
             self._audit(order, f"invalid: {text}")
         if replica.journal.last_index != last_index:
             self._audit(order)
-        self._outlet.send(sender, OperationResult(message.operation_id, False, reason, text))
+        self._outlet.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
 
     # -- reading ------------------------------------------------------------------------------------------------------
 
@@ -260,7 +264,12 @@ class OperatorRequests:
 
     def _send_piece(self, sender: Address, operation_id: OperationId, export: _Export, offset: int) -> None:
         leader = self._replica.engine.leader
-        here = address(self._outlet.node, "master")
+        leader_address = Address("")
+        if self._replica.engine.leads:
+            leader_address = address(self._outlet.node, "master")
+        elif leader:
+            leader_address = Address(f"tcp://{leader}/master")
+
         self._outlet.send(
             sender,
             RegistryPiece(
@@ -269,7 +278,7 @@ class OperatorRequests:
                 total_bytes=len(export.text),
                 offset_bytes=offset,
                 data=bytes(export.text[offset : offset + PIECE_BYTES]) if offset >= 0 else b"",
-                leader=here if self._replica.engine.leads else Address(f"tcp://{leader}/master" if leader else ""),
+                leader=leader_address,
                 silent_ms=self._silent_ms(self._outlet.now_us() / 1_000_000),
             ),
         )

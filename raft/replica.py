@@ -150,7 +150,11 @@ class Replica:
         """As in MemberDescription."""
         if self.members.waiting and not self.members.may_campaign:
             identity = self.members.identity
-            return "founding" if identity.founding else "joining" if identity.joining else "learner"
+            if identity.founding:
+                return "founding"
+            if identity.joining:
+                return "joining"
+            return "learner"
         return self.engine.state
 
     def silent_s(self, now_s: float) -> float | None:
@@ -273,7 +277,7 @@ class Replica:
     def give_vote(self, peer: str, term: int) -> None:
         """Engine hook: send `peer` our vote for this term, which is already recorded."""
         self._link_lost = False
-        self.send(peer, Vote(self.origin, Term(term), True))
+        self.send(peer, Vote(self.origin, Term(term), granted=True))
 
     def _on_request_vote(self, peer: str, message: RequestVote) -> None:
         engine = self.engine
@@ -286,7 +290,7 @@ class Replica:
             granted = newer and term >= engine.term and not self._is_leader_alive()
             self.send(peer, Vote(self.origin, Term(term + 1), granted, pre=True))
         elif term < engine.term:
-            self.send(peer, Vote(self.origin, term, False))
+            self.send(peer, Vote(self.origin, term, granted=False))
         elif self._is_leader_alive() and not message.transfer:
             return  # the candidate is unaware of the live leader
         elif term == engine.term and engine.voted_for == peer and not engine.leads:
@@ -377,7 +381,9 @@ class Replica:
         matched = self._write(entries, previous)
         self.engine.commit(max(self.engine.commit_index, min(message.commit_index, matched)))
         time_us = self.now_us if message.time_us else 0
-        self.send(peer, Appended(self.origin, message.round, matched + 1, True, time_us, message.time_us))
+        self.send(
+            peer, Appended(self.origin, message.round, matched + 1, ok=True, time_us=time_us, asked_us=message.time_us)
+        )
 
     def _resend_index(self, previous: int) -> int:
         """The index from which the leader should resend, skipping back over the whole conflicting term."""
@@ -411,7 +417,7 @@ class Replica:
         self.members.truncated(index)
 
     def _refuse(self, peer: str, message: AppendEntries | InstallChunk, next_index: int) -> None:
-        self.send(peer, Appended(self.origin, message.round, next_index, False))
+        self.send(peer, Appended(self.origin, message.round, next_index, ok=False))
 
     def _on_chunk(self, peer: str, message: InstallChunk) -> None:
         """Handle a snapshot chunk. A snapshot is installed only if it is complete, intact and newer than our state."""
@@ -419,7 +425,7 @@ class Replica:
             self._refuse(peer, message, 0)
             return
         if message.index <= self.engine.commit_index:
-            self.send(peer, Appended(self.origin, message.round, self.engine.commit_index + 1, True))
+            self.send(peer, Appended(self.origin, message.round, self.engine.commit_index + 1, ok=True))
             return
         blob = self._assembly.add(
             message.index, message.checksum, message.total_bytes, message.offset_bytes, message.data
@@ -434,7 +440,7 @@ class Replica:
             self.members.warnings.append(f"the snapshot of {peer} cannot be used: {error}")
             return
         self._install(snapshot)
-        self.send(peer, Appended(self.origin, message.round, message.index + 1, True))
+        self.send(peer, Appended(self.origin, message.round, message.index + 1, ok=True))
 
     def _install(self, snapshot: Snapshot) -> None:
         """Install a leader's snapshot. On DiskFull our state is unchanged, and the leader sends it again."""

@@ -227,7 +227,7 @@ class ActorSystem(ABC):
         elif type(effect) is WatchLink:
             self._watch(effect.node)
         elif type(effect) is Spawn:
-            self._spawn(Spec(effect.name, effect.make, False, "temporary", cell.spec.name))
+            self._spawn(Spec(effect.name, effect.make, durable=False, restart="temporary", parent=cell.spec.name))
         else:
             raise LocalError(f"effect {effect!r}: no such effect; use the methods of Context")
 

@@ -276,7 +276,9 @@ def _word(value: Any) -> str:
 
 def _escaped(text: str) -> str:
     """A client's text must not control the terminal of whoever reads the log."""
-    return text if text.isprintable() else "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in text)
+    if text.isprintable():
+        return text
+    return "".join(character if character.isprintable() else f"\\u{ord(character):04x}" for character in text)
 
 
 def _stamp(now_s: float) -> str:

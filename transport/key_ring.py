@@ -48,7 +48,12 @@ class KeyRing:
         before = self.keys
         directory = before.directory
         published = before.published
-        files = [directory / name for name in _FILES] if directory else [published] if published else []
+        if directory:
+            files = [directory / name for name in _FILES]
+        elif published:
+            files = [published]
+        else:
+            files = []
         if (stamp := _stamp(files)) != self._stamp:
             self._stamp = stamp
             try:

@@ -60,7 +60,11 @@ def is_own(host: str) -> bool:
 def listening_at(announced: str) -> str:
     """Return where a worker listens whose agent announces this host. Empty, for every interface, if it is not ours, as
     behind NAT, or a name, which may mean another address here than elsewhere."""
-    return bracketed(announced) if is_own(announced) else "127.0.0.1" if is_loopback(announced) else ""
+    if is_own(announced):
+        return bracketed(announced)
+    if is_loopback(announced):
+        return "127.0.0.1"
+    return ""
 
 
 class RoutesToAgent(Routes):

@@ -117,7 +117,7 @@ class Invitations(TermPart):
         elif problem := redemption_error(invitation, ctx.now_us) or self._agents_error(invitation.user):
             self.replies.refuse(ctx, sender, message, "invalid", problem)
         elif not message.public:
-            ctx.send(sender, OperationResult(message.operation_id, True))
+            ctx.send(sender, OperationResult(message.operation_id, ok=True))
         else:
             hostname = re.sub(r"[^A-Za-z0-9._-]", "_", message.hostname[:MAX_NAME_CHARS])
             self._propose(ctx, sender, message, RedeemInvitation(name, message.public, hostname, ctx.now_us))
@@ -139,7 +139,7 @@ class Invitations(TermPart):
     def _welcome(self, ctx: Context, to: Address, message: Join, key: KeyRecord) -> None:
         published = self.table.files.published
         data = msgspec.msgpack.encode(PublishedKeys(published.text) if key.user else published)
-        ctx.send(to, OperationResult(message.operation_id, True, data=data))
+        ctx.send(to, OperationResult(message.operation_id, ok=True, data=data))
 
     @handles(RevokeKeys, sender=Sender.OPERATOR)
     def on_revoke_keys(self, ctx: Context, sender: Address, message: RevokeKeys) -> None:

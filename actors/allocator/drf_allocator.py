@@ -65,6 +65,12 @@ def _why(
         return "too-small", f"what is free ({bundle[0]}) is too little for any task"
     if client.wanted is not None and not client.wanted.fits(bundle[1]):
         return "too-small", "too little is free for any of its waiting tasks"
+    return _why_not_offered(state, client, pool, now_us)
+
+
+def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool, now_us: int) -> tuple[str, str]:
+    """Return (reason, text) for a host that has room for the client."""
+    bundle = pool.offerable(client)
     obstacle = state.offer_for(client, pool)
     if obstacle == "quota" and state.book is not None and client.account is not None:
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()

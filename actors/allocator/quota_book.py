@@ -175,7 +175,7 @@ class QuotaBook:
         named = {name for quota in quotas.values() for name in (*quota.guarantees, *quota.limits)}
         self.places = {name: place for name, place in kinds.index.items() if name in named}
         """The metered kinds. A kind that no agent has needs no meter."""
-        self.root = Account(Quota(Role("")), None, self.places, False)
+        self.root = Account(Quota(Role("")), None, self.places, is_paused=False)
         self.accounts: dict[str, Account] = {}
         for role in sorted(quotas):
             self.accounts[role] = Account(quotas[role], self.account_of(role), self.places, is_paused)

@@ -153,7 +153,7 @@ class Requests:
         encoded("send_signal", message)
         if (node := self.agents.get(status.agent_id)) is None:
             text = f"no offer told where agent {status.agent_id!r} is"
-            self.defer("on_operation", OperationResult(operation_id, False, "unknown-agent", text))
+            self.defer("on_operation", OperationResult(operation_id, ok=False, reason="unknown-agent", text=text))
             return
         self.expect(operation_id)
         self._signals[operation_id] = node
@@ -208,7 +208,9 @@ class Requests:
         self._signals = {i: node for i, node in self._signals.items() if i in self.operations}
         text = f"the master did not answer within {ANSWER_LIMIT_US // SECOND_US} s"
         for operation_id in late:
-            if not self.link.call(ctx, "on_operation", OperationResult(operation_id, False, "unknown", text)):
+            if not self.link.call(
+                ctx, "on_operation", OperationResult(operation_id, ok=False, reason="unknown", text=text)
+            ):
                 return
 
     def expire_reads(self, ctx: Context) -> None:

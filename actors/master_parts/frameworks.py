@@ -342,7 +342,7 @@ class Frameworks(TermPart):
         """End the framework's connection and start its failover timeout."""
         self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
-        self.allocator.set_framework_active(framework.framework_id, False)
+        self.allocator.set_framework_active(framework.framework_id, active=False)
         self._end_connection(ctx, framework)
         cause = f"its connection closed; its failover timeout is {framework.info.failover_timeout_ms / 1_000:g} s"
         self.journal.add(ctx, "framework-disconnected", cause, framework_id=framework.framework_id)
@@ -457,7 +457,7 @@ class Frameworks(TermPart):
         size = self.portions.portion_of(ctx)
         self.offers.rescind_silently(ctx, framework)
         self.cluster.disconnect_framework(framework)
-        self.allocator.set_framework_active(framework_id, False)
+        self.allocator.set_framework_active(framework_id, active=False)
         self.timers.cancel(ctx, f"failover:{framework_id}")
         self._end_connection(ctx, framework)
         for agent in self.cluster.agents_of(framework):
@@ -495,7 +495,7 @@ class Frameworks(TermPart):
         self.reconciling.backlog.forget(framework.framework_id)
         text = f"Framework {framework.framework_id} went away before it answered"
         for operation_id, asker in self.operators.instructions.pop(framework.framework_id, {}).items():
-            ctx.send(asker, OperationResult(operation_id, False, "unavailable", text))
+            ctx.send(asker, OperationResult(operation_id, ok=False, reason="unavailable", text=text))
 
 
 def _owner(request: Request, message: Subscribe) -> Principal:

@@ -105,7 +105,7 @@ class Operators(TermPart):
             self.instructions.setdefault(message.framework_id, {})[message.operation_id] = sender
             ctx.send(framework.address, Instruction(message.operation_id, sender, message.data))
             return
-        ctx.send(sender, OperationResult(message.operation_id, False, reason, text))
+        ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
 
     def _is_full(self, framework: FrameworkEntry, count: int) -> bool:
         if not FEW_INSTRUCTIONS <= count < MAX_INSTRUCTIONS:
@@ -125,7 +125,7 @@ class Operators(TermPart):
         text = "This master no longer leads: whether the framework got this is not known"
         for asked in self.instructions.values():
             for operation_id, asker in asked.items():
-                ctx.send(asker, OperationResult(operation_id, False, "unavailable", text))
+                ctx.send(asker, OperationResult(operation_id, ok=False, reason="unavailable", text=text))
 
     @handles(InstructionDone, sender=Sender.FRAMEWORK)
     def on_instruction_done(self, ctx: Context, framework: FrameworkEntry, message: InstructionDone) -> None:

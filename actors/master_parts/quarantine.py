@@ -197,7 +197,9 @@ class Quarantine(TermPart):
 
     def _set_condition(self, ctx: Context, agent: AgentEntry, suspect: Suspect, why_ended: str) -> None:
         text = f"it fails the tasks of {len(suspect.blames)} frameworks quickly, which succeed on other hosts"
-        agent.quarantine = Condition(CONDITION, text, ctx.now_us - agent.shift_us, True) if suspect.until_us else None
+        agent.quarantine = (
+            Condition(CONDITION, text, ctx.now_us - agent.shift_us, blocks_launches=True) if suspect.until_us else None
+        )
         kind, cause = ("agent-quarantined", text) if suspect.until_us else ("agent-released", why_ended)
         self.journal.add(ctx, kind, cause, agent.agent_id)
         ctx.warn(kind.replace("-", "_"), agent=agent.agent_id, text=cause)

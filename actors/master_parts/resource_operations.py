@@ -230,13 +230,13 @@ class ResourceOperations(TermPart):
         if agent is None or not agent.connected:
             reason = "unavailable" if self.cluster.any_agent(message.agent_id) else "unknown-agent"
             text = f"Agent {message.agent_id} is not connected; see `mesos-actor agents`"
-            ctx.send(sender, OperationResult(message.operation_id, False, reason, text))
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
             return
         if (known := self._known(agent, "", ctx.principal, message.operation_id)) is not None:
             if agent.ledger is not None and known.version in agent.ledger.pending:
                 agent.ledger.pending[known.version].asker = sender
             else:
-                ctx.send(sender, OperationResult(message.operation_id, True))
+                ctx.send(sender, OperationResult(message.operation_id, ok=True))
             return
         self.cluster.flush()
         reason = "invalid"
@@ -249,7 +249,7 @@ class ResourceOperations(TermPart):
                 total = self._converted(agent, ctx.principal, operation, total, free)
                 free = free - unshared(operation.consumed) + unshared(operation.result)
         except InvalidInput as error:
-            ctx.send(sender, OperationResult(message.operation_id, False, reason, str(error)))
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=str(error)))
             return
         self._rescind(ctx, agent, agent.total.without(total))
         status = OperationStatus(message.operation_id, "PENDING", agent_id=agent.agent_id, principal=ctx.principal)

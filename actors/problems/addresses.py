@@ -66,7 +66,9 @@ def _sharing(view: View, since_us: int) -> list[list[AgentEntry]]:
 
 def _of_breaks(agents: Sequence[AgentEntry], since_us: int) -> Problem:
     lost = [has_lost_launch for at_us, has_lost_launch in agents[0].breaks if at_us > since_us]
-    times = f"{'at least ' * (len(lost) == MAX_BREAKS)}{len(lost)} times in {SHOWN_US // (60 * SECOND_US)} minutes"
+    times = f"{len(lost)} times in {SHOWN_US // (60 * SECOND_US)} minutes"
+    if len(lost) == MAX_BREAKS:
+        times = f"at least {times}"
     problem = partial(_problem, agents, "agent-link-unstable", "The link to {} keeps breaking")
     if 2 * sum(lost) > len(lost):
         return problem(

@@ -198,7 +198,12 @@ def _maintenance(view: View, match: Mapping[str, str], after: int) -> Iterator[C
 
 def _why(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     """Explain a task (its history), an agent (what keeps it busy) or a framework (why it gets no offers)."""
-    explain = _why_task if match.get("task_id") else _why_agent if match.get("agent_id") else _why_framework
+    if match.get("task_id"):
+        explain = _why_task
+    elif match.get("agent_id"):
+        explain = _why_agent
+    else:
+        explain = _why_framework
     return _numbered(explain(view, match), after)
 
 

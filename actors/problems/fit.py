@@ -159,7 +159,9 @@ def _of_size(needs: Needs, wanted: Mapping[str, int], sizes: Sequence[Mapping[st
 
 
 def _amount(name: str, milli: int) -> str:
-    return f"{scalar_text(milli)}{' MiB of' * (name in ('mem', 'disk'))} {name}"
+    if name in ("mem", "disk"):
+        return f"{scalar_text(milli)} MiB of {name}"
+    return f"{scalar_text(milli)} {name}"
 
 
 def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:

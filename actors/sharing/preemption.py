@@ -151,7 +151,9 @@ class Evictions:
                 self.kills.kill(ctx, subject, 0)
             else:
                 name = subject.executor_id if isinstance(subject, TaskEntry) else subject.info.executor_id
-                ctx.send(agent.address, ShutdownExecutor(self.tables.term.number, client.framework_id, name, True))
+                ctx.send(
+                    agent.address, ShutdownExecutor(self.tables.term.number, client.framework_id, name, preempt=True)
+                )
 
 
 WORK_PER_PASS = 5_000
@@ -257,7 +259,7 @@ class Preemption(TermPart):
 
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
-        planner = Planner(self.state, client, True, self._offered)
+        planner = Planner(self.state, client, evicts=True, offered=self._offered)
         needs = self._needs(client, MAX_PLANNED_TASKS)
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
         # A priority alone must not take what another team's hold has collected.
@@ -289,7 +291,7 @@ class Preemption(TermPart):
                 continue
             if client not in starving and client.waits_since >= self.state.runs:
                 continue  # nothing has become free since its last offer
-            planner = Planner(self.state, client, False, self._offered)
+            planner = Planner(self.state, client, evicts=False, offered=self._offered)
             if sites := self._plan(ctx, client, planner, self._needs(client, 1)):
                 doublings = min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
                 timeout_us = self.settings.hold_timeout_ms * 1_000 << doublings

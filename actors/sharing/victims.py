@@ -175,7 +175,12 @@ class Planner:
 
     def _place(self, site: Site, shape: Vector, with_victims: bool) -> bool:
         self._level = self._guaranteeing(shape)
-        victims = self._choose(site, shape) if with_victims else None if self._lacking(site, shape) else []
+        if with_victims:
+            victims = self._choose(site, shape)
+        elif self._lacking(site, shape):
+            victims = None
+        else:
+            victims = []
         if victims is None:
             return False
         site.victims += victims

@@ -53,7 +53,12 @@ class SecretStore:
         """Describe a secret for a query, without its value."""
         (role, _, name) = record.path.rpartition("/")
         key = self.key_of(record)
-        age = "lost" if key is None else "current" if key == self.keys()[0] else "previous"
+        if key is None:
+            age = "lost"
+        elif key == self.keys()[0]:
+            age = "current"
+        else:
+            age = "previous"
         return {"role": role, "name": name, "principal": record.principal, "since_us": record.since_us, "key": age}
 
     def _find(self, role: str, name: str) -> SecretRecord | None:

@@ -40,7 +40,7 @@ class Weights:
     """Runs one writer of increasing values per role, and one reader of all roles. Requests go to any master."""
 
     def __init__(self, masters: str, key_dir: str, roles: int, rng: random.Random) -> None:
-        self.addresses, self.keys = credentials(masters, key_dir, False)
+        self.addresses, self.keys = credentials(masters, key_dir, insecure=False)
         self.roles = [f"w{number}" for number in range(roles)]
         self.rng = rng
         self.history: list[Op] = []

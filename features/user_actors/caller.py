@@ -134,7 +134,7 @@ class _Channel:
         self.waiting.appendleft(call)
         self.split_number = call.number
         self.split_bytes = begin + BATCH_BYTES
-        return Call(call.to, PIECE, b"", False, None, None, call.number, tail=data)
+        return Call(call.to, PIECE, b"", retry=False, limit_s=None, on_end=None, number=call.number, tail=data)
 
     @property
     def address(self) -> LaneAddress | None:

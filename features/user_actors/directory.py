@@ -438,6 +438,12 @@ class Directory:
     def _location(self, entry: Entry) -> Location:
         name = entry.name
         address = self._addresses.get(entry.name)
+        latest_task_id = ""
+        if entry.agent_id:
+            latest_task_id = entry.task_id
+        elif entry.epoch > 1:
+            latest_task_id = f"{name}.{entry.life}.{entry.epoch - 1}"
+
         info = ActorInfo(
             name,
             _state_of(entry, address is not None),
@@ -446,7 +452,7 @@ class Directory:
             entry.hostname,
             entry.epoch - 1 if entry.is_wanted or entry.agent_id else max(0, entry.epoch - 2),
             (entry.is_wanted and self.waits_for.get(name)) or entry.reason,
-            entry.task_id if entry.agent_id else f"{name}.{entry.life}.{entry.epoch - 1}" * (entry.epoch > 1),
+            latest_task_id,
             sum(self._state[name].values()),
         )
         return Location(info, entry.life, address, entry.epoch)
@@ -493,7 +499,11 @@ def _rules(spec: Spec) -> tuple[str, int, float]:
 
 def _state_of(entry: Entry, is_up: bool) -> Literal["pending", "starting", "running", "stopping", "stopped", "failed"]:
     if entry.agent_id:
-        return "stopping" if entry.fate else "running" if is_up else "starting"
+        if entry.fate:
+            return "stopping"
+        if is_up:
+            return "running"
+        return "starting"
     return entry.fate if entry.fate == "stopped" or entry.fate == "failed" else "pending"
 
 

@@ -144,7 +144,9 @@ class ActorSupervisor(Framework):
         if name == "unheard" and self.connected:
             # A new leader waits ten minutes for a missing agent. The lease makes it safe to move on sooner.
             for task_id in self._unheard:
-                self._on_ended(task_id, TaskState.UNREACHABLE, "its agent has not found the new leader", False)
+                self._on_ended(
+                    task_id, TaskState.UNREACHABLE, "its agent has not found the new leader", is_confirmed=False
+                )
             self._unheard = {}
         elif name == "hosts" and self.directory.startable(self.now_s):
             self.set_timer("hosts", NEXT_LOOK_S)
@@ -304,7 +306,7 @@ class _Site:
         data = encode(Assignment(entry.name, entry.epoch, spec.shared, spec.lane_ports, entry.code, entry.program))
         self.tasks.append(Task(TaskId(entry.task_id), share, executor=executor, name=entry.name, data=data))
         directory.launch(entry, offer.agent_id, offer.hostname, *worker)
-        self.note(entry, True)
+        self.note(entry, has_worker=True)
         return ""
 
 

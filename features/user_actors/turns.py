@@ -418,7 +418,9 @@ class Turns:
             value = self._suspended.pop(job) if begin is None else begin()
             if isinstance(value, CoroutineType):
                 value = self._advance(job, value)
-            result = None if job in self._suspended else _result(value if job.session else None)
+            result = None
+            if job not in self._suspended:
+                result = _result(value if job.session else None)
         except BaseException as error:  # noqa: BLE001 - the user's code, including `sys.exit`; its supervisor decides
             self._fail(job, error)
         else:

@@ -72,7 +72,12 @@ class ChecksPort:
         now_ms = self._outlet.now_us() // 1_000
         for check, wait_ms in waits:
             if wait_ms is not None:
-                grid_ms = LONG_BATCH_MS if wait_ms >= 4 * LONG_BATCH_MS else BATCH_MS if wait_ms >= BATCH_MS else 1
+                if wait_ms >= 4 * LONG_BATCH_MS:
+                    grid_ms = LONG_BATCH_MS
+                elif wait_ms >= BATCH_MS:
+                    grid_ms = BATCH_MS
+                else:
+                    grid_ms = 1
                 self._batch_at((now_ms + wait_ms + grid_ms // 2) // grid_ms * grid_ms, now_ms).append(check)
 
     def _next_wait_ms(self, check: Generator[int, None, None]) -> int | None:

@@ -462,7 +462,7 @@ class DockerContainerizer:
         if not wanted:
             self._make_orphan(container_id, container)
         elif state.has_ended:
-            container.exit = exited_of(container_id, state, False)
+            container.exit = exited_of(container_id, state, killed=False)
 
     def _make_orphan(self, container_id: ContainerId, container: _Container) -> None:
         """Remove the container from the engine. Until that completes, it stays tracked and its sandbox is in use."""

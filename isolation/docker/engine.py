@@ -156,7 +156,7 @@ class Engine:
         """Change the limits of a running container."""
         # The package's update method does not support all of these limits.
         url = self._api._url("/containers/{0}/update", engine_id)
-        self._call(lambda: self._api._result(self._api._post_json(url, data=limits), True))
+        self._call(lambda: self._api._result(self._api._post_json(url, data=limits), json=True))
 
     def inspect(self, engine_id: str) -> EngineState:
         found = self._call(lambda: self._api.inspect_container(engine_id))

@@ -142,7 +142,7 @@ class Streams(ABC):
     def close(self) -> None:
         """Close all descriptors, upon which a session's supervisor kills its processes."""
         self._is_closed = True
-        self._watch_output(False)
+        self._watch_output(is_wanted=False)
         self._close(*self._descriptors)
 
     def _answer(self, operation_id: OperationId, error: str = "") -> None:
@@ -166,7 +166,7 @@ class Streams(ABC):
     def _on_read(self, request: ReadExec) -> None:
         if request.offset_bytes == self._read_bytes:
             self._reading = request
-            self._watch_output(True)
+            self._watch_output(is_wanted=True)
             self._read()
         elif request.offset_bytes == self._read_bytes - len(self._last_output.data):
             self._send(replace(self._last_output, operation_id=request.operation_id))
@@ -196,7 +196,7 @@ class Streams(ABC):
     def _reply(self, data: bytes, is_stderr: bool) -> None:
         assert self._reading is not None
         request, self._reading = self._reading, None
-        self._watch_output(False)
+        self._watch_output(is_wanted=False)
         self._read_bytes += len(data)
         status = None if data else self._wait_status
         self._last_output = ExecResult(request.operation_id, request.session, data, is_stderr, status)
@@ -385,7 +385,7 @@ class SessionProcess(Streams):
             super()._release(descriptor)
 
     def _read(self) -> None:
-        self._watch_output(False)
+        self._watch_output(is_wanted=False)
         super()._read()
 
     def _on_output(self, status_before: int | None, found: tuple[bytes, bool] | str) -> None:

@@ -300,7 +300,7 @@ class RegistrySource:
             raise ImageError(f"{self._what}: {self._host} takes more than {self._options.timeout_s:g} s for it")
 
     def broken(self, error: object) -> ImageError:
-        advice = "; for plain HTTP, the agent needs --insecure-registries" * bool(_NO_TLS(str(error)))
+        advice = "; for plain HTTP, the agent needs --insecure-registries" if _NO_TLS(str(error)) else ""
         return ImageError(f"{self._what}: {self._host} cannot be reached or breaks off: {error}{advice}")
 
     def _follow(self, url: str, headers: Mapping[str, str]) -> urllib3.BaseHTTPResponse | None:

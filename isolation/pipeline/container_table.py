@@ -256,7 +256,7 @@ class ContainerTable:
 
     def _recover(self, message: RecoverContainers) -> None:
         self._recovered = True
-        self._reporter.hold_back(False)
+        self._reporter.hold_back(held_back=False)
         asked = set(message.container_ids)
         for container_id, container in list(self.containers.items()):
             judged = container.recovery < self._recoveries and not container.orphan

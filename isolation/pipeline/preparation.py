@@ -78,7 +78,12 @@ class Preparation:
         except CommandError as error:
             raise IsolatorError("spawn", str(error)) from None
         except OSError as error:
-            reason = "full" if error.errno in FULL_ERRNOS else "host" if error.errno == errno.ENOENT else "sandbox"
+            if error.errno in FULL_ERRNOS:
+                reason = "full"
+            elif error.errno == errno.ENOENT:
+                reason = "host"
+            else:
+                reason = "sandbox"
             text = f"cannot make the sandbox: {error.strerror}: {error.filename}"
             raise IsolatorError(reason, text) from None
         return Sandbox(path, owner)

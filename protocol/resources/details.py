@@ -81,7 +81,10 @@ class Details(msgspec.Struct, frozen=True, order=True, omit_defaults=True, gc=Fa
 
     def __str__(self) -> str:
         """As in the text form, between brackets."""
-        parts = [f"{'mount' if self.is_mount else 'path'}={self.root}"] if self.root else []
+        parts = []
+        if self.root:
+            source = "mount" if self.is_mount else "path"
+            parts.append(f"{source}={self.root}")
         if self.reservations:
             last = self.reservations[-1]
             parts.append(f"dynamic by {last.principal}" if last.principal else "dynamic")

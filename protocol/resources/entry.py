@@ -136,7 +136,11 @@ class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
 
 def kind_of(entry: Resource) -> int:
-    return 0 if entry.scalar else 1 if entry.ranges else 2
+    if entry.scalar:
+        return 0
+    if entry.ranges:
+        return 1
+    return 2
 
 
 def key_of(entry: Resource) -> tuple[str, str, Details, int]:

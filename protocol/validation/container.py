@@ -38,6 +38,16 @@ def container_error(spec: ContainerSpec) -> str | None:
     ):
         if value not in allowed:
             return f"'{field}' must be one of {', '.join(map(repr, allowed))}, not {shown(value)}"
+    return (
+        _image_error(spec)
+        or hostname_error(spec.hostname)
+        or _capabilities_error(spec)
+        or _volumes_error(spec)
+        or ports_error(spec)
+    )
+
+
+def _image_error(spec: ContainerSpec) -> str | None:
     if len(spec.image) > MAX_IMAGE_CHARS:
         return f"'image' {shown(spec.image)} has {len(spec.image)} characters; no image's name has {MAX_IMAGE_CHARS}"
     if spec.image:
@@ -57,12 +67,18 @@ def container_error(spec: ContainerSpec) -> str | None:
         return f"'pull_secret': {problem}"
     if spec.entrypoint and (not spec.entrypoint[0] or "\0" in "".join(spec.entrypoint)):
         return f"'entrypoint' {shown(str(list(spec.entrypoint)))} is no program and its arguments, or has a NUL"
-    if problem := hostname_error(spec.hostname):
-        return problem
+    return None
+
+
+def _capabilities_error(spec: ContainerSpec) -> str | None:
     try:
         remaining(spec.dropped_capabilities)
     except InvalidInput as error:
         return str(error)
+    return None
+
+
+def _volumes_error(spec: ContainerSpec) -> str | None:
     if len(spec.volumes) > MAX_VOLUMES:
         return f"{len(spec.volumes)} 'volumes'; at most {MAX_VOLUMES} are accepted"
     seen: set[str] = set()
@@ -75,7 +91,7 @@ def container_error(spec: ContainerSpec) -> str | None:
         if where in seen:
             return f"volume: two volumes have 'container_path' {volume.container_path!r}"
         seen.add(where)
-    return ports_error(spec)
+    return None
 
 
 def hostname_error(name: str) -> str | None:

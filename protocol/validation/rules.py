@@ -94,6 +94,26 @@ def task_error(
         return f"Task reuses the ID of an unreachable task: {task_id}"
     if (task.command is None) == (task.executor is None):
         return "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present"
+    if problem := _settings_error(task):
+        return problem
+    if valid is None or task.resources != valid.resources or task.limits != valid.limits:
+        if problem := _resources_error(task):
+            return problem
+    elif task.command == valid.command and task.executor == valid.executor:
+        return None
+    if task.command is not None:
+        return _launched_error(task.command, task.resources, "Task's command")
+    if task.resources.revocable() or (task.executor is not None and task.executor.resources.revocable()):
+        return "Custom executors and their tasks cannot use revocable resources; launch a command task"
+    if task.resources.has_details and task.resources.volumes():
+        return "A task of a custom executor cannot have a persistent volume; add it to the executor's resources"
+    if problem := executor_task_error(task.limits):
+        return f"Task uses invalid limits: {problem}"
+    return None if task.executor is None else executor_error(task.executor)
+
+
+def _settings_error(task: Task) -> str | None:
+    """Check the fields that are neither resources nor what the task runs."""
     if not 0 <= task.kill_grace_ms <= MAX_DURATION_MS:
         return _duration_error("Task's 'kill_grace_ms'", task.kill_grace_ms)
     if not 0 <= task.max_completion_ms <= MAX_DURATION_MS:
@@ -117,20 +137,7 @@ def task_error(
         return "Task has 'sidecar' or 'group_volumes' set, but no 'group'; launch it in a task group"
     if task.has_checks and (problem := checks_error(task)):
         return problem
-    if valid is None or task.resources != valid.resources or task.limits != valid.limits:
-        if problem := _resources_error(task):
-            return problem
-    elif task.command == valid.command and task.executor == valid.executor:
-        return None
-    if task.command is not None:
-        return _launched_error(task.command, task.resources, "Task's command")
-    if task.resources.revocable() or (task.executor is not None and task.executor.resources.revocable()):
-        return "Custom executors and their tasks cannot use revocable resources; launch a command task"
-    if task.resources.has_details and task.resources.volumes():
-        return "A task of a custom executor cannot have a persistent volume; add it to the executor's resources"
-    if problem := executor_task_error(task.limits):
-        return f"Task uses invalid limits: {problem}"
-    return None if task.executor is None else executor_error(task.executor)
+    return None
 
 
 def _resources_error(task: Task) -> str | None:
@@ -225,6 +232,12 @@ def fits(task: Task, executors: Mapping[ExecutorId, ExecutorInfo], offered: Reso
 
 def command_error(command: Command, whose: str) -> str | None:
     """Why this command cannot be executed. (Mesos: validateCommandInfo; the argument rules are execve's.)"""
+    return (
+        _program_error(command, whose) or _surroundings_error(command, whose) or _signal_or_ports_error(command, whose)
+    )
+
+
+def _program_error(command: Command, whose: str) -> str | None:
     argv = command.argv
     container = command.container
     if container is not None and (problem := container_error(container)):
@@ -251,6 +264,10 @@ def command_error(command: Command, whose: str) -> str | None:
             return f"{whose} has an invalid environment variable name {shown(name)}: {problem}"
         if "\0" in value:
             return f"{whose} has a NUL character in the environment variable {shown(name)}"
+    return None
+
+
+def _surroundings_error(command: Command, whose: str) -> str | None:
     if command.user and not _USER(command.user):
         return f"{whose} has an invalid 'user' {shown(command.user)}: give the name of a Unix user"
     if (command.secrets or command.secret_uses) and (
@@ -275,7 +292,7 @@ def command_error(command: Command, whose: str) -> str | None:
         return f"{whose} has invalid 'rlimits': {problem}"
     if problem := output_error(command.output):
         return f"{whose} has an invalid 'output': {problem}"
-    return _signal_or_ports_error(command, whose)
+    return None
 
 
 STOP_SIGNALS = ("TERM", "INT", "QUIT", "HUP", "USR1", "USR2", "WINCH", "ALRM", "ABRT", "PWR", "KILL")

@@ -85,7 +85,11 @@ class BlockingChannel:
 
     @property
     def keys(self) -> Keys | None:
-        return self._full[1].keys if self._full else None if self._ring is None else self._ring.keys
+        if self._full:
+            return self._full[1].keys
+        if self._ring is None:
+            return None
+        return self._ring.keys
 
     async def open(self) -> None:
         """Links are opened by their first request."""
@@ -149,7 +153,8 @@ class BlockingChannel:
             for answer in answers:
                 # A peer that could not decode the request refuses without an operation id.
                 is_unread = isinstance(answer, Refused) and answer.about == type(message).__name__
-                if getattr(answer, "operation_id", None) in (asked, *[""] * is_unread):
+                answered = getattr(answer, "operation_id", None)
+                if answered == asked or (is_unread and answered == ""):
                     return answer
         return None
 

@@ -55,7 +55,12 @@ class OffersInvariant(ClusterInvariant):
             return
         is_new = self._seen[:2] != (master, master.term)
         new = master.offers.after(-1 if is_new else self._seen[2], len(master.offers))
-        number = int(new[-1].offer.offer_id.rpartition("-O")[2]) if new else -1 if is_new else self._seen[2]
+        if new:
+            number = int(new[-1].offer.offer_id.rpartition("-O")[2])
+        elif is_new:
+            number = -1
+        else:
+            number = self._seen[2]
         self._seen = (master, master.term, number)
         if new := [outstanding for outstanding in new if not outstanding.is_accepted][:MANY]:
             self.judge(master, new)

@@ -183,7 +183,9 @@ class Operator(Actor):
     def on_refused(self, ctx: Context, sender: Address, message: Refused) -> None:
         """Retry at the leader that the refusal names. An agent that is already uncordoned is a final reply."""
         if message.text == NOT_CORDONED:
-            self.on_result(ctx, sender, OperationResult(message.operation_id, False, message.reason, message.text))
+            self.on_result(
+                ctx, sender, OperationResult(message.operation_id, ok=False, reason=message.reason, text=message.text)
+            )
         elif message.leader in self._masters and message.leader != sender and message.operation_id in self.open:
             self._at = self._masters.index(message.leader)
             self._ask(ctx, message.operation_id)

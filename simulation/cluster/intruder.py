@@ -221,7 +221,7 @@ _ATTACKS: tuple[Callable[[Intruder, FrameworkId], Message], ...] = (
     lambda self, name: Revive(name),
     lambda self, name: Unsubscribe(name),
     lambda self, name: Instruct(OperationId(f"{MARK}-{self._rng.randrange(9)}"), name, MARK_BYTES),
-    lambda self, name: InstructionDone(name, Address(""), OperationId("operator-1"), True, data=MARK_BYTES),
+    lambda self, name: InstructionDone(name, Address(""), OperationId("operator-1"), ok=True, data=MARK_BYTES),
     lambda self, name: SetRoleWeight(OperationId(MARK), Role("*"), MARK_NUMBER),
     lambda self, name: MarkAgentGone(OperationId(MARK), self._agent()),
     lambda self, name: TransferLeadership(OperationId(MARK)),

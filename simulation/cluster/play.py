@@ -139,6 +139,17 @@ class Play:
                 from .sample_actors import ActorUser
 
                 self._programs.append(ActorUser(sim.user_actors, [master.address for master in sim.masters], step))
+            case workload.DoChores():
+                sim.add_executor("a", Worker)
+                sim.add_executor("b", Worker)
+                self.frameworks.append(sim.add_framework(lambda: SampleFramework(instructed=True), name=name))
+            case _:
+                self._operate(step)
+
+    def _operate(self, step: AnyStep) -> None:
+        """Carry out a step that starts no framework or program."""
+        sim = self._sim
+        match step:
             case workload.Redefine():
                 self._redefine(step)
             case workload.RunJob():
@@ -147,10 +158,6 @@ class Play:
                 self._fail_probes(step)
             case workload.DrainAgent():
                 self._drain(step)
-            case workload.DoChores():
-                sim.add_executor("a", Worker)
-                sim.add_executor("b", Worker)
-                self.frameworks.append(sim.add_framework(lambda: SampleFramework(instructed=True), name=name))
             case workload.AddAgent():
                 sim.add_agent(f"cpus:{step.cpus};mem:1024", settings=sim.agent_settings)
             case workload.KillTask():

@@ -89,7 +89,7 @@ class CommandUser(CommandScheduler):
 
     def submit_gang(self, *commands: tuple[str, ...], **fields: Any) -> tuple[CommandRun, ...]:
         """Post a gang whose jobs have these fields of TaskSpec."""
-        gang = tuple(self._job(command, False, fields) for command in commands)
+        gang = tuple(self._job(command, streams_output=False, fields=fields) for command in commands)
         for run in gang:
             run.gang = gang
         self.post(gang[0])

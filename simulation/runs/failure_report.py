@@ -158,10 +158,12 @@ def last_bad_news(world: World) -> list[str]:
     sentences = []
     for host, tasks in heard.items():
         if bad := {task: news for task, news in tasks.items() if news[1] not in _WELL}:
-            names = ", ".join(list(bad)[:MAX_TASKS]) + f" and {len(bad) - MAX_TASKS} more" * (len(bad) > MAX_TASKS)
+            names = ", ".join(list(bad)[:MAX_TASKS])
+            if len(bad) > MAX_TASKS:
+                names += f" and {len(bad) - MAX_TASKS} more"
             states = " or ".join(sorted({state.value for _, state in bad.values()}))
             last_us = max(time_us for time_us, _ in bad.values())
-            idle = " It launched nothing after that." * (launched_us.get(host, 0) < last_us)
+            idle = " It launched nothing after that." if launched_us.get(host, 0) < last_us else ""
             sentences.append(f"{host} last heard of {names}: {states}, at {(last_us - START_US) / 1e6:.1f} s.{idle}")
     return sentences
 
@@ -188,7 +190,9 @@ def tell(
         head[-1] = f"{len(faults)}{of} {noun} {'was' if len(faults) == 1 else 'were'} needed:"
     # Timed faults have more effect.
     causes = [f"  {fault.text()}" for fault in sorted(faults, key=lambda fault: isinstance(fault, COUNTED))]
-    title = ["", f"What happened to {', '.join(about[:MAX_TASKS])}:" if about else "What happened:"] * bool(told)
+    title = []
+    if told:
+        title = ["", f"What happened to {', '.join(about[:MAX_TASKS])}:" if about else "What happened:"]
     end = [f"again: {command}" for command in again]
     if file is not None:
         try:
@@ -199,7 +203,9 @@ def tell(
     if len(causes) > MAX_FAULTS + 1:
         causes[MAX_FAULTS:] = [f"  and {len(causes) - MAX_FAULTS} more"]
     excerpt = _excerpt(told, MAX_LINES if news else MAX_LINES // 2)
-    return "\n".join([*head, *causes, *title, *excerpt, *[""] * bool(end), *end])
+    if end:
+        excerpt.append("")
+    return "\n".join([*head, *causes, *title, *excerpt, *end])
 
 
 def _excerpt(told: Sequence[Told], max_telling: int) -> list[str]:
@@ -212,7 +218,9 @@ def _excerpt(told: Sequence[Told], max_telling: int) -> list[str]:
             places[place] = None
     lines = [told[place].line() for place in sorted(places)]
     lines = [line if len(line) <= MAX_COLUMNS else f"{line[: MAX_COLUMNS - 1]}…" for line in lines]
-    return lines + [f"   ({len(told) - len(lines)} other events left out)"] * (len(told) > len(lines))
+    if len(told) > len(lines):
+        lines.append(f"   ({len(told) - len(lines)} other events left out)")
+    return lines
 
 
 def first_difference(cells: Sequence[str], other: Sequence[str], around: int = 5) -> str:
@@ -249,7 +257,8 @@ def mermaid(told: Sequence[Told]) -> str:
 
 def _plain(text: str) -> str:
     """Remove characters that are Mermaid syntax."""
-    return "".join("," if c == ";" else c if c.isprintable() and c not in "#<>{}" else " " for c in text)
+    text = text.replace(";", ",")
+    return "".join(character if character.isprintable() and character not in "#<>{}" else " " for character in text)
 
 
 def svg(told: Sequence[Told]) -> str:

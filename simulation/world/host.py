@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
@@ -104,6 +104,12 @@ class SimFiles:
         host.paused_until_us = now_us + kernel.settings.sync_us + fate[0]
 
 
+class OnStuck(Protocol):
+    """Freezes or resumes the launcher of an agent's machine."""
+
+    def __call__(self, *, stuck: bool) -> None: ...
+
+
 class Host(Machine):
     """Made by `World.add_host`. Add actors and ports, then `start`."""
 
@@ -123,7 +129,7 @@ class Host(Machine):
         """Called when its machine loses power."""
         self.when_copied: Callable[[], None] | None = None
         """Called to start another machine from a copy of its disk."""
-        self.when_stuck: Callable[[bool], None] | None = None
+        self.when_stuck: OnStuck | None = None
         """Called to freeze or resume its launcher."""
         self.when_down: Callable[[str], None] | None = None
         """Called when a process ends, with `exit`, `failed`, `crash`, or `waits` (no disk space to start)."""
@@ -312,7 +318,7 @@ class Host(Machine):
             self.skew_us = self.clock_us() - self.kernel.schedule.now_us
             self.drift_ppm = 0
         if self.disk_full:
-            self.fill_disk(False)
+            self.fill_disk(full=False)
         self._begin_again()
 
     def post(self, actor: str, message: Message, cause: str = "") -> None:

@@ -256,7 +256,7 @@ class Network:
             self.counts["lost"] += 1
         elif self._stalls and (stalled := self._stalls.get((source.host, destination.host))) is not None:
             # No jitter, so that frames sent later cannot arrive first.
-            stalled.held.append(partial(self._put_on_its_way, source, destination, link, frame, fate, 0, True))
+            stalled.held.append(partial(self._put_on_its_way, source, destination, link, frame, fate, 0, fifo=True))
         else:
             self._put_on_its_way(source, destination, link, frame, fate, jitter_us, fifo)
 

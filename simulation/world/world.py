@@ -245,7 +245,7 @@ class World:
             case faults.Pause() if host.up:
                 host.hang() if fault.lasts_us is None else host.pause(fault.lasts_us)
             case faults.FullDisk() if host.restartable:
-                host.fill_disk(True)
+                host.fill_disk(full=True)
             case faults.BitRot() if host.up and host.restartable and host.files.names():
                 host.crash()
                 host.files.rot(fault.place)
@@ -254,7 +254,7 @@ class World:
             case faults.Copy() if host.when_copied is not None and host.incarnation:
                 host.when_copied()
             case faults.Stuck() if host.when_stuck is not None and host.incarnation:
-                host.when_stuck(True)
+                host.when_stuck(stuck=True)
             case _:
                 return False
         return True
@@ -278,9 +278,9 @@ class World:
                 if refused:
                     host.start()
             case faults.FullDisk():
-                host.fill_disk(False)
+                host.fill_disk(full=False)
             case faults.Stuck() if host.when_stuck is not None:
-                host.when_stuck(False)
+                host.when_stuck(stuck=False)
             case _:
                 return
 

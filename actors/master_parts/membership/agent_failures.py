@@ -129,7 +129,7 @@ class AgentFailures(TermPart):
         """Ping one slice of the agents. Mark those unreachable that missed too many pings or their deadline."""
         self.timers.arm(ctx, "ping", self.settings.ping_interval_ms * 1_000 // SLICES)
         due, lost = self.liveness.tick()
-        here = Ping(self.term.number, True, self._recovery_ms())
+        here = Ping(self.term.number, connected=True, recovery_ms=self._recovery_ms())
         away = Ping(self.term.number, connected=False)
         for agent_id in due:
             entry = self.cluster.agents[agent_id]
@@ -263,7 +263,7 @@ class AgentFailures(TermPart):
         entry.disconnected_us = ctx.now_us
         entry.challenge = None
         self.cluster.changes.note(("agent", entry.agent_id))
-        self.allocator.set_agent_active(entry.agent_id, False)
+        self.allocator.set_agent_active(entry.agent_id, active=False)
         self.offers.rescind(ctx, self.outstanding.of_agent(entry.agent_id), "disconnected")
         self.liveness.open_window(entry.agent_id, ctx.now_us + self.settings.reregister_window_ms * 1_000)
         ctx.log("agent_disconnected", agent=entry.agent_id)
@@ -296,7 +296,7 @@ class AgentFailures(TermPart):
         asked = self.registry.pending.about(("agent", message.agent_id))
         if self.is_busy(message.agent_id) and not (asked is not None and isinstance(asked.command, MarkGone)):
             text = f"Agent {message.agent_id} is just being registered or removed; ask again"
-            ctx.send(sender, OperationResult(message.operation_id, False, "unavailable", text))
+            ctx.send(sender, OperationResult(message.operation_id, ok=False, reason="unavailable", text=text))
             return
         ctx.log("gone_by_order", agent=message.agent_id, principal=ctx.principal)
         command = MarkGone(message.agent_id, ctx.now_us)
@@ -370,7 +370,7 @@ class AgentFailures(TermPart):
         if entry.connected:
             entry.connected = False
             self.cluster.changes.note(("agent", agent_id))
-            self.allocator.set_agent_active(agent_id, False)
+            self.allocator.set_agent_active(agent_id, active=False)
         since_us = 0 if record is None else record.since_us
         size = self.portions.portion_of(ctx)
         while entry.tasks:

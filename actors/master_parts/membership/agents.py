@@ -585,7 +585,7 @@ class Agents(TermPart):
             self.cluster.not_reregistered.pop(agent_id, None)
             self.allocator.add_agent(agent_id, entry.total, info.attributes, dict(entry.used))
             if not entry.ready:
-                self.allocator.set_agent_active(agent_id, False)
+                self.allocator.set_agent_active(agent_id, active=False)
             return
         self.allocator.update_agent(agent_id, entry.total, info.attributes)
         if not entry.connected:

@@ -219,7 +219,12 @@ class Hosts(TermPart):
                 self._offer_anew(ctx, known)
             else:
                 self.cluster.inactive_agents[record.agent_id] = record
-            kind = "agent-uncordoned" if cordon is None else "agent-draining" if cordon.drain else "agent-cordoned"
+            if cordon is None:
+                kind = "agent-uncordoned"
+            elif cordon.drain:
+                kind = "agent-draining"
+            else:
+                kind = "agent-cordoned"
             reason = f": {cordon.reason}" if cordon and cordon.reason else ""
             self._report(ctx, kind, f"ordered by '{operation.principal}'{reason}", record.agent_id)
         self.registry.answer_done(ctx, operation)

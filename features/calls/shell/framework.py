@@ -510,7 +510,7 @@ class CallableFramework(Framework):
         """Check whether a lost call had started. A worker's sandbox remains for a while after it exits."""
         status = lost.status
         if lost.attempts >= MAX_READ_ATTEMPTS:
-            self._settle_lost_call(status.task_id, True)
+            self._settle_lost_call(status.task_id, begun=True)
             return
         self.lost_calls[status.task_id] = lost._replace(attempts=0 if self.is_away else lost.attempts + 1)
         self.read_file(status, wire.BEGUN, 0, PIECE_BYTES, f"{LOST_CALL_TIMER}{status.task_id}")

@@ -253,7 +253,7 @@ class LeaseRunner:
         with contextlib.suppress(BlockingIOError):
             del self._unsent[: self._channel.send(self._unsent)]
         if self._unsent:
-            self._loop.add_writer(self._channel, self._flush, True)
+            self._loop.add_writer(self._channel, lambda: self._flush(was_waiting=True))
         elif was_waiting:
             self._loop.remove_writer(self._channel)
 

@@ -92,7 +92,11 @@ class MirroredFramework(Holder):
 
     def group(self, place: str) -> dict[int, TaskRow]:
         """Return the table for tasks with this `place`."""
-        return self.tasks if not place else self.unreachable if place == "unreachable" else self.ended
+        if not place:
+            return self.tasks
+        if place == "unreachable":
+            return self.unreachable
+        return self.ended
 
 
 class MirroredState:

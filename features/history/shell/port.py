@@ -185,7 +185,7 @@ class HistoryPort:
                 self._set_problem(outcome[1])
             then(outcome[0])
 
-        self._database.run(False, guarded, done)
+        self._database.run(reading=False, work=guarded, then=done)
 
     def _set_problem(self, problem: str) -> None:
         if problem != self.problem:
@@ -219,7 +219,7 @@ class HistoryPort:
         elif self.store is None and not self._is_opening:
             self._is_opening = True
             new_id = f"{self._outlet.rng.getrandbits(64):016x}"
-            self._run(lambda: HistoryStore(self._database.connect(False), new_id, now_us), self._opened)
+            self._run(lambda: HistoryStore(self._database.connect(reading=False), new_id, now_us), self._opened)
         self._serve_queries()
 
     def _opened(self, store: HistoryStore | None) -> None:
@@ -395,7 +395,7 @@ class HistoryPort:
             peer.is_merging = True
             self._run(work, merged)
         else:
-            merged(True)
+            merged(is_stored=True)
 
     # -- queries ------------------------------------------------------------------------------------------------------
 
@@ -425,7 +425,7 @@ class HistoryPort:
                 self._answer(HistoryRead(*key, reason="unavailable", text=f"The history may be incomplete: {why}"))
         if ready and self._running is None:
             self._running = query = ready[0]
-            self._database.run(True, partial(self._read, query.request, now_us), self._on_answer)
+            self._database.run(reading=True, work=partial(self._read, query.request, now_us), then=self._on_answer)
 
     def _on_answer(self, result: HistoryRead) -> None:
         self._running = None
@@ -435,7 +435,7 @@ class HistoryPort:
     def _read(self, request: ReadHistory, now_us: int) -> HistoryRead:
         key = (request.client, request.query.operation_id)
         try:
-            return HistoryRead(*key, *queries.answer(self._database.connect(True), request, now_us))
+            return HistoryRead(*key, *queries.answer(self._database.connect(reading=True), request, now_us))
         except InvalidInput as error:
             return HistoryRead(*key, reason="invalid", text=str(error))
         except Exception as error:  # noqa: BLE001 - a thread has nobody to raise to

@@ -167,7 +167,12 @@ class Files:
             begin = found.size_bytes if offset < 0 else found.offset_bytes
             answer_json(ctx, request, {"data": Raw(data), "offset": begin})
 
-        wanted = 0 if offset < 0 else PAGE_BYTES if length < 0 else length
+        if offset < 0:
+            wanted = 0
+        elif length < 0:
+            wanted = PAGE_BYTES
+        else:
+            wanted = length
         self._read(ctx, request, path, max(0, offset), wanted, then)
 
     def debug(self, ctx: Context, request: HttpRequest) -> None:

@@ -105,7 +105,11 @@ def agent_series(view: AgentView, reports: StatusUpdates, conditions: Conditions
 def _executor_state(entry: TaskRun | Executor) -> str:
     if isinstance(entry, TaskRun):
         return "running" if entry.pid else "registering"
-    return "terminating" if entry.stopping else "running" if entry.address else "registering"
+    if entry.stopping:
+        return "terminating"
+    if entry.address:
+        return "running"
+    return "registering"
 
 
 def container_status(executor: ExecutorView) -> Json:

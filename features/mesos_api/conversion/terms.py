@@ -86,7 +86,11 @@ def is_multi_role(info: FrameworkInfo) -> bool:
 
 def source_of(reason: str) -> str:
     """Return the source of a status with this reason."""
-    return "SOURCE_EXECUTOR" if reason in OF_EXECUTOR else "SOURCE_MASTER" if reason in OF_MASTER else "SOURCE_AGENT"
+    if reason in OF_EXECUTOR:
+        return "SOURCE_EXECUTOR"
+    if reason in OF_MASTER:
+        return "SOURCE_MASTER"
+    return "SOURCE_AGENT"
 
 
 def reason_of(reason: str) -> str:

@@ -262,10 +262,11 @@ def limits_of(limits: Json) -> TaskLimits:
         raise InvalidInput("Only cpus and mem may be included in a task's resource limits, and must be positive")
     cpus = values.get("cpus", MAX_LIMIT)
     mem_mib = values.get("mem")
-    return TaskLimits(
-        cpus_milli=round(cpus * MILLI) if cpus < MAX_LIMIT else None,
-        mem_bytes=None if mem_mib is None else round(mem_mib * (1 << 20)) if mem_mib < MAX_LIMIT else UNLIMITED,
-    )
+    cpus_milli = round(cpus * MILLI) if cpus < MAX_LIMIT else None
+    if mem_mib is None:
+        return TaskLimits(cpus_milli=cpus_milli)
+    mem_bytes = round(mem_mib * (1 << 20)) if mem_mib < MAX_LIMIT else UNLIMITED
+    return TaskLimits(cpus_milli=cpus_milli, mem_bytes=mem_bytes)
 
 
 def duration_ms(duration: Json) -> int:
@@ -299,7 +300,12 @@ def command_of(info: Json, container: Json | None) -> Command:
         raise InvalidInput("Shell command is not specified")
     # Except with Docker, Mesos' `arguments` include argv[0]; this cluster always uses the program's path for it.
     first = 0 if container is not None and container.get("type") == "DOCKER" else 1
-    argv = (info["value"],) if shell else ((value, *arguments[first:]) if value is not None else tuple(arguments))
+    if shell:
+        argv = (info["value"],)
+    elif value is not None:
+        argv = (value, *arguments[first:])
+    else:
+        argv = tuple(arguments)
     variables = {
         variable["name"]: variable.get("value", "") for variable in info.get("environment", {}).get("variables", ())
     }

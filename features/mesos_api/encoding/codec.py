@@ -58,7 +58,7 @@ def write_json(kind: str, value: dict[str, Any]) -> bytes:
     """Encode `value` as Mesos does: compact, ASCII, fields in .proto order, and unset fields with their defaults.
     Raises LocalError if it is not a valid `kind`."""
     try:
-        written = msgspec.json.encode(msgspec.convert(value, struct(kind, True)))
+        written = msgspec.json.encode(msgspec.convert(value, struct(kind, is_output=True)))
     except msgspec.ValidationError as error:
         raise LocalError(f"this is no {kind}: {error}") from None
     if written.isascii():

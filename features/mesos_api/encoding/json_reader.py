@@ -180,6 +180,11 @@ def _missing(message: Message, value: dict[str, Any], prefix: str) -> Iterator[s
         if field.name in value and isinstance(field.target, Message):
             item = value[field.name]
             path = prefix + field.name
-            for index, element in enumerate(item.values() if field.is_map else item if field.repeated else [item]):
-                place = f"[{index}].value" if field.is_map else f"[{index}]" * field.repeated
-                yield from _missing(field.target, element, f"{path}{place}.")
+            if field.is_map:
+                for index, element in enumerate(item.values()):
+                    yield from _missing(field.target, element, f"{path}[{index}].value.")
+            elif field.repeated:
+                for index, element in enumerate(item):
+                    yield from _missing(field.target, element, f"{path}[{index}].")
+            else:
+                yield from _missing(field.target, item, f"{path}.")

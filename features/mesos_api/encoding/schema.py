@@ -129,7 +129,7 @@ def plain(message: msgspec.Struct) -> dict[str, Any]:
 @cache
 def decoder(kind: str) -> msgspec.json.Decoder[msgspec.Struct]:
     """Return a strict JSON decoder for the message type `kind`."""
-    return msgspec.json.Decoder(struct(kind, False))
+    return msgspec.json.Decoder(struct(kind, is_output=False))
 
 
 @cache

@@ -89,14 +89,15 @@ def _ranges(found: Iterable[tuple[int, int]]) -> str:
 
 def attributes_json(attributes: Attributes) -> Json:
     """Return each attribute as a number or a string."""
-    return {
-        attribute.name: attribute.scalar / MILLI
-        if attribute.scalar is not None
-        else _ranges(attribute.ranges)
-        if attribute.ranges
-        else attribute.text
-        for attribute in attributes
-    }
+    values: dict[str, object] = {}
+    for attribute in attributes:
+        if attribute.scalar is not None:
+            values[attribute.name] = attribute.scalar / MILLI
+        elif attribute.ranges:
+            values[attribute.name] = _ranges(attribute.ranges)
+        else:
+            values[attribute.name] = attribute.text
+    return values
 
 
 def by_role(resources: Iterable[Resource]) -> dict[str, list[Resource]]:

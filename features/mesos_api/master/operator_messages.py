@@ -295,7 +295,8 @@ class OperatorReads:
             )
 
         return self.writer.joined(
-            f"{GETS}Frameworks", {"frameworks": written(False), "completed_frameworks": written(True)}
+            f"{GETS}Frameworks",
+            {"frameworks": written(is_completed=False), "completed_frameworks": written(is_completed=True)},
         )
 
     def executors(self, reader: Principal) -> bytes:

@@ -108,7 +108,11 @@ class LiveTasks:
         tasks = tuple((task_id, self._tasks[task_id][0]) for task_id in self._unconfirmed)
         self._asked |= dict.fromkeys(self._unconfirmed, self._sweeps)
         kills = [kill for task_id, kill in self._kills.items() if task_id in self._unconfirmed]
-        return [*kills, Reconcile(framework_id, () if implicit else tasks)] if tasks or implicit else []
+        if implicit:
+            return [*kills, Reconcile(framework_id, ())]
+        if tasks:
+            return [*kills, Reconcile(framework_id, tasks)]
+        return []
 
     def update(self, status: Status) -> bool:
         """Record a status. Returns False for an answer to the gateway's Reconcile that the client does not need."""

@@ -144,7 +144,7 @@ class _Node(ThreadPlatform):
             self.loop.call_soon(self._supervise)
 
     def on_ended(self, task_id: str, state: TaskState, reason: str) -> None:
-        self._directory.on_ended(task_id, state, reason, True, self.now_s)
+        self._directory.on_ended(task_id, state, reason, is_confirmed=True, now_s=self.now_s)
         self.loop.call_soon(self._supervise)
 
     def _supervise(self) -> None:

@@ -165,7 +165,7 @@ def test_an_agent_that_begins_anew_while_its_launcher_stands_still_takes_part() 
     sim.until(lambda: mine.states("t") == [TaskState.RUNNING], 10)
     host = sim.agents[0].host
     assert host.when_stuck is not None
-    host.when_stuck(True)
+    host.when_stuck(stuck=True)
     sim.agents[0].crash()
     sim.agents[0].start()
     sim.run(40)
@@ -175,7 +175,7 @@ def test_an_agent_that_begins_anew_while_its_launcher_stands_still_takes_part() 
     assert (entry.registered, entry.ready, mine.states("t")) == (True, False, [TaskState.RUNNING])
     assert "recovery" in {condition.kind for condition in entry.conditions}
 
-    host.when_stuck(False)
+    host.when_stuck(stuck=False)
     sim.until(lambda: mine.states("t")[-1] is TaskState.FINISHED, 10)
     sim.run(5)
     assert (entry.ready, entry.conditions) == (True, ())

@@ -36,6 +36,10 @@ class Source(enum.StrEnum):
     EXECUTOR = "EXECUTOR"
 
 
+LATEST_STATE = "Reconciliation: Latest task state"
+"""Mesos' message in the answer about a task that the master knows."""
+
+
 class Reason(enum.StrEnum):
     """Why a task is in its state: machine-readable, Mesos' names without their `REASON_`."""
 

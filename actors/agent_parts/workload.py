@@ -35,7 +35,15 @@ from ...protocol.messages.base import Message, Record
 from ...protocol.messages.containers import LaunchContainer, UpdateContainer
 from ...protocol.messages.history import LaunchOrigin
 from ...protocol.messages.records import AgentFrameworkRecord, ExecutorRecord, StreamRecord, TaskRecord, task_key
-from ...protocol.messages.values import ExecutorInfo, ExecutorReport, FrameworkInfo, Task, TaskReport, TaskSummary
+from ...protocol.messages.values import (
+    EndCause,
+    ExecutorInfo,
+    ExecutorReport,
+    FrameworkInfo,
+    Task,
+    TaskReport,
+    TaskSummary,
+)
 from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.resources.bundle import Resources
 from ...protocol.resources.entry import Resource
@@ -276,6 +284,7 @@ class TaskRun(msgspec.Struct, eq=False):
             update_id=stream.pending[-1].update_id if stream.pending else UpdateId(""),
             history=tuple(stream.history) if whole else brief(stream.history),
             healthy=stream.healthy,
+            end_cause=EndCause.of(stream.pending[-1]) if stream.pending else None,
             **asdict(TaskSummary.of(self.task)),
         )
 

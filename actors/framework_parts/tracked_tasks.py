@@ -252,7 +252,7 @@ class TrackedTasks:
         if status.update_id:
             return status.state not in TERMINAL and self.over.get(status.task_id) == status.container_id
         return (
-            status.reason is Reason.RECONCILIATION
+            (status.reason is Reason.RECONCILIATION or status.is_reconciled_end)
             and status.task_id not in self.tasks
             and status.task_id not in self.kills
             and status.task_id not in self.reconciling

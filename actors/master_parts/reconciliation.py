@@ -1,6 +1,6 @@
 """Builds the replies to a framework's reconciliation requests, and splits them into portions.
 
-The replies omit the data and message of the original update, and are not reliable: they carry no update id.
+The replies omit the data of the original update, and are not reliable: they carry no update id.
 Source: Mesos docs/reconciliation.md, src/master/master.cpp `reconcile`.
 """
 
@@ -17,7 +17,7 @@ from ...protocol.ids import Address, AgentId, FrameworkId, Principal, TaskId, Up
 from ...protocol.messages.scheduler import Reconcile, Update
 from ...protocol.messages.values import Status
 from ...protocol.senders import Sender
-from ...protocol.task_state import TERMINAL, Reason, Source, TaskState
+from ...protocol.task_state import LATEST_STATE, TERMINAL, Reason, Source, TaskState
 from ..actor import Context, handles
 from ..composition import timer
 from ..tables.cluster_state import ClusterState
@@ -62,8 +62,23 @@ def _evictor(task: TaskEntry) -> Principal:
 
 
 def known(task: TaskEntry, now_us: int) -> Status:
-    """The state last sent to the framework."""
-    return status_of(task, task.forwarded, Reason.RECONCILIATION, "Reconciliation: Latest task state", now_us)
+    """The state last sent to the framework. An end keeps its cause, since this may be the first news of it."""
+    status = status_of(task, task.forwarded, Reason.RECONCILIATION, LATEST_STATE, now_us)
+    cause = task.end_cause
+    _, last_state, _, last_message = task.history[-1]
+    if cause is None or task.forwarded not in TERMINAL or last_state != task.forwarded:
+        return status
+
+    return replace(
+        status,
+        reason=cause.reason,
+        message=last_message,
+        exit_status=cause.exit_status,
+        signal=cause.signal,
+        healthy=cause.healthy,
+        killed_by=cause.killed_by or status.killed_by,
+        is_reconciled_end=True,
+    )
 
 
 def unacknowledged(task: TaskEntry) -> list[Status]:

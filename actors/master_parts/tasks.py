@@ -17,7 +17,7 @@ from ...protocol.messages.scheduler import (
     ToExecutor,
     Update,
 )
-from ...protocol.messages.values import Status
+from ...protocol.messages.values import EndCause, Status
 from ...protocol.senders import Sender
 from ...protocol.task_state import TERMINAL, TRANSITIONS, Reason, TaskState
 from ...protocol.validation import rules as validation
@@ -143,6 +143,7 @@ class Tasks(TermPart):
             task.container_id = status.container_id
         if status.healthy is not None:
             task.healthy = status.healthy
+        task.end_cause = task.end_cause or EndCause.of(status)
         self.cluster.changes.note(task)
         if latest is task.state or latest not in TRANSITIONS[task.state]:
             return False, is_next

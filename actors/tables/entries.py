@@ -35,6 +35,7 @@ from ...protocol.messages.values import (
     AgentInfo,
     Condition,
     Demand,
+    EndCause,
     ExecutorInfo,
     FrameworkInfo,
     Status,
@@ -135,6 +136,8 @@ class TaskEntry(msgspec.Struct, eq=False):
     healthy: bool | None = None
     #: the principal that requested the kill, unless the framework did
     killed_by: Principal = Principal("")
+    #: as its agent has told it; an agent of 0.2.0 tells it only in the update
+    end_cause: EndCause | None = None
     #: when the task was last reconciled with its agent
     asked_us: int = 0
     #: for a client's task: the memory of its labels, ports and texts

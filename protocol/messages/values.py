@@ -25,7 +25,7 @@ from ..ownership import PREEMPTION
 from ..resources.bundle import Attributes, Resources
 from ..resources.operations import ResourceOperation
 from ..resources.ranges import contains
-from ..task_state import Reason, Source, TaskState
+from ..task_state import TERMINAL, Reason, Source, TaskState
 from .base import Value
 from .bounds import Few, Id, Indexes, Many, Strings, Tasks, Text, Variables
 
@@ -656,6 +656,9 @@ class Status(Value, frozen=True):
     """As in Task; set by the agent."""
     outdated: bool = False
     """With RUNNING: the endpoints in the task's variables or templates have changed, so it should be replaced."""
+    is_reconciled_end: bool = False
+    """Whether this answers a reconciliation, although `reason` is the cause of the task's end and not
+    RECONCILIATION."""
 
     @property
     def is_preempted(self) -> bool:
@@ -724,6 +727,23 @@ class AgentInfo(Value, frozen=True):
     """What keeps it from separating teams, such as `cgroups` or `project-quotas`: see isolation/selection.py."""
 
 
+class EndCause(Value, frozen=True):
+    """Why a task has ended other than FINISHED: the fields of its last Status by which a scheduler decides."""
+
+    reason: Reason = Reason.NONE
+    exit_status: int | None = None
+    signal: int | None = None
+    healthy: bool | None = None
+    killed_by: Id[Principal] = Principal("")
+
+    @classmethod
+    def of(cls, status: Status) -> "EndCause | None":
+        """Return the cause in `status`; None if the task is live or has finished."""
+        if status.state is TaskState.FINISHED or status.state not in TERMINAL:
+            return None
+        return cls(status.reason, status.exit_status, status.signal, status.healthy, status.killed_by)
+
+
 class TaskReport(Value, frozen=True):
     """A task as its agent knows it; sent when an agent registers again."""
 
@@ -747,6 +767,8 @@ class TaskReport(Value, frozen=True):
     sidecar: bool = False
     mounts: Few[VolumeMount] = ()
     unlisted_ports: Few[int] = ()
+    end_cause: EndCause | None = None
+    """Set while the update with that end is unacknowledged."""
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):

@@ -171,6 +171,7 @@ def _take_task(
     if task.state in TERMINAL and not had_ended:
         result.ended.append(task)
     task.container_id = report.container_id or task.container_id
+    task.end_cause = task.end_cause or report.end_cause
     if report.healthy is not None:
         task.healthy = report.healthy
     cluster.changes.note(task)

@@ -62,7 +62,7 @@ from ....protocol.messages.values import DEFAULT_REFUSE_MS, MAX_REFUSE_MS, Filte
 from ....protocol.resources.bundle import Resources, total
 from ....protocol.resources.operations import ResourceOperation
 from ....protocol.senders import Sender
-from ....protocol.task_state import Reason, Source, TaskState
+from ....protocol.task_state import LATEST_STATE, Reason, Source, TaskState
 from ..conversion.container_translation import ignored_fields
 from ..conversion.operations import KINDS, operation_of, status_event
 from ..conversion.terms import as_in_mesos
@@ -489,16 +489,23 @@ class UpdateQueue:
         self._told: dict[bytes, tuple[Status, int]] = {}
         self._repeat_armed = False
 
+    def _tell_unreliable(self, ctx: Context, status: Status) -> None:
+        if not status.agent_id:
+            status = replace(status, agent_id=self._tasks.agent_of(status.task_id))
+        if status.is_reconciled_end:  # Mesos' clients recognize an answer by its reason
+            status = replace(status, reason=Reason.RECONCILIATION, message=LATEST_STATE, healthy=None)
+        if not self._tasks.update(status):
+            return
+
+        waiting = self._updates.get(status.task_id)
+        if status.reason is Reason.RECONCILIATION and status.state not in LOST_STATES and waiting:
+            status = replace(status, state=waiting[0].state)  # as in Mesos: the unacknowledged state
+        self._proxy.tell_status(ctx, status)
+
     def add(self, ctx: Context, status: Status) -> None:
         """Deliver a status update. A reliable update waits until the task's earlier ones are acknowledged."""
-        waiting = self._updates.get(status.task_id)
         if not status.update_id:
-            if not status.agent_id:
-                status = replace(status, agent_id=self._tasks.agent_of(status.task_id))
-            if self._tasks.update(status):
-                if status.reason is Reason.RECONCILIATION and status.state not in LOST_STATES and waiting:
-                    status = replace(status, state=waiting[0].state)  # as in Mesos: the unacknowledged state
-                self._proxy.tell_status(ctx, status)
+            self._tell_unreliable(ctx, status)
             return
         if not self._deliveries.follows(status.after_update_id):
             return

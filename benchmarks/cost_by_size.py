@@ -50,7 +50,7 @@ def run_batch(groups: list[dict[str, Any]]) -> tuple[float, int]:
         if len(running) < SLOTS and state.waiting():
             running += state.place(SLOT, state.shares([SLOT])[0])
         else:
-            state.note(Status(running.popleft().task_id, TaskState.FINISHED, Source.AGENT))
+            state.apply_status(Status(running.popleft().task_id, TaskState.FINISHED, Source.AGENT))
         written_bytes += sum(map(len, log.write(dict(state.take_changes()))[0]))
     return time.process_time() - began_s, written_bytes
 

@@ -83,7 +83,8 @@ class TimedBatch(Batch):
         super().__init__(batch_spec({"name": "one", "role": "web", "task": [{"name": "t", "command": ["true"]}]}))
         self.began_s, self.waited_s = time.monotonic(), 0.0
 
-    def on_progress(self, status: Status) -> None:
+    def on_update(self, status: Status) -> None:
+        super().on_update(status)
         if status.state is TaskState.RUNNING:
             self.waited_s = time.monotonic() - self.began_s
 

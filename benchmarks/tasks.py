@@ -91,7 +91,7 @@ class Trues(Framework):
     def on_update(self, status: Status) -> None:
         was_queued = self.queues is not None and status.task_id in self.queues.queued
         if self.queues:
-            self.queues.note(status)
+            self.queues.apply_status(status)
         if status.state is TaskState.RUNNING:
             return
         if was_queued and status.state is TaskState.DROPPED:

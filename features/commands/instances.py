@@ -6,22 +6,24 @@ using a retry. A single instance can get an input.
 
 from __future__ import annotations
 
+import json
+import re
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from ...protocol.errors import InvalidInput
+from ...protocol.ids import TaskId
 from ...protocol.messages.containers import FileData
 from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import TaskState
 from ..jobs.batch.attempts import End, InstanceRecord, after_end, agents_lost, end_of, end_of_gang, is_lost
-from ..jobs.batch.order import Group, outcome_without_failure
-from ..jobs.batch.scheduler import cancel_answer, instance_to_cancel
-from ..jobs.specs.jobs import BatchSpec
+from ..jobs.batch.group import Group
+from ..jobs.specs.jobs import BatchSpec, TaskSpec
 from .input import FEED, Feeder, InputRead
 from .reads import STREAMS
 from .results import CommandLocation, CommandResult, CommandState
@@ -142,7 +144,9 @@ class InstanceScheduler(CommandScheduler):
     def outcome(self) -> str:
         """`finished`, `cancelled: …`, or `failed: …` with the first cause."""
         if self.abort or not self.failed:
-            return self.abort or outcome_without_failure(len(self.cancelled))
+            return self.abort or (
+                f"cancelled: {len(self.cancelled)} of its instances" if self.cancelled else "finished"
+            )
         index, _, result = self.failed[0]
         more = f"; {len(self.failed)} instances failed" if len(self.failed) > 1 else ""
         return f"failed: {self.spec.name}[{index}]{self.spec.which(index)} {result.state}: {result.message}{more}"
@@ -275,3 +279,36 @@ class InstanceScheduler(CommandScheduler):
         state = "cancelling" if index in self._active else "cancelled" if index in self.cancelled else "done"
         self.answer(instruction, data=cancel_answer(self.spec, index, state))
         self._after_event()
+
+
+def instance_to_cancel(
+    instruction: Instruction, groups: Sequence[TaskSpec], running: Mapping[TaskId, tuple[str, int]] | None = None
+) -> tuple[str, int]:
+    """Return the group and index of the past, current or future task to cancel. Raises InvalidInput."""
+    try:
+        wanted = json.loads(instruction.data)
+    except ValueError as error:
+        raise InvalidInput(str(error)) from None
+    if (
+        not isinstance(wanted, dict)
+        or wanted.get("do") != "cancel"
+        or not isinstance(task_id := wanted.get("task"), str)
+    ):
+        raise InvalidInput(
+            "a batch takes the instruction cancel with the id of a task; a submitted one also requeue and update"
+        )
+    if running and task_id in running:
+        return running[TaskId(task_id)]
+    candidates = (group for group in groups if task_id.startswith(group.name))
+    for group in sorted(candidates, key=lambda one: len(one.name), reverse=True):  # `v1.1.0` is an instance of `v1.1`
+        found = re.fullmatch(rf"{re.escape(group.name)}\.(\d{{1,18}})(\.\d+)?", task_id)
+        if found and int(found[1]) in group.all_indexes():
+            return group.name, int(found[1])
+    raise InvalidInput(f"the batch has no task {task_id!r}; its tasks are called GROUP.INDEX")
+
+
+def cancel_answer(group: TaskSpec, index: int, state: str) -> bytes:
+    """Return the answer to `cancel`; `state` is one of InstanceRecord's."""
+    return json.dumps(
+        {"instance": f"the gang {group.name}" if group.gang else f"{group.name}[{index}]", "state": state}
+    ).encode()

@@ -20,7 +20,7 @@ from ...actors.framework import Framework
 from ...protocol.ids import Role
 from ...protocol.messages.values import Demand, Offer
 from ...protocol.resources.bundle import Resources
-from ..jobs.batch.order import Group
+from ..jobs.batch.group import Group
 from ..jobs.scoring import EXTRA_CANDIDATES, Placement
 from ..jobs.specs.jobs import TaskSpec
 from .runs import CommandRun
@@ -113,7 +113,7 @@ class Queues:
             counts = group.distribute_gang(offers) if first.gang else group.distribute(offers, free)
             for at, count in enumerate(counts):
                 bundles, free[at] = group.fill(free[at], count)
-                sizer = first.group.queues if first.index is not None else None
+                sizer = first.group.sizer if first.index is not None else None
                 behind = sizer.size(offers[at], len(bundles), len(group.ready)) if sizer else 0
                 for bundle, place in islice(product(bundles, range(1 + behind)), len(group.ready)):
                     run = self._waiting[group.ready[0]]

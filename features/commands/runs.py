@@ -11,7 +11,7 @@ from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
 from ..jobs.batch.attempts import is_lost
-from ..jobs.batch.order import Group
+from ..jobs.batch.group import Group
 from ..jobs.specs.jobs import TaskSpec
 from .results import CommandLocation, CommandResult, CommandState
 

@@ -25,7 +25,7 @@ from ...protocol.messages.values import Offer, Status, Task
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import Reason, TaskState, is_terminal, must_be_killed
 from ..jobs.batch.attempts import DETAILS_WAIT_S, MAX_LOSSES, is_lost, lacks_details
-from ..jobs.batch.order import Group
+from ..jobs.batch.group import Group
 from ..jobs.placement import HostPorts
 from . import reads, runs
 from .queues import WAITS, Queues, Waits
@@ -250,7 +250,7 @@ class CommandScheduler(Framework):
         for offer, some in zip(offers, tasks, strict=True):
             if some:
                 first = self._launched[some[0].task_id]
-                if first.index is not None and (sizer := first.group.queues):
+                if first.index is not None and (sizer := first.group.sizer):
                     sizer.launched(some)
                 self.accept(offer, some, refuse_s=0 if left_over else DEFAULT_REFUSE_S)
             else:
@@ -291,10 +291,10 @@ class CommandScheduler(Framework):
                 self.kill(status.task_id, status.agent_id)
             return
         attempt = run.attempt
-        if sizer := run.group.queues:
+        if sizer := run.group.sizer:
             if status.state is TaskState.DROPPED and status.task_id in sizer.queued:
                 run.drops -= 1  # it only stood behind another task
-            sizer.note(status)
+            sizer.apply_status(status)
         if status.container_id:
             if attempt.status is None and run.killed and must_be_killed(status.state):
                 self.kill(status.task_id, status.agent_id, run.grace_s)  # the first kill may have overtaken the launch

@@ -15,11 +15,10 @@ from msgspec.structs import replace
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.clients import QueryResult
-from ...protocol.messages.scheduler import Instruction
 from ...protocol.messages.values import Launch, Offer, Status, Task
 from ...protocol.task_state import Reason, TaskState
 from ..jobs.batch.attempts import End, InstanceRecord, is_lost
-from ..jobs.batch.order import Group
+from ..jobs.batch.group import Group
 from ..jobs.batch.records import Instance
 from ..jobs.batch.scheduler import Batch
 from ..jobs.batch.state import BatchState
@@ -40,7 +39,11 @@ def ending_of(status: Status) -> str:
         return "NODE_FAIL 0:0"
     if status.state is TaskState.KILLED:
         return "PREEMPTED 0:0"
-    return _LIMITS.get(status.reason) or f"FAILED {status.exit_status or int(not status.signal)}:{status.signal or 0}"
+    if status.reason in _LIMITS:
+        return _LIMITS[status.reason]
+    if status.signal:
+        return f"FAILED {status.exit_status or 0}:{status.signal}"
+    return f"FAILED {status.exit_status or 1}:0"
 
 
 class SlurmState(BatchState):
@@ -60,34 +63,42 @@ class SlurmState(BatchState):
         return self.request.dependency_reason({id_number(FrameworkId(name)): end for name, end in self.ends.items()})
 
     def must_wait(self) -> bool:
-        if (reason := self.dependency_reason()) == NEVER and self.request.ends_if_never:
+        reason = self.dependency_reason()
+        if reason == NEVER and self.request.ends_if_never:
             self.abandon(f"{CANCELLED}: its dependency can never be met")
         return bool(reason)
 
     def awaited(self) -> list[FrameworkId]:
         """Of jobs that need only end, one is polled at a time, or a chain of `singleton` jobs would poll all pairs."""
-        awaited = super().awaited() if self.dependency_reason() not in ("", NEVER) else []
+        if self.dependency_reason() in ("", NEVER):
+            return []
+
+        awaited = super().awaited()
         need_only_end = not self.request.needs_any and all(kind == "afterany" for kind, _ in self.request.dependencies)
         return awaited[-1:] if need_only_end else awaited
 
     def describe(self, status: Status) -> str:
         return f"{ending_of(status)} ({status.message or status.reason})"
 
-    def on_ended(self, status: Status, instance: Instance, end: End) -> None:
-        group = self.groups[instance[0]]
-        super().on_ended(status, instance, End.FINISHED if group.ends.get(0) is End.FINISHED else end)
-        if not instance[1]:
+    def end_attempt(self, status: Status, instance: Instance, end: End) -> None:
+        name, index = instance
+        group = self.groups[name]
+        if group.rank_ends.get(0) is End.FINISHED:  # the script has finished, and this rank only held its node
+            end = End.FINISHED
+        super().end_attempt(status, instance, end)
+
+        if index == 0:
             self._release_nodes(group)
 
     def _release_nodes(self, group: Group) -> None:
-        if group.ends.get(0) is End.FINISHED:
+        if group.rank_ends.get(0) is End.FINISHED:
             self.unwanted += [task_id for task_id, (name, _) in self.running.items() if name == group.spec.name]
 
     def conclude(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
-        if record.state == "failed" or (record.awaits_retry and record.restarts and not self.request.may_requeue):
-            record = InstanceRecord(
-                "failed", record.attempt, 1, restarts=record.restarts, why=" ".join(why.split()[:2])
-            )
+        would_run_twice = record.awaits_retry and record.restarts > 0
+        if record.state == "failed" or (would_run_twice and not self.request.may_requeue):
+            ending = " ".join(why.split()[:2])  # see `describe`
+            record = InstanceRecord("failed", record.attempt, failures=1, restarts=record.restarts, why=ending)
         super().conclude(instance, record, why)
 
     def cancel_all(self, indexes: Iterable[int]) -> None:
@@ -98,12 +109,14 @@ class SlurmState(BatchState):
             for instance in sorted(instances):
                 self.cancel(instance)
             return
-        rest = [one for one in group.ready if ("array", one) not in instances]
+
+        # Each cancellation would search `ready`, so that is set aside meanwhile.
+        rest = [index for index in group.ready if ("array", index) not in instances]
         group.ready = deque()
-        for instance in sorted(instances):  # each would search `ready`
+        for instance in sorted(instances):
             self.cancel(instance)
         group.ready = deque(rest)
-        self.lines.update(group)
+        self.pending.update(group)
 
 
 class SlurmJob(Batch):
@@ -112,7 +125,9 @@ class SlurmJob(Batch):
     state: SlurmState  # pyright: ignore[reportIncompatibleVariableOverride]
 
     def __init__(self, data: Any) -> None:
-        super().__init__(spec := batch_spec(data))
+        spec = batch_spec(data)
+        super().__init__(spec)
+
         request = checked_request(spec.task[0].env.get(REQUEST, ""))
         if request is None or request.row().keys() != {group.name for group in spec.task}:
             raise InvalidInput("this is no job of sbatch or srun; submit it with those")
@@ -122,7 +137,9 @@ class SlurmJob(Batch):
         return SlurmState(self.spec, kept, self.request)
 
     def pause_reason(self) -> str:
-        return "can never meet its dependency" if self.state.dependency_reason() == NEVER else super().pause_reason()
+        if self.state.dependency_reason() == NEVER:
+            return "can never meet its dependency"
+        return super().pause_reason()
 
     def on_rows(self, result: QueryResult) -> None:
         before = set(self.state.awaited())
@@ -134,30 +151,36 @@ class SlurmJob(Batch):
         """Ranks follow the offers, and Slurm's lists of nodes are sorted."""
         super().on_offers(sorted(offers, key=lambda offer: natural(offer.hostname)))
 
-    def _prepare(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
+    def _prepare_launches(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
         """Tell each task the names and the CPUs of its job's nodes."""
+        gang_nodes = []
+        if len(self.request.layout) > 1:
+            for offer, launches in parts:
+                gang_nodes += [_node_of(offer, task) for launch in launches for task in launch.tasks]
 
-        def node(offer: Offer, task: Task) -> tuple[str, int]:
-            return offer.hostname, task.resources.scalar("cpus") // 1_000
+        return [(offer, [_with_nodes(launch, offer, gang_nodes) for launch in launches]) for offer, launches in parts]
 
-        every = [node(offer, task) for offer, launches in parts for launch in launches for task in launch.tasks]
-
-        def told(offer: Offer, task: Task) -> Task:
-            assert task.command is not None
-            nodes = json.dumps(every if len(self.request.layout) > 1 else [node(offer, task)])
-            return replace(task, command=replace(task.command, env=task.command.env | {NODES: nodes}))
-
-        return [
-            (offer, [replace(one, tasks=tuple(told(offer, task) for task in one.tasks)) for one in launches])
-            for offer, launches in parts
-        ]
-
-    def _execute(self, instruction: Instruction) -> bytes:
+    def _execute(self, order: Any) -> bytes:
         """Also `{"do": "cancel", "array": "1-3,7"}`."""
-        match json.loads(instruction.data):
+        match order:
             case {"do": "cancel", "array": str(text)}:
                 indexes = set(parse_indexes(tuple(text.split(",")), "array"))
                 self.state.cancel_all(indexes.intersection(self.request.indexes()))
                 return b"{}"
             case _:
-                return super()._execute(instruction)
+                return super()._execute(order)
+
+
+def _node_of(offer: Offer, task: Task) -> tuple[str, int]:
+    return offer.hostname, task.resources.scalar("cpus") // 1_000
+
+
+def _with_nodes(launch: Launch, offer: Offer, gang_nodes: list[tuple[str, int]]) -> Launch:
+    """Without `gang_nodes`, each task is a job of its own on one node."""
+    tasks = []
+    for task in launch.tasks:
+        assert task.command is not None
+        nodes = gang_nodes or [_node_of(offer, task)]
+        env = task.command.env | {NODES: json.dumps(nodes)}
+        tasks.append(replace(task, command=replace(task.command, env=env)))
+    return replace(launch, tasks=tuple(tasks))

@@ -15,7 +15,7 @@ from ...features.commands.reads import STREAMS
 from ...features.commands.results import CommandLocation, CommandResult, CommandState
 from ...features.commands.runs import Attempt, Chunk, CommandRun
 from ...features.commands.scheduler import Close, CommandScheduler, Kill, Signal
-from ...features.jobs.batch.order import Group
+from ...features.jobs.batch.group import Group
 from ...features.jobs.specs.jobs import TaskSpec
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
 from ...protocol.messages.containers import FileData

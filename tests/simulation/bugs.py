@@ -257,7 +257,7 @@ def groups_are_opened_twice(patch: pytest.MonkeyPatch) -> None:
         begin(self, spec, kept)
         for group in self.groups.values() if kept else ():
             group.ready.extend(tuple(group.ready))
-            self.lines.update(group)
+            self.pending.update(group)
 
     patch.setattr(BatchState, "__init__", begin_twice)
 

@@ -182,7 +182,7 @@ class Foreground(InstanceScheduler):
     def _progress(self) -> tuple[str, float]:
         """Return the counts with the time left at the speed so far, and the fraction that is done."""
         done = self.count - len(self.unfinished) + len(self.failed)
-        queues = self.group.queues
+        queues = self.group.sizer
         text = f"{done} of {self.count} done, {len(self._launched) - (len(queues.queued) if queues else 0)} running"
         if 0 < done < self.count:
             # Tasks that run are taken for half done, or the first end of a wave would predict far too much.

@@ -12,7 +12,7 @@ from typing import Any
 from ....protocol.errors import InvalidInput, Unavailable
 from ....runtime.agent_client import check_path
 from ....runtime.client_thread import promise
-from ...jobs.batch.order import Group
+from ...jobs.batch.group import Group
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import TaskSpec
 from ..reads import STREAMS, Cursor

@@ -1,1 +1,13 @@
-"""Batches: `scheduler` runs a spec to its end. `state` tracks the instances, and `order` their dependencies."""
+"""Batches, and the engine that runs commands.
+
+scheduler     a submitted batch: its restart, holds, changes, and the batches that it waits for
+engine        the framework: offers, launches, updates, kills and the declared demand
+state         places instances on offers, and applies the ends of their attempts
+order         dependencies among groups, cancellations, and the outcome
+group         one group's tasks and their placement
+pending       the queues of groups that could be launched
+attempts      the rules of retries
+records       the instances' records, as ranges
+queue_sizer   how many short tasks wait at an agent
+output_names  the patterns of output files
+"""

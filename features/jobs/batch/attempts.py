@@ -115,25 +115,37 @@ def after_end(record: InstanceRecord, end: End, spec: TaskSpec) -> InstanceRecor
     """Return the instance's record with this end counted. It is `done`, `failed`, or awaits a retry."""
     if end is End.FINISHED:
         return InstanceRecord("done", record.attempt, record.failures)
-    restarts = record.restarts + (end is not End.DROPPED)
-    again = True
+    if end is not End.DROPPED:
+        record = replace(record, restarts=record.restarts + 1)
+    if end is End.HOST_LOST:
+        record = replace(record, agent_losses=record.agent_losses + 1)
+
+    runs_again = True  # an eviction or a drop costs nothing
     if end is End.UNFINISHED and record.requeues < spec.requeues:
         record = replace(record, requeues=record.requeues + 1, losses=0, agent_losses=0)
     elif end in (End.UNFINISHED, End.FAILED, End.INVALID):
         record = replace(record, failures=record.failures + 1, losses=0, agent_losses=0)
-        again = record.failures <= spec.retries and end is not End.INVALID
+        runs_again = record.failures <= spec.retries and end is not End.INVALID
     elif end in (End.HOST_LOST, End.LOST, End.WITH_GANG):
-        record = replace(record, losses=record.losses + 1, agent_losses=record.agent_losses + (end is End.HOST_LOST))
-        again = record.losses <= MAX_LOSSES and not 0 < spec.max_agent_losses <= record.agent_losses
-    state = "launched" if again else "failed"
-    return replace(record, state=state, awaits_retry=again, restarts=restarts, end=None, why="")
+        record = replace(record, losses=record.losses + 1)
+        runs_again = record.losses <= MAX_LOSSES and not has_lost_too_many_agents(record, spec)
+
+    state = "launched" if runs_again else "failed"
+    return replace(record, state=state, awaits_retry=runs_again, end=None, why="")
+
+
+def has_lost_too_many_agents(record: InstanceRecord, spec: TaskSpec) -> bool:
+    """Whether the instance may be what brings its hosts down."""
+    return 0 < spec.max_agent_losses <= record.agent_losses
 
 
 def failure_text(name: str, record: InstanceRecord, why: str) -> str:
     """Explain a failed instance. `why` describes the end of its last attempt."""
     if record.losses > MAX_LOSSES:
         return f"{name} was lost {record.losses} times in a row; last {why}"
-    return agents_lost(name, record.agent_losses, record.agent_id) if record.agent_losses else f"{name} {why}"
+    if record.agent_losses:
+        return agents_lost(name, record.agent_losses, record.agent_id)
+    return f"{name} {why}"
 
 
 def agents_lost(name: str, count: int, last: AgentId) -> str:

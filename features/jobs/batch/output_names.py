@@ -51,13 +51,18 @@ def file_name(pattern: str, values: Mapping[str, str]) -> str:
     """The file name for one task. An absolute item that lies in the pattern's directory does not repeat that."""
 
     def value(part: re.Match[str]) -> str:
-        if part[2] is None:
+        width, letter = part.groups()
+        if letter is None:  # one of GNU parallel's
             return values.get(part[0], part[0])
-        return "%" if part[2] == "%" else values[LETTERS[part[2]]].zfill(int(part[1] or 0))
+        if letter == "%":
+            return "%"
+        return values[LETTERS[letter]].zfill(int(width or 0))
 
     name = _ANY_PART.sub(value, pattern)
     directory = split_pattern(pattern)[0]
-    return name.removeprefix(f"{directory}/") if name.startswith(f"{directory}/{directory}/") else name
+    if name.startswith(f"{directory}/{directory}/"):
+        return name.removeprefix(f"{directory}/")
+    return name
 
 
 def split_pattern(pattern: str) -> tuple[str, str]:
@@ -81,10 +86,11 @@ def output_files(
     continue each other's files while its number of `failures` stays the same."""
     streams: dict[str, list[Literal["stdout", "stderr"]]] = {stdout: ["stdout"]}
     streams.setdefault(stderr, []).append("stderr")
+
     files = []
-    for pattern, some in streams.items():
+    for pattern, joined in streams.items():
         if pattern not in ("", DISCARD):
-            receipt = f"{values['task']}.{some[0]}"
-            series = f"{values['group']}.{values['index']}.{some[0]}-{failures}"
-            files.append(OutputFile(tuple(some), *locate(pattern, values), marker, receipt, series))
+            receipt = f"{values['task']}.{joined[0]}"
+            series = f"{values['group']}.{values['index']}.{joined[0]}-{failures}"
+            files.append(OutputFile(tuple(joined), *locate(pattern, values), marker, receipt, series))
     return tuple(files)

@@ -76,22 +76,26 @@ class QueueSizer:
         self._launches |= {task.task_id: launch for task in tasks}
         self._busy_slots += launch.slots
 
-    def note(self, status: Status) -> None:
+    def apply_status(self, status: Status) -> None:
         """Learn from an update. Those of other tasks are ignored."""
         task_id = status.task_id
         state = status.state
-        if state is TaskState.STAGING or (launch := self._launches.get(task_id)) is None:
+        launch = self._launches.get(task_id)
+        if launch is None or state is TaskState.STAGING:
             return
+
         if task_id in self.queued:
             self.queued.remove(task_id)
             launch.was_dropped |= state is TaskState.DROPPED
         if status.source is Source.AGENT:
             launch.first_us = min(launch.first_us or status.timestamp_us, status.timestamp_us)
             launch.last_us = max(launch.last_us, status.timestamp_us)
+
         if state in TERMINAL or state in (TaskState.UNREACHABLE, TaskState.UNKNOWN):
             del self._launches[task_id]
             launch.live -= 1
-            launch.finished += state is TaskState.FINISHED
+            if state is TaskState.FINISHED:
+                launch.finished += 1
             if not launch.live:
                 self._learn(launch)
 

@@ -26,6 +26,18 @@ _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(InstanceRecord | dict[int, InstanceRecord])
 
 
+def _encode_range(count: int, record: InstanceRecord) -> bytes:
+    return _ENCODER.encode(record if count == 1 else {count: record})
+
+
+def _decode_range(data: bytes) -> tuple[int, InstanceRecord]:
+    value = _DECODER.decode(data)
+    if isinstance(value, InstanceRecord):
+        return 1, value
+    ((count, record),) = value.items()
+    return count, record
+
+
 class Records:
     """Maps each instance to its record, starting from the scheduler's records `kept`. One that was never launched has
     none. `indexes` is as from `BatchSpec.row`. A change costs the same however many instances there are."""
@@ -40,14 +52,17 @@ class Records:
         self._records: list[InstanceRecord | None] = [None, None]
         #: The starts of changed ranges -> whether the log has a record there.
         self._changed: dict[int, bool] = {}
-        found = []
+        self._load(kept)
+
+    def _load(self, kept: Mapping[str, bytes]) -> None:
+        ranges: dict[int, tuple[int, InstanceRecord]] = {}
         for key, data in kept.items():
             name, _, index = key.removeprefix(_PREFIX).rpartition("/")
             if key.startswith(_PREFIX) and name in self._groups:
-                value = _DECODER.decode(data)
-                ((count, record),) = value.items() if isinstance(value, dict) else ((1, value),)
-                found.append((self._position((name, int(index))), count, record))
-        for start, count, record in sorted(found, key=lambda one: one[0]):
+                ranges[self._position((name, int(index)))] = _decode_range(data)
+
+        for start in sorted(ranges):  # so that each insertion is at the end of the lists
+            count, record = ranges[start]
             at = self._split(start)
             self._split(start + count)
             self._records[at] = record
@@ -58,7 +73,8 @@ class Records:
         return self._records[bisect_right(self._starts, self._position(instance)) - 1]
 
     def __getitem__(self, instance: Instance) -> InstanceRecord:
-        if (record := self.get(instance)) is None:
+        record = self.get(instance)
+        if record is None:
             raise KeyError(instance)
         return record
 
@@ -70,6 +86,8 @@ class Records:
         self._split(start + count)
         self._changed.setdefault(start, records[at] is not None)
         records[at] = record
+
+        # Merge the range with an equal one behind it, and then with an equal one before it.
         for later in (at + 1, at):
             if later and records[later] == records[later - 1]:
                 self._changed.setdefault(self._starts[later - 1], True)
@@ -93,9 +111,9 @@ class Records:
         starts = self._starts
         for start, is_stored in changed.items():
             at = bisect_left(starts, start)
-            if starts[at] == start and (record := self._records[at]) is not None:
-                count = starts[at + 1] - start
-                yield self._key(start), _ENCODER.encode(record if count == 1 else {count: record})
+            record = self._records[at]
+            if starts[at] == start and record is not None:
+                yield self._key(start), _encode_range(starts[at + 1] - start, record)
             elif is_stored:
                 yield self._key(start), None
 
@@ -103,16 +121,20 @@ class Records:
         """Let a range begin at this position, and return its number."""
         at = bisect_left(self._starts, position)
         if self._starts[at] != position:
+            record = self._records[at - 1]
             self._starts.insert(at, position)
-            self._records.insert(at, record := self._records[at - 1])
+            self._records.insert(at, record)
             if record is not None:
                 self._changed.setdefault(self._starts[at - 1], True)
                 self._changed.setdefault(position, False)
         return at
 
     def _position(self, instance: Instance) -> int:
-        offset, indexes = self._groups[instance[0]]
-        return offset + (indexes.index(instance[1]) if type(indexes) is range else bisect_left(indexes, instance[1]))
+        name, index = instance
+        offset, indexes = self._groups[name]
+        if type(indexes) is range:  # needs no search
+            return offset + indexes.index(index)
+        return offset + bisect_left(indexes, index)
 
     def _key(self, position: int) -> str:
         name = self.names[bisect_right(self._offsets, position) - 1]

@@ -13,9 +13,8 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from heapq import heappush
 from itertools import groupby, islice, product, takewhile
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
-import msgspec
 from msgspec.structs import replace
 
 from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
@@ -31,8 +30,10 @@ from ..scoring import Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
 from .attempts import End, InstanceRecord, after_end, end_of, end_of_gang, failure_text, is_lost
-from .order import FAILURE, OVER, BatchOrder, Group, PendingQueue, attempt_id
+from .group import Group
+from .order import FAILURE, OVER, BatchOrder
 from .output_names import output_files
+from .pending import PendingQueue
 from .records import END, Instance
 
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
@@ -48,6 +49,15 @@ def remember(away: dict[TaskId, T], task_id: TaskId, place: T) -> None:
     if len(away) >= MAX_AWAY:
         del away[next(iter(away))]
     away[task_id] = place
+
+
+class GroupProgress(NamedTuple):
+    """How far one group has come."""
+
+    name: str
+    ended: int
+    running: int
+    instances: int
 
 
 class BatchState(BatchOrder):
@@ -68,114 +78,171 @@ class BatchState(BatchOrder):
         #: Whether a hold or a start time keeps the batch from launching; the scheduler sets it.
         self.is_paused = False
         self.sites = Sites(kept or {})
-        self._leave_out()
+
+        for group in self.groups.values():
+            if group.spec.indexes is not None:
+                self._mark_unselected_done(group)
         self._restore(kept or {})
         self.settle()
 
-    def _leave_out(self) -> None:
-        """Mark the instances that the spec does not select as done."""
-        for name, group in self.groups.items():
-            if group.spec.indexes is None:
-                continue
-            indexes = group.spec.all_indexes()
-            start = 0
-            for index in (*group.spec.chosen(), indexes[-1] + 1):
-                end = start if start == len(indexes) or indexes[start] == index else bisect_left(indexes, index)
-                if start < end and self.instances.get((name, indexes[start])) is None:
-                    self.instances.put((name, indexes[start]), InstanceRecord("done", 0, 0), end - start)
-                start = end + 1
+    def _mark_unselected_done(self, group: Group) -> None:
+        """Give one record to each gap between the indexes that the spec selects."""
+        indexes = group.spec.all_indexes()
+        gap_start = 0
+        for selected in (*group.spec.chosen(), indexes[-1] + 1):
+            gap_end = gap_start
+            if gap_start < len(indexes) and indexes[gap_start] != selected:
+                gap_end = bisect_left(indexes, selected)
+                first = (group.spec.name, indexes[gap_start])
+                if self.instances.get(first) is None:
+                    self.instances.put(first, InstanceRecord("done", attempt=0, failures=0), gap_end - gap_start)
+            gap_start = gap_end + 1
 
     def _restore(self, kept: Mapping[str, bytes]) -> None:
         for key, data in kept.items():
-            kind, _, rest = key.partition("/")
+            kind, _, framework_id = key.partition("/")
             if kind == END:
-                self.ends[rest] = data.decode()
+                self.ends[framework_id] = data.decode()
+
         for name, group in self.groups.items():
             for indexes, record in self.instances.ranges(name):
                 if record is not None:
                     self._restore_range(group, indexes, record)
-        self.failure = kept[FAILURE].decode() if FAILURE in kept else self.failure
+
+        if FAILURE in kept:
+            self.failure = kept[FAILURE].decode()
         for group in self.groups.values():
             if group.failed > group.spec.max_failures:
                 self.give_up(group)
 
     def _restore_range(self, group: Group, indexes: Sequence[int], record: InstanceRecord) -> None:
-        name = group.spec.name
         if record.state in OVER:
-            self.count(group, record, len(indexes))
+            self._count_ended(group, record.state, len(indexes))
         elif record.end is not None:
-            group.ends |= dict.fromkeys(indexes, record.end)
+            group.rank_ends |= dict.fromkeys(indexes, record.end)
         elif not record.awaits_retry:
             for index in indexes:
-                task_id = attempt_id((name, index), record.attempt)
-                self.running[task_id] = (name, index)
-                group.placement.add(task_id, self.sites[record.agent_id])
-                group.running += 1
-                self.unwanted += [task_id] * (record.state != "launched")
-        if record.state == "failed":
-            self.failure = self.failure or f"failed: {name}[{indexes[0]}] failed before"
+                task_id = group.task_id(index, record.attempt)
+                self._count_running(group, index, task_id, self.sites[record.agent_id])
+                if record.state != "launched":  # its kill may not have been sent
+                    self.unwanted.append(task_id)
+
+        if record.state == "failed" and not self.failure:
+            self.failure = f"failed: {group.spec.name}[{indexes[0]}] failed before"
+
+    # -- dividing offers -------------------------------------------------------------------------------------------
+
+    def shares(self, offers: Sequence[Offer]) -> Sequence[Mapping[PendingQueue, int] | None]:
+        """For each offer, how many instances of each queue to launch there. None: as many as fit."""
+        queues = self.waiting()
+        if len(offers) == 1 and not any(queue.head.placement.relations for queue in queues):
+            return [None]
+
+        shares: list[dict[PendingQueue, int]] = [{} for _ in offers]
+        free = [offer.resources for offer in offers]
+        for queue in queues:
+            if queue.head.spec.gang:
+                continue
+            for at, count in enumerate(queue.head.distribute(offers, free, queue.count)):
+                shares[at][queue] = count
+                _, free[at] = queue.head.fill(free[at], count)
+        return shares
+
+    def gang_shares(self, offers: Sequence[Offer]) -> list[dict[PendingQueue, int]]:
+        """Like `shares`, for the whole of the waiting gang and nothing else; empty if the offers do not hold it."""
+        (queue,) = self.waiting()
+        return [{queue: count} for count in queue.head.distribute_gang(offers)]
+
+    def refusal(self, offer: Offer) -> str:
+        """Why the waiting instances cannot use the offer; empty if it is only too small, or none are waiting."""
+        for queue in self.pending.first():
+            refusal = queue.head.refusal(offer)
+            if refusal is not None:
+                return refusal
+        return ""
 
     # -- launching -------------------------------------------------------------------------------------------------
 
     def place(self, offer: Offer, shares: Mapping[PendingQueue, int] | None = None) -> list[Task]:
-        """Return the tasks to launch on this offer, and mark them launched. Each line gets at most its share; without
+        """Return the tasks to launch on this offer, and mark them launched. Each queue gets at most its share; without
         `shares`, as much as fits. All tasks fit in one message."""
-        tasks: list[Task] = []
         self._arrays = []
-        available = offer.resources
         self._room_bytes = MAX_TASKS_BYTES
-        lines = self.waiting()
-        self.cut_short = len(self.lines) > MAX_SHAPES_PER_ROLE
-        for line in lines:
-            if shares is None and (line.head.spec.gang or line.head.refusal(offer) is not None):
+        self.cut_short = len(self.pending) > MAX_SHAPES_PER_ROLE
+
+        tasks: list[Task] = []
+        available = offer.resources
+        for queue in self.waiting():
+            most = queue.count
+            if shares is not None:
+                most = min(most, shares.get(queue, 0))
+            elif queue.head.spec.gang or queue.head.refusal(offer) is not None:
                 continue
-            most = line.count if shares is None else min(line.count, shares.get(line, 0))
-            bundles, available = line.head.fill(available, most)
-            if bundles and not self._launch(line, offer, bundles, tasks):
+
+            bundles, available = queue.head.fill(available, most)
+            if bundles and not self._place_queue(queue, offer, bundles, tasks):
                 self.cut_short = True
                 break
         return tasks
 
-    def _launch(self, line: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
+    def _place_queue(self, queue: PendingQueue, offer: Offer, bundles: Sequence[Resources], tasks: list[Task]) -> bool:
         """Add to `tasks` an instance on each bundle, and those queued behind it. Returns whether more may follow."""
-        if line.head.placement.relations or has_zone(offer):
+        head = queue.head
+        if head.placement.relations or has_zone(offer):
             self.sites.note(offer)
-        site = self.sites[offer.agent_id]
-        indexes = self._array_indexes(line.head, offer, bundles)
-        queued = line.head.queues.size(offer, len(bundles), line.count) if line.head.queues and not indexes else 0
-        for bundle, place in product(bundles, range(1 + queued)):
-            group = line.head
-            instance = (group.spec.name, group.ready[0])
-            record = self._next_attempt(instance, offer.agent_id)
-            task = self._task(group, instance, record, bundle, queued=place > 0)
-            size = task_bytes(task)
-            if size > MAX_TASKS_BYTES:
-                self._never_fits(instance, record, size)
+
+        # Short tasks wait at the agent: as an array if they can, and otherwise each behind another.
+        array_indexes = self._array_indexes(head, offer, bundles)
+        behind_each = 0
+        if head.sizer is not None and not array_indexes:
+            behind_each = head.sizer.size(offer, len(bundles), queue.count)
+
+        for bundle, position in product(bundles, range(1 + behind_each)):
+            if not self._place_next(queue.head, offer, bundle, tasks, queued=position > 0):
                 return False
-            if size > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
-                return False
-            self._room_bytes -= size
-            self._add_task(group, task, record, site)
-            self.lines.update(group)
-            tasks.append(task)
-        if indexes:
-            group = line.head
-            record = InstanceRecord("launched", 0, 0, offer.agent_id)
-            template = tasks[-1]
-            self._arrays.append(
-                Launch(tuple(tasks[-len(bundles) :][-MAX_SLOTS:]), queued_indexes=arrays.ranges_of(indexes))
-            )
-            for index in indexes:
-                tasks.append(arrays.instance(template, index))
-                self._add_task(group, tasks[-1], record, site)
-            self.lines.update(group)
+        if array_indexes:
+            tasks += self._place_array(head, offer, tasks[-len(bundles) :], array_indexes)
         return True
 
-    def _add_task(self, group: Group, task: Task, record: InstanceRecord, site: Site) -> None:
-        """Mark the group's first ready instance as launched."""
-        instance = self.running[task.task_id] = (group.spec.name, group.ready.popleft())
-        self.keep(instance, record)
-        group.placement.add(task.task_id, site)
+    def _place_next(self, group: Group, offer: Offer, bundle: Resources, tasks: list[Task], *, queued: bool) -> bool:
+        """Add the group's first ready instance to `tasks`. Returns False if the message has no room for it."""
+        index = group.ready[0]
+        record = self._next_attempt((group.spec.name, index), offer.agent_id)
+        task = self._make_task(group, index, record, bundle, queued=queued)
+
+        size_bytes = task_bytes(task)
+        if size_bytes > MAX_TASKS_BYTES:
+            self._fail_oversized(group, record, size_bytes)
+            return False
+        if size_bytes > self._room_bytes or len(tasks) >= MAX_TASKS_PER_ACCEPT:
+            return False
+
+        self._room_bytes -= size_bytes
+        self._mark_launched(group, task, record, self.sites[offer.agent_id])
+        self.pending.update(group)
+        tasks.append(task)
+        return True
+
+    def _place_array(self, group: Group, offer: Offer, slots: list[Task], indexes: list[int]) -> list[Task]:
+        """Queue these instances behind the tasks `slots`, of which the last is their template."""
+        self._arrays.append(Launch(tuple(slots[-MAX_SLOTS:]), queued_indexes=arrays.ranges_of(indexes)))
+
+        record = InstanceRecord("launched", attempt=0, failures=0, agent_id=offer.agent_id)
+        site = self.sites[offer.agent_id]
+        tasks = [arrays.instance(slots[-1], index) for index in indexes]
+        for task in tasks:
+            self._mark_launched(group, task, record, site)
+        self.pending.update(group)
+        return tasks
+
+    def _mark_launched(self, group: Group, task: Task, record: InstanceRecord, site: Site) -> None:
+        index = group.ready.popleft()
+        self.instances.put((group.spec.name, index), record)
+        self._count_running(group, index, task.task_id, site)
+
+    def _count_running(self, group: Group, index: int, task_id: TaskId, site: Site) -> None:
+        self.running[task_id] = (group.spec.name, index)
+        group.placement.add(task_id, site)
         group.running += 1
 
     def _array_indexes(self, group: Group, offer: Offer, bundles: Sequence[Resources]) -> list[int]:
@@ -183,188 +250,199 @@ class BatchState(BatchOrder):
         from the last of those."""
         spec = group.spec
         slots = len(bundles)
-        is_alike = not (spec.each or self.spec.output_marker) and attempt_id((spec.name, 1), 0) == f"{spec.name}.1"
-        if group.queues is None or not is_alike or bundles.count(bundles[0]) < slots:
+        if group.sizer is None or spec.each or self.spec.output_marker or bundles.count(bundles[0]) < slots:
             return []
-        count = group.queues.array_size(offer, min(slots, MAX_SLOTS), len(group.ready) - max(0, slots - MAX_SLOTS))
-        following = islice(group.ready, slots - 1, slots + count)
-        return list(takewhile(lambda index: self.instances.get((spec.name, index)) is None, following))[1:]
+        if group.task_id(1, attempt=0) != f"{spec.name}.1":  # the agent derives ids of that form
+            return []
+
+        slots_without_array = max(0, slots - MAX_SLOTS)
+        count = group.sizer.array_size(offer, slots - slots_without_array, len(group.ready) - slots_without_array)
+
+        # The template must be a first attempt too, so the search begins with it.
+        candidates = islice(group.ready, slots - 1, slots + count)
+        first_attempts = list(takewhile(lambda index: self.instances.get((spec.name, index)) is None, candidates))
+        return first_attempts[1:]
 
     def operations(self, tasks: Sequence[Task]) -> list[Launch]:
         """Return the operations that launch the result of the last `place`."""
         in_arrays = {task_id for launch in self._arrays for task_id in arrays.task_ids(launch)}
-        return [*launches([task for task in tasks if task.task_id not in in_arrays]), *self._arrays]
-
-    def shares(self, offers: Sequence[Offer]) -> Sequence[Mapping[PendingQueue, int] | None]:
-        """For each offer, how many instances of each line to launch there. None: as many as fit."""
-        lines = self.waiting()
-        if len(offers) == 1 and not any(line.head.placement.relations for line in lines):
-            return [None]
-        shares: list[dict[PendingQueue, int]] = [{} for _ in offers]
-        free = [offer.resources for offer in offers]
-        for line in (line for line in lines if not line.head.spec.gang):
-            for at, count in enumerate(line.head.distribute(offers, free, line.count)):
-                shares[at][line] = count
-                _, free[at] = line.head.fill(free[at], count)
-        return shares
-
-    def gang_shares(self, offers: Sequence[Offer]) -> list[dict[PendingQueue, int]] | None:
-        """Like `shares`, for the whole of the waiting gang and nothing else; None if the offers do not hold it."""
-        line = self.waiting()[0]
-        return [{line: count} for count in line.head.distribute_gang(offers)] or None
-
-    def refusal(self, offer: Offer) -> str:
-        """Why the waiting instances cannot use the offer; empty if it is only too small, or none are waiting."""
-        problems = (line.head.refusal(offer) for line in self.lines.first())
-        return next((problem for problem in problems if problem is not None), "")
+        others = [task for task in tasks if task.task_id not in in_arrays]
+        return [*launches(others), *self._arrays]
 
     def _next_attempt(self, instance: Instance, agent_id: AgentId) -> InstanceRecord:
-        before = self.instances.get(instance)
-        if before is None:
-            return InstanceRecord("launched", 0, 0, agent_id)
-        return replace(before, attempt=before.attempt + 1, agent_id=agent_id, awaits_retry=False)
+        previous = self.instances.get(instance)
+        if previous is None:
+            return InstanceRecord("launched", attempt=0, failures=0, agent_id=agent_id)
+        return replace(previous, attempt=previous.attempt + 1, agent_id=agent_id, awaits_retry=False)
 
-    def _never_fits(self, instance: Instance, record: InstanceRecord, size: int) -> None:
-        self.groups[instance[0]].ready.popleft()
-        self.lines.update(self.groups[instance[0]])
-        record = InstanceRecord("failed", record.attempt, record.failures + 1)
-        self.keep(instance, record)
-        self.over(instance, record, f"{self.named(instance)} ERROR: {too_long('its task', size)}")
+    def _fail_oversized(self, group: Group, record: InstanceRecord, size_bytes: int) -> None:
+        instance = (group.spec.name, group.ready.popleft())
+        self.pending.update(group)
+
+        why = f"{self.named(instance)} ERROR: {too_long('its task', size_bytes)}"
+        self._end_instance(instance, InstanceRecord("failed", record.attempt, record.failures + 1), why)
         self.settle()
 
-    def _task(
-        self, group: Group, instance: Instance, record: InstanceRecord, resources: Resources, queued: bool
-    ) -> Task:
-        task_id = attempt_id(instance, record.attempt)
+    def _make_task(self, group: Group, index: int, record: InstanceRecord, bundle: Resources, *, queued: bool) -> Task:
         spec = group.spec
-        index = instance[1]
-        task = group.task(
-            task_id, f"{self.spec.name}/{spec.name}{spec.which(index)}", resources, index, queued, record.restarts
-        )
+        task_id = group.task_id(index, record.attempt)
+        name = f"{self.spec.name}/{spec.name}{spec.which(index)}"
+        task = group.task(task_id, name, bundle, index, queued, record.restarts)
         if not self.spec.output_marker or task.command is None:
             return task
+
         values = spec.name_values(index, self.framework_id, task_id)
         files = output_files(spec.stdout, spec.stderr, self.spec.output_marker, values, record.failures)
-        return msgspec.structs.replace(task, command=msgspec.structs.replace(task.command, output_files=files))
+        return replace(task, command=replace(task.command, output_files=files))
 
-    # -- news ------------------------------------------------------------------------------------------------------
-
-    def note_launch(self, tasks: Sequence[Task]) -> None:
+    def time_launch(self, tasks: Sequence[Task]) -> None:
         """Start to time the result of `place`. Tasks are queued only once some have been timed."""
-        for queues, some in groupby(tasks, lambda task: self.groups[self.running[task.task_id][0]].queues):
-            if queues is not None:
-                queues.launched(list(some))
+        for sizer, timed in groupby(tasks, lambda task: self.group_of(task.task_id).sizer):
+            if sizer is not None:
+                sizer.launched(list(timed))
 
-    def note(self, status: Status) -> bool:
+    # -- updates ---------------------------------------------------------------------------------------------------
+
+    def apply_status(self, status: Status) -> bool:
         """Process an update. Returns False if the task is not a current attempt of this batch and should not run."""
         instance = self.running.get(status.task_id)
         if instance is None:
-            self._on_returned(status)
+            self._forgive_agent_loss(status)
             return False
-        group = self.groups[instance[0]]
+
+        group = self.group_of(status.task_id)
         # After a restart, only the reason says that the task was queued.
-        was_queued = is_queue_drop(status.state, status.reason) or (
-            group.queues is not None and status.task_id in group.queues.queued
-        )
-        if group.queues is not None:
-            group.queues.note(status)
+        was_queued = is_queue_drop(status.state, status.reason) or group.is_queued(status.task_id)
+        if group.sizer is not None:
+            group.sizer.apply_status(status)
+
         if is_terminal(status.state) or is_lost(status):
-            self.on_ended(status, instance, end_of(status, group.spec, was_queued))
+            self.end_attempt(status, instance, end_of(status, group.spec, was_queued))
         if self.unsettled:
             self.settle()
         return True
 
-    def on_ended(self, status: Status, instance: Instance, end: End) -> None:
+    def end_attempt(self, status: Status, instance: Instance, end: End) -> None:
         """Release what an attempt has held, and conclude it; a rank's, once its whole gang has ended."""
+        name, index = instance
+        group = self.groups[name]
+        self._release(group, status.task_id)
+        if status.state is TaskState.UNREACHABLE:
+            remember(self.away, status.task_id, instance)
+
         record = self.instances[instance]
-        group = self.groups[instance[0]]
-        del self.running[status.task_id]
+        if record.state == "requeueing":
+            end = End.EVICTED
+
+        if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
+            self.conclude(instance, InstanceRecord("cancelled", record.attempt, record.failures))
+        elif group.spec.gang:
+            self._end_rank(group, index, end, self.describe(status))
+        else:
+            self.conclude(instance, after_end(record, end, group.spec), self.describe(status))
+
+    def _release(self, group: Group, task_id: TaskId) -> None:
+        del self.running[task_id]
         group.running -= 1
-        group.placement.remove(status.task_id)
+        group.placement.remove(task_id)
+
         if group.given_up and not group.running:
             heappush(self.unsettled, group.rank)
         if group.ready and group.spec.max_running:
             self.returned += 1  # there is room for another one
-            self.lines.update(group)
-        if status.state is TaskState.UNREACHABLE:
-            remember(self.away, status.task_id, instance)
-        end = End.EVICTED if record.state == "requeueing" else end
-        why = self.describe(status)
-        if record.state == "cancelling" and (group.spec.gang or end is not End.FINISHED):
-            self.conclude(instance, InstanceRecord("cancelled", record.attempt, record.failures))
-        elif not group.spec.gang:
-            self.conclude(instance, after_end(record, end, group.spec), why)
-        else:
-            self.keep(instance, replace(record, end=end, why="" if end in group.ends.values() else why))
-            group.ends[instance[1]] = end
-            if not group.running:
-                self._end_gang(group)
+            self.pending.update(group)
 
     def describe(self, status: Status) -> str:
         """Return how an attempt has ended, as `conclude` gets it."""
         return f"{status.state}: {status.message or status.reason}"
 
+    def _end_rank(self, group: Group, index: int, end: End, why: str) -> None:
+        # Only the first rank that ends in a way keeps its text, so the log tells which one that was.
+        if end in group.rank_ends.values():
+            why = ""
+        instance = (group.spec.name, index)
+        self.instances.put(instance, replace(self.instances[instance], end=end, why=why))
+        group.rank_ends[index] = end
+
+        if not group.running:
+            self._end_gang(group)
+
     def _end_gang(self, group: Group) -> None:
         """Give all ranks the fate of the first that ended in the decisive way. If that fails, the rest are skipped."""
-        end = end_of_gang(group.ends.values())
         name = group.spec.name
-        records = {index: self.instances[name, index] for index in group.ends}
+        end = end_of_gang(group.rank_ends.values())
+        records = {index: self.instances[name, index] for index in group.rank_ends}
+        group.rank_ends.clear()
+
         first = next(index for index, record in records.items() if record.end is end and record.why)
-        fate = after_end(records[first], end, group.spec)
-        group.ends.clear()
-        for index in sorted(records, key=lambda one: one != first):
-            self.conclude((name, index), fate, records[first].why)
+        decisive = records.pop(first)
+        fate = after_end(decisive, end, group.spec)
+        for index in (first, *records):
+            self.conclude((name, index), fate, decisive.why)
 
     def conclude(self, instance: Instance, record: InstanceRecord, why: str = "") -> None:
         """Store the record that follows an attempt, which ended as `why` says."""
-        group = self.groups[instance[0]]
+        name, index = instance
+        group = self.groups[name]
         if (self.outcome or group.given_up) and record.state not in ("done", "cancelled"):
             record = InstanceRecord("skipped", record.attempt, record.failures)
-        self.keep(instance, record)
-        if record.state in OVER:
-            self.over(
-                instance, record, failure_text(self.named(instance), record, why) if record.state == "failed" else ""
-            )
-        else:
-            group.ready.append(instance[1])
-            self.returned += 1
-            self.lines.update(group)
 
-    def _on_returned(self, status: Status) -> None:
+        if record.state == "failed":
+            self._end_instance(instance, record, failure_text(self.named(instance), record, why))
+        elif record.state in OVER:
+            self._end_instance(instance, record)
+        else:
+            self.instances.put(instance, record)
+            self._make_ready(group, index)
+
+    def _forgive_agent_loss(self, status: Status) -> None:
         """A lost agent reports an earlier attempt, or that it never had it. So that attempt did not crash the agent."""
-        instance = self.away.pop(status.task_id, None) if status.state not in _STILL_AWAY else None
-        if instance is None:
+        if status.state in _STILL_AWAY or status.task_id not in self.away:
             return
-        name = instance[0]
-        spec = self.groups[instance[0]].spec
-        for index in spec.chosen() if spec.gang else instance[1:]:
-            if (record := self.instances[name, index]).agent_losses:
-                self.keep((name, index), replace(record, agent_losses=record.agent_losses - 1))
+
+        name, returned_index = self.away.pop(status.task_id)
+        for index in self.groups[name].indexes_sharing_fate(returned_index):
+            record = self.instances[name, index]
+            if record.agent_losses:
+                self.instances.put((name, index), replace(record, agent_losses=record.agent_losses - 1))
+
+    # -- questions -------------------------------------------------------------------------------------------------
 
     def named(self, instance: Instance) -> str:
         """`GROUP[INDEX]`, followed by the instance's item."""
         name, index = instance
         return f"{name}[{index}]{self.groups[name].spec.which(index)}"
 
-    # -- questions -------------------------------------------------------------------------------------------------
+    def group_of(self, task_id: TaskId) -> Group:
+        """The group of a task that is believed to be running."""
+        name, _ = self.running[task_id]
+        return self.groups[name]
+
+    def agent_of(self, task_id: TaskId) -> AgentId:
+        """The agent of a task that is believed to be running; otherwise empty."""
+        if task_id not in self.running:
+            return AgentId("")
+        return self.instances[self.running[task_id]].agent_id
 
     def launched(self) -> list[tuple[TaskId, AgentId]]:
         """The tasks believed to be running, which a restarted scheduler reconciles."""
-        return [(task_id, self.instances[instance].agent_id) for task_id, instance in self.running.items()]
+        return [(task_id, self.agent_of(task_id)) for task_id in self.running]
 
     def waiting(self) -> tuple[PendingQueue, ...]:
-        """The lines with instances that could be launched now; none when the batch is over or paused."""
-        return () if self.outcome or self.is_paused else self.lines.first()
+        """The queues with instances that could be launched now; none when the batch is over or paused."""
+        if self.outcome or self.is_paused:
+            return ()
+        return self.pending.first()
 
     def started(self) -> Counter[str]:
         """For each group, how many tasks are believed to be running, and are not queued behind another."""
-        tasks = ((task_id, name, self.groups[name].queues) for task_id, (name, _) in self.running.items())
-        return Counter(name for task_id, name, queues in tasks if queues is None or task_id not in queues.queued)
+        return Counter(name for task_id, (name, _) in self.running.items() if not self.groups[name].is_queued(task_id))
 
-    def progress(self) -> list[tuple[str, int, int, int]]:
-        """(group, done, running, instances) for each group, in the order of the spec."""
+    def progress(self) -> list[GroupProgress]:
+        """The counts of each group, in the order of the spec."""
         started = self.started()
-        return [
-            (one.name, one.instances - self.groups[one.name].remaining, started[one.name], one.instances)
-            for one in self.spec.task
-        ]
+        rows = []
+        for spec in self.spec.task:
+            ended = spec.instances - self.groups[spec.name].remaining
+            rows.append(GroupProgress(spec.name, ended, started[spec.name], spec.instances))
+        return rows

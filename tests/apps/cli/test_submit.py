@@ -29,9 +29,9 @@ def ended(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     """A batch of three after another one, whose second instance has failed."""
     spec = {**SPEC, "task": [{**SPEC["task"][0], "files": FILES}]}  # type: ignore[dict-item]
     batch = BatchState(batch_spec(spec))
-    batch.note_end(FrameworkId("other"), "finished")
+    batch.record_outcome_of(FrameworkId("other"), "finished")
     for task, end in zip(batch.place(offer()), ("FINISHED", "FAILED", "FINISHED"), strict=True):
-        batch.note(status(task.task_id, TaskState[end]))
+        batch.apply_status(status(task.task_id, TaskState[end]))
     monkeypatch.setattr(jobs, "read", lambda *_: (Submission("batch", spec), store(batch)))
     return {"state": "removed", "labels": {}, "job": {"kind": "batch"}, "outcome": "failed: t[1]"}
 

@@ -44,7 +44,7 @@ def outcome(sim: SimCluster, gang: SimFramework) -> str:
 
 def lose_a_rank(how: str, peer_status: int, fails_over: bool = False) -> None:
     sim, gang, launches = start(STUBBORN, Run(duration_us=5_000_000, exit_status=peer_status))
-    victim = next(one for one in sim.agents if one.agent_id == gang.framework.where("g.0"))
+    victim = next(one for one in sim.agents if one.agent_id == gang.framework.state.agent_of("g.0"))
     if how == "kill":
         sim.clients.ask(lambda operation_id: KillByOperator(operation_id, task_id=TaskId("g.0")))
     elif how == "preemption":

@@ -2,22 +2,21 @@
 
 from __future__ import annotations
 
-import json
 from typing import Any
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from mesos_actor.features.jobs.batch.engine import find_instance
 from mesos_actor.features.jobs.batch.queue_sizer import QUEUE_S
-from mesos_actor.features.jobs.batch.scheduler import Batch, instance_to_cancel
+from mesos_actor.features.jobs.batch.scheduler import Batch
 from mesos_actor.features.jobs.batch.state import BatchState
 from mesos_actor.features.jobs.specs.jobs import batch_spec
 from mesos_actor.protocol.errors import InvalidInput
-from mesos_actor.protocol.ids import Address, OperationId
+from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.agents import RunTasks
 from mesos_actor.protocol.messages.base import Message
-from mesos_actor.protocol.messages.scheduler import Instruction
 from mesos_actor.protocol.messages.values import Task
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.simulation.build import cluster
@@ -102,15 +101,12 @@ def play(batch: BatchState, **ends: TaskState) -> list[str]:
         begun += ids(tasks)
         for task in tasks:
             end = ends.get(task.task_id.replace(".", "_"), ends.get(task.task_id.partition(".")[0], FINISHED))
-            batch.note(status(task, end, "status 1"))
+            batch.apply_status(status(task, end, "status 1"))
     return begun
 
 
 def find(batch: BatchState, task_id: str) -> tuple[str, int]:
-    data = json.dumps({"do": "cancel", "task": task_id}).encode()
-    return instance_to_cancel(
-        Instruction(operation_id=OperationId("o"), reply_to=Address(""), data=data), batch.spec.task, batch.running
-    )
+    return find_instance(batch, TaskId(task_id))
 
 
 def test_no_more_run_at_once_than_asked() -> None:
@@ -119,7 +115,7 @@ def test_no_more_run_at_once_than_asked() -> None:
     first = place(batch)
     assert ids(first) == ["t.0", "t.1"] and not batch.waiting() and place(batch) == []
     came_back = batch.returned
-    batch.note(status(first[0], FINISHED))
+    batch.apply_status(status(first[0], FINISHED))
 
     assert batch.waiting() and batch.returned == came_back + 1
     assert ids(place(batch)) == ["t.2"]
@@ -146,14 +142,14 @@ def test_one_failure_more_gives_the_batch_up() -> None:
     batch = state(*groups)
     tasks = place(batch)
 
-    batch.note(status(tasks[0], FAILED, "status 1"))
+    batch.apply_status(status(tasks[0], FAILED, "status 1"))
     assert batch.outcome == ""
     batch = state(*groups, kept=store(batch))
-    batch.note(status(tasks[1], FAILED, "status 2"))
+    batch.apply_status(status(tasks[1], FAILED, "status 2"))
 
     assert (batch.outcome, batch.unwanted) == ("", ids(tasks[2:]))
     for task in tasks[2:]:
-        batch.note(status(task, TaskState.KILLED))
+        batch.apply_status(status(task, TaskState.KILLED))
     assert batch.outcome == "failed: t[0] FAILED: status 1; 2 instances failed"
 
 
@@ -181,15 +177,15 @@ def test_what_waits_for_a_failure_begins_when_all_else_has_ended() -> None:
     groups = ({"name": "a", "instances": 2}, {"name": "b"}, {"name": "c", "after": ["a:failed"]})
     batch = state(*groups)
     tasks = place(batch)
-    batch.note(status(tasks[0], FAILED))
+    batch.apply_status(status(tasks[0], FAILED))
 
     assert (batch.outcome, batch.unwanted, place(batch)) == ("", ["a.1", "b.0"], [])
     batch = state(*groups, kept=store(batch))
     assert (batch.outcome, batch.unwanted, place(batch)) == ("", ["a.1", "b.0"], [])
-    batch.note(status(tasks[1], TaskState.KILLED))
+    batch.apply_status(status(tasks[1], TaskState.KILLED))
     (clean_up,) = place(batch)
-    batch.note(status(tasks[2], TaskState.UNREACHABLE))  # not run again
-    batch.note(status(clean_up, FINISHED))
+    batch.apply_status(status(tasks[2], TaskState.UNREACHABLE))  # not run again
+    batch.apply_status(status(clean_up, FINISHED))
 
     assert clean_up.task_id == "c.0"
     assert batch.outcome == "failed: a[0] FAILED: "
@@ -204,15 +200,15 @@ def test_each_instance_waits_for_the_one_of_its_index() -> None:
     )
     batch = state(*groups)
     tasks = place(batch)
-    batch.note(status(tasks[2], FINISHED))
-    batch.note(status(tasks[0], FAILED, "status 1"))
+    batch.apply_status(status(tasks[2], FINISHED))
+    batch.apply_status(status(tasks[0], FAILED, "status 1"))
     batch = state(*groups, kept=store(batch))
 
     assert ids(place(batch)) == ["b.2"]
-    batch.note(status(tasks[1], FINISHED))
+    batch.apply_status(status(tasks[1], FINISHED))
     assert ids(place(batch)) == ["b.1"]
     for task_id in ("b.1", "b.2"):
-        batch.note(status(task_id, FINISHED))  # type: ignore[arg-type]
+        batch.apply_status(status(task_id, FINISHED))  # type: ignore[arg-type]
 
     assert play(batch) == ["c.1", "c.2", "d.0"]
     assert batch.outcome == "failed: a[0] FAILED: status 1"
@@ -241,7 +237,7 @@ def test_what_is_ended_for_good_is_not_run_again_and_fails_nothing() -> None:
     batch = state(*groups, kept=store(batch))
     assert batch.unwanted == ["a.0"] and not batch.waiting()
     for task in tasks:
-        batch.note(status(task, TaskState.KILLED if task.task_id == "a.0" else FINISHED))
+        batch.apply_status(status(task, TaskState.KILLED if task.task_id == "a.0" else FINISHED))
 
     assert sorted(play(batch)) == ["a.2", "b.1", "b.2"]
     assert batch.outcome == "cancelled: 4 of its instances"
@@ -250,7 +246,7 @@ def test_what_is_ended_for_good_is_not_run_again_and_fails_nothing() -> None:
 def test_a_task_is_ended_for_good_between_two_attempts() -> None:
     batch = state({"name": "a", "retries": 9})
     (task,) = place(batch)
-    batch.note(status(task, FAILED))
+    batch.apply_status(status(task, FAILED))
 
     batch.cancel(find(batch, "a.0"))
 
@@ -290,7 +286,7 @@ def test_there_is_one_instance_for_each_item(words: dict[str, Any], made: list[t
 def test_a_failure_names_the_item() -> None:
     batch = state({"name": "t", "each": ["a b", "c"], "command": ["gzip"]})
     (task, _) = place(batch)
-    batch.note(status(task.task_id, TaskState.FAILED))
+    batch.apply_status(status(task.task_id, TaskState.FAILED))
 
     assert task.name == "b/t ('a b')"
     assert batch.failure.startswith("failed: t[0] ('a b') FAILED")
@@ -377,14 +373,14 @@ def test_whatever_ends_how_nothing_begins_too_early(groups: list[dict[str, Any]]
             task_id = data.draw(st.sampled_from(sorted(batch.running)))
             end = data.draw(st.sampled_from([FINISHED, FINISHED, FAILED, TaskState.KILLED, TaskState.GONE]))
             ends[batch.running[task_id]] = end
-            batch.note(status(task_id, end))
+            batch.apply_status(status(task_id, end))
             store(batch, kept)
         if data.draw(st.integers(0, 9)) == 0:
             batch = BatchState(batch.spec, kept)
             for task_id in [
                 one for one, instance in batch.running.items() if instance in ends and one not in batch.away
             ]:
-                batch.note(status(task_id, TaskState.UNKNOWN))
+                batch.apply_status(status(task_id, TaskState.UNKNOWN))
 
     assert batch.outcome
     records = [record for name in batch.groups for _, record in batch.instances.ranges(name) if record]

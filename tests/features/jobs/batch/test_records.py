@@ -51,7 +51,7 @@ def test_a_log_with_one_record_for_each_instance_is_continued() -> None:
     kept["instance/t/4"] = msgspec.msgpack.encode(LAUNCHED)
     group = {"name": "t", "instances": 7, "indexes": [0, "2-5"]}
     batch = state(group, kept=kept)
-    batch.note(status(batch.launched()[0][0], TaskState.FINISHED))
+    batch.apply_status(status(batch.launched()[0][0], TaskState.FINISHED))
     batch = state(group, kept=store(batch, kept))
 
     assert (batch.launched(), ids(batch.place(offer())), batch.ended) == ([("t.4", "a")], ["t.5"], {"done": 5})
@@ -60,7 +60,7 @@ def test_a_log_with_one_record_for_each_instance_is_continued() -> None:
 def test_the_rest_of_a_million_is_a_few_records() -> None:
     group = {"name": "t", "instances": 1_000_000, "indexes": [7, "999990-999992"]}
     batch = state(group)
-    batch.note(status(batch.place(offer())[0], TaskState.FINISHED))
+    batch.apply_status(status(batch.place(offer())[0], TaskState.FINISHED))
     kept = store(batch)
 
     assert len(kept) == 3
@@ -85,7 +85,7 @@ def cost(groups: list[dict[str, Any]], end: TaskState) -> tuple[int, int]:
             if len(running) < 2 and batch.waiting():
                 running += batch.place(slot, batch.shares([slot])[0])
             else:
-                batch.note(status(running.popleft(), end))
+                batch.apply_status(status(running.popleft(), end))
             written_bytes += sum(map(len, log.write(dict(batch.take_changes()))[0]))
     finally:
         sys.settrace(before)

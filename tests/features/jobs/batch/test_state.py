@@ -62,12 +62,12 @@ def test_a_group_waits_for_the_groups_it_comes_after() -> None:
     batch = state({"name": "map", "instances": 2}, {"name": "reduce", "after": ["map"]})
     maps = batch.place(offer())
 
-    batch.note(status(maps[0], TaskState.FINISHED))
+    batch.apply_status(status(maps[0], TaskState.FINISHED))
 
     assert batch.place(offer()) == []
-    batch.note(status(maps[1], TaskState.FINISHED))
+    batch.apply_status(status(maps[1], TaskState.FINISHED))
     (reduce,) = batch.place(offer())
-    batch.note(status(reduce, TaskState.FINISHED))
+    batch.apply_status(status(reduce, TaskState.FINISHED))
     assert batch.outcome == "finished"
     assert batch.progress() == [("map", 2, 0, 2), ("reduce", 1, 0, 1)]
 
@@ -76,9 +76,9 @@ def test_a_failure_is_tried_again_as_often_as_allowed() -> None:
     batch = state({"name": "t", "retries": 1})
     (first,) = batch.place(offer())
 
-    batch.note(status(first, TaskState.FAILED, "status 1"))
+    batch.apply_status(status(first, TaskState.FAILED, "status 1"))
     (second,) = batch.place(offer())
-    batch.note(status(second, TaskState.FAILED, "status 2"))
+    batch.apply_status(status(second, TaskState.FAILED, "status 2"))
 
     assert ids([first, second]) == ["t.0", "t.0.1"]
     assert batch.outcome == "failed: t[0] FAILED: status 2"
@@ -89,10 +89,10 @@ def test_a_lost_task_is_tried_again_without_counting() -> None:
     batch = state({"name": "t"})
     for lost in (TaskState.DROPPED, TaskState.UNREACHABLE, TaskState.GONE, TaskState.UNKNOWN):
         (task,) = batch.place(offer())
-        assert batch.note(status(task, lost))
+        assert batch.apply_status(status(task, lost))
 
     (task,) = batch.place(offer())
-    batch.note(status(task, TaskState.FINISHED))
+    batch.apply_status(status(task, TaskState.FINISHED))
     assert batch.outcome == "finished"
 
 
@@ -101,11 +101,11 @@ def test_a_task_whose_end_nobody_saw_is_tried_again_without_counting() -> None:
     batch = state({"name": "t", "max_agent_losses": 2})
     unseen = Reason.EXIT_STATUS_UNKNOWN
     (task,) = batch.place(offer())
-    batch.note(status(task, TaskState.FAILED, "the host was restarted", unseen))
+    batch.apply_status(status(task, TaskState.FAILED, "the host was restarted", unseen))
     (task,) = batch.place(offer())
     assert not batch.outcome
 
-    batch.note(status(task, TaskState.FAILED, "the host was restarted", unseen))
+    batch.apply_status(status(task, TaskState.FAILED, "the host was restarted", unseen))
 
     assert "2 agents in a row were lost while they ran it" in batch.outcome
 
@@ -114,16 +114,16 @@ def test_what_somebody_else_kills_is_run_again_without_counting() -> None:
     batch = state({"name": "t"})
     for _ in range(MAX_LOSSES + 1):
         (task,) = batch.place(offer())
-        assert batch.note(status(task, TaskState.KILLED))
+        assert batch.apply_status(status(task, TaskState.KILLED))
     assert not batch.outcome and batch.waiting()
 
 
 def test_what_a_batch_that_is_over_has_killed_stays_dead() -> None:
     batch = state({"name": "t", "instances": 2})
     first, second = batch.place(offer())
-    batch.note(status(first, TaskState.FAILED))
+    batch.apply_status(status(first, TaskState.FAILED))
 
-    batch.note(status(second, TaskState.KILLED))
+    batch.apply_status(status(second, TaskState.KILLED))
 
     assert not batch.running and not batch.waiting()
 
@@ -131,12 +131,12 @@ def test_what_a_batch_that_is_over_has_killed_stays_dead() -> None:
 def test_a_batch_names_the_update_that_failed_it_not_the_first_nor_the_last() -> None:
     batch = state({"name": "t", "instances": 3, "retries": 1})
     first, second, third = batch.place(offer())
-    batch.note(status(first, TaskState.FAILED, "tried again"))
+    batch.apply_status(status(first, TaskState.FAILED, "tried again"))
     (again,) = batch.place(offer())
 
-    batch.note(status(again, TaskState.FAILED, "once too often"))
-    batch.note(status(second, TaskState.FAILED))
-    batch.note(status(third, TaskState.KILLED))
+    batch.apply_status(status(again, TaskState.FAILED, "once too often"))
+    batch.apply_status(status(second, TaskState.FAILED))
+    batch.apply_status(status(third, TaskState.KILLED))
 
     assert batch.outcome == "failed: t[0] FAILED: once too often"
 
@@ -144,10 +144,10 @@ def test_a_batch_names_the_update_that_failed_it_not_the_first_nor_the_last() ->
 def test_a_former_attempt_that_comes_back_is_not_wanted() -> None:
     batch = state({"name": "t"})
     (first,) = batch.place(offer())
-    batch.note(status(first, TaskState.UNREACHABLE))
+    batch.apply_status(status(first, TaskState.UNREACHABLE))
     batch.place(offer())
 
-    assert not batch.note(status(first, TaskState.RUNNING))
+    assert not batch.apply_status(status(first, TaskState.RUNNING))
 
 
 def test_published_ports_are_the_tasks() -> None:
@@ -199,13 +199,13 @@ def test_limits_are_kept_for_an_agent_that_keeps_them() -> None:
 def test_a_scheduler_that_comes_back_asks_about_what_it_had_launched() -> None:
     batch = state({"name": "t", "instances": 3})
     tasks = batch.place(offer("cpus:2"))
-    batch.note(status(tasks[0], TaskState.FINISHED))
+    batch.apply_status(status(tasks[0], TaskState.FINISHED))
 
     again = state({"name": "t", "instances": 3}, kept=store(batch))
 
     assert again.launched() == [("t.1", "a")]
     assert ids(again.place(offer())) == ["t.2"]
-    again.note(status(tasks[1], TaskState.UNKNOWN))
+    again.apply_status(status(tasks[1], TaskState.UNKNOWN))
     assert ids(again.place(offer())) == ["t.1.1"]
 
 
@@ -214,7 +214,7 @@ def test_a_scheduler_that_comes_back_between_two_groups_launches_the_second_once
     groups = {"name": "a"}, {"name": "b", "instances": 2, "after": ["a"]}
     batch = state(*groups)
     (task,) = batch.place(offer())
-    batch.note(status(task, TaskState.FINISHED))
+    batch.apply_status(status(task, TaskState.FINISHED))
 
     again = state(*groups, kept=store(batch))
 
@@ -240,7 +240,7 @@ def test_whatever_happens_each_instance_finishes_exactly_once(data: st.DataObjec
             new = data.draw(st.sampled_from(outcomes))
             if new is TaskState.FINISHED:
                 finished.append(batch.running[task_id])
-            batch.note(status(task_id, new))
+            batch.apply_status(status(task_id, new))
             store(batch, kept)
         if data.draw(st.integers(0, 9)) == 0:
             batch = BatchState(batch.spec, kept)
@@ -268,7 +268,7 @@ def test_a_task_that_no_message_holds_fails_the_batch_by_name(monkeypatch: pytes
 
     (task,) = batch.place(offer())
     assert batch.unwanted == ["s.0"] and batch.cut_short
-    batch.note(status(task, TaskState.KILLED))
+    batch.apply_status(status(task, TaskState.KILLED))
     assert batch.outcome.startswith("failed: t[0] ERROR: its task takes 10")
     assert batch.outcome.endswith("put large arguments into files that the agents can read")
     assert batch.instances["t", 0].failures == 1
@@ -280,11 +280,11 @@ def test_an_instance_that_is_always_lost_fails_the_batch() -> None:
 
     for _ in range(MAX_LOSSES):
         (task,) = batch.place(offer())
-        batch.note(status(task, TaskState.GONE))
+        batch.apply_status(status(task, TaskState.GONE))
     batch = state({"name": "t"}, kept=store(batch))  # a restart forgets no loss
     assert batch.outcome == ""
     (task,) = batch.place(offer())
-    batch.note(status(task, TaskState.GONE))
+    batch.apply_status(status(task, TaskState.GONE))
 
     assert batch.outcome.startswith(f"failed: t[0] was lost {MAX_LOSSES + 1} times in a row; last GONE")
 
@@ -293,13 +293,13 @@ def test_a_task_under_which_agents_are_lost_does_not_travel_on() -> None:
     batch = state({"name": "t", "retries": 9})
     for _ in range(2):
         (task,) = batch.place(offer())
-        batch.note(status(task, TaskState.UNREACHABLE))
+        batch.apply_status(status(task, TaskState.UNREACHABLE))
         (task,) = batch.place(offer())
-        batch.note(status(task, TaskState.DROPPED))  # it never ran there
+        batch.apply_status(status(task, TaskState.DROPPED))  # it never ran there
     batch = BatchState(batch.spec, store(batch))
     assert batch.outcome == ""
     (last,) = batch.place(msgspec.structs.replace(offer(), agent_id=AgentId("c-S7")))
-    batch.note(status(last, TaskState.UNREACHABLE))
+    batch.apply_status(status(last, TaskState.UNREACHABLE))
 
     assert batch.outcome.startswith("failed: t[0] is not launched again: 3 agents in a row were lost while they ran it")
     assert "last c-S7" in batch.outcome
@@ -310,8 +310,8 @@ def test_an_agent_that_was_only_away_is_not_counted(later: TaskState) -> None:
     batch = state({"name": "t"})
     for _ in range(9):
         (task,) = batch.place(offer())
-        batch.note(status(task, TaskState.UNREACHABLE))
-        assert not batch.note(status(task, later))
+        batch.apply_status(status(task, TaskState.UNREACHABLE))
+        assert not batch.apply_status(status(task, later))
 
     assert batch.outcome == "" and batch.waiting()
 
@@ -320,7 +320,7 @@ def test_a_batch_may_go_on_whatever_becomes_of_its_agents() -> None:
     batch = state({"name": "t", "max_agent_losses": 0})
     for _ in range(9):
         (task,) = batch.place(offer())
-        batch.note(status(task, TaskState.UNREACHABLE))
+        batch.apply_status(status(task, TaskState.UNREACHABLE))
 
     assert batch.waiting()
 
@@ -329,9 +329,9 @@ def test_a_failure_that_is_reported_again_after_a_restart_counts_once() -> None:
     spec = batch_spec({"name": "b", "task": [{"name": "t", "shell": "x", "retries": 1}]})
     before = BatchState(spec)
     (task,) = before.place(offer())
-    before.note(status(task.task_id, TaskState.FAILED))
+    before.apply_status(status(task.task_id, TaskState.FAILED))
     after = BatchState(spec, store(before))
-    after.note(status(task.task_id, TaskState.FAILED))
+    after.apply_status(status(task.task_id, TaskState.FAILED))
 
     assert [task.task_id for task in after.place(offer())] == ["t.0.1"]
 
@@ -340,7 +340,7 @@ def test_a_dropped_queue_is_no_loss_also_if_another_scheduler_has_launched_it() 
     batch = state({"name": "t"})
     for _ in range(MAX_LOSSES + 1):
         (task,) = batch.place(offer())
-        batch.note(status(task, TaskState.DROPPED, reason=DROP_REASON))
+        batch.apply_status(status(task, TaskState.DROPPED, reason=DROP_REASON))
 
     assert batch.waiting() and not batch.failure
 
@@ -359,11 +359,11 @@ def test_short_tasks_of_a_graph_are_queued_but_never_behind_what_they_wait_for()
     batch = state(*first, *({"name": f"u{at}", "after": [f"t{at}"]} for at in range(40)))
     slot, finished, longest = replace(offer("cpus:1"), max_queued=31), set[str](), 0
     while tasks := batch.place(slot):
-        batch.note_launch(tasks)
+        batch.time_launch(tasks)
         assert all(name.replace("u", "t") in finished for name in ids(tasks) if name.startswith("u"))
         assert batch.started().total() == 1
         for task in tasks:
-            batch.note(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))
+            batch.apply_status(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))
         finished, longest = finished | set(ids(tasks)), max(longest, len(tasks))
 
     assert (batch.outcome, len(finished)) == ("finished", 80) and longest > 5
@@ -382,9 +382,9 @@ def test_only_instances_that_differ_in_nothing_but_their_index_travel_as_ranges(
     slot, operations = replace(offer("cpus:1"), max_queued=31), []
     while tasks := batch.place(slot):
         operations += batch.operations(tasks)
-        batch.note_launch(tasks)
+        batch.time_launch(tasks)
         for task in tasks:
-            batch.note(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))
+            batch.apply_status(replace(status(task, TaskState.FINISHED), source=Source.AGENT, timestamp_us=1))
 
     assert len(operations) < 20
     assert any(one.queued_indexes for one in operations) is is_alike
@@ -396,7 +396,7 @@ def test_a_success_renews_the_demand_only_if_it_makes_room_below_max_running(
 ) -> None:
     batch = state({"name": "t", "instances": 6, **limit})
 
-    batch.note(status(batch.place(offer())[0], TaskState.FINISHED))
+    batch.apply_status(status(batch.place(offer())[0], TaskState.FINISHED))
 
     assert batch.returned == expected
 
@@ -412,7 +412,7 @@ def test_a_paused_batch_launches_nothing() -> None:
 
 def test_a_restarted_scheduler_does_not_launch_a_running_retry_again() -> None:
     batch = state({"name": "t", "retries": 1})
-    batch.note(status(batch.place(offer())[0], TaskState.FAILED))
+    batch.apply_status(status(batch.place(offer())[0], TaskState.FAILED))
     (retry,) = batch.place(offer())
 
     again = state({"name": "t", "retries": 1}, kept=store(batch))

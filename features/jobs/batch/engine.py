@@ -1,0 +1,229 @@
+"""The framework that runs the instances of a `BatchState`: it answers offers, applies updates and declares demand."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections import deque
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from typing import Any
+
+from ....actors.constraints import with_constraints
+from ....actors.framework import DEFAULT_REFUSE_S, Framework
+from ....protocol.errors import InvalidInput
+from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
+from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
+from ....protocol.messages.scheduler import Instruction
+from ....protocol.messages.values import Demand, Launch, Offer, Status
+from ....protocol.task_state import must_be_killed
+from ..placement import HostPorts
+from ..specs.jobs import BatchSpec
+from ..specs.sidecars import launches
+from .attempts import DETAILS_WAIT_S, lacks_details
+from .group import Group
+from .pending import PendingQueue
+from .records import Instance
+from .state import BatchState
+
+DECLARE = "declare"
+DETAILS = "details/"
+
+
+class Engine(Framework):
+    """Runs the instances of `spec`. `state.outcome` is empty until the end, then `finished` or `failed: …`."""
+
+    def __init__(self, spec: BatchSpec) -> None:
+        self.spec = spec
+        self.name = spec.name
+        self.roles = (spec.role,)
+        self.priority = spec.priority
+        self.takes_revocable = any(group.revocable for group in spec.task)
+        self.labels = {"mesos-actor/kind": "batch"}
+
+        #: The queues in the last declared demand, and how often instances had joined a queue by then. None: the
+        #: demand must be sent, whatever it is.
+        self._declared: tuple[tuple[PendingQueue, ...], int] | None = None
+        self._will_declare = False
+        self._needs_revive = False
+        self._host_ports = HostPorts()
+        self._has_fixed_ports = any(group.fixed_ports() for group in spec.task)
+        self._undetailed: dict[str, Status] = {}
+
+    @cached_property
+    def state(self) -> BatchState:
+        """Made on first use: a client that only submits a batch needs none."""
+        return self._make_state({})
+
+    def _make_state(self, kept: Mapping[str, bytes]) -> BatchState:
+        return BatchState(self.spec, kept)
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        self.state.framework_id = framework_id
+        self._declared = None
+        self._proceed()
+
+    def on_timer(self, name: str) -> None:
+        if name == DECLARE:
+            self._declare_demand()
+        elif (status := self._undetailed.pop(name.removeprefix(DETAILS), None)) is not None:
+            self._apply_status(status)
+
+    # -- offers -----------------------------------------------------------------------------------------------------
+
+    def on_offers(self, offers: Sequence[Offer]) -> None:
+        offers = self._host_ports.usable(offers, self.now_s, unlisted=self._has_fixed_ports)
+        waiting = self.state.waiting()
+        if waiting and waiting[0].head.spec.gang:
+            self._launch_gang(waiting[0].head, offers)
+        else:
+            self._launch_instances(offers)
+
+        self.state.sites.save(self.persist, self.state.launched)
+        self._proceed()
+
+    def _launch_instances(self, offers: Sequence[Offer]) -> None:
+        for offer, shares in zip(offers, self.state.shares(offers), strict=True):
+            tasks = self.state.place(offer, shares)
+            self._persist_changes()
+            if not tasks:
+                self.decline(offer, why=self.state.refusal(offer))
+                continue
+
+            self.state.time_launch(tasks)
+            ((_, operations),) = self._prepare_launches([(offer, self.state.operations(tasks))])
+            self.accept(offer, operations=operations, refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
+
+    def _launch_gang(self, group: Group, offers: Sequence[Offer]) -> None:
+        shares = self.state.gang_shares(offers)
+        if not shares:
+            for offer in offers:
+                why = group.gang_refusal(offer)
+                self.decline(offer, DEFAULT_REFUSE_S if why else 0, why)
+            return
+
+        group.ready = deque(sorted(group.ready))  # ranks follow the order of the launch
+        placed = [(offer, self.state.place(offer, share)) for offer, share in zip(offers, shares, strict=True)]
+        self.decline(offer for offer, tasks in placed if not tasks)
+
+        size_bytes = sum(task_bytes(task) for _, tasks in placed for task in tasks)
+        if group.ready or size_bytes > MAX_TASKS_BYTES // 2:
+            self.state.abandon(f"failed: the gang {group.spec.name} is too large for one message; shorten its command")
+        if self.state.outcome:
+            return
+
+        self._persist_changes()
+        parts = self._prepare_launches([(offer, launches(tasks)) for offer, tasks in placed if tasks])
+        self.accept_gang(parts, start_timeout_s=group.start_timeout_s)
+
+    def _prepare_launches(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
+        """Return what to launch on each offer, of a gang or else of one. A subclass may add variables."""
+        return parts
+
+    def _declare_demand(self) -> None:
+        """Declare the demand when it has grown, and suppress offers when there is none. (Launches are deducted from the
+        declared demand, so an instance that must run again has to be declared again.)"""
+        self._will_declare = False
+        waiting = self.state.waiting()
+        arrivals = self.state.opened + self.state.returned if waiting else 0
+        if (waiting, arrivals) == self._declared:
+            return
+        self._declared = (waiting, arrivals)
+
+        if not waiting:
+            self.suppress()
+            self._needs_revive = True
+            return
+
+        self.request_demand(self._demands_of(waiting))
+        if self._needs_revive:
+            self.revive()
+            self._needs_revive = False
+
+    def _demands_of(self, waiting: Sequence[PendingQueue]) -> list[Demand]:
+        role = Role(self.roles[0])
+        return with_constraints((queue.head.demand(role, queue.count), queue.head.constraints) for queue in waiting)
+
+    # -- updates ----------------------------------------------------------------------------------------------------
+
+    def on_update(self, status: Status) -> None:
+        self._host_ports.note(status, self.now_s)
+        if is_sidecar(status.task_id):
+            return
+        if lacks_details(status) and status.task_id in self.state.running:  # a lost host looks like a failure so far
+            self._undetailed[status.task_id] = status
+            self.set_timer(DETAILS + status.task_id, DETAILS_WAIT_S)
+        else:
+            self._apply_status(status)
+
+    def _apply_status(self, status: Status) -> None:
+        is_current = self.state.apply_status(status)
+        self._persist_changes()
+        if not is_current and status.agent_id and must_be_killed(status.state):  # its agent was lost, and has returned
+            self.kill(status.task_id, status.agent_id)
+        self._proceed()
+
+    def _proceed(self) -> None:
+        """Act on what an event has changed in the state."""
+        if self.state.outcome:
+            self._finish()
+            return
+
+        for task_id in self.state.unwanted:
+            self.kill(task_id, self.state.agent_of(task_id))
+        self.state.unwanted.clear()
+
+        if not self._will_declare:  # the updates and offers that arrive together share one declaration
+            self._will_declare = True
+            self.set_timer(DECLARE, 0)
+
+    def _finish(self) -> None:
+        self.stop(outcome=self.state.outcome)
+
+    def _persist_changes(self) -> None:
+        for key, data in self.state.take_changes():
+            self.persist(key, data)
+
+    # -- operators --------------------------------------------------------------------------------------------------
+
+    def on_instruction(self, instruction: Instruction) -> None:
+        try:
+            data = self._execute(json.loads(instruction.data))
+        except (ValueError, RecursionError, InvalidInput) as error:
+            self.answer(instruction, ok=False, reason="invalid", text=str(error))
+            return
+
+        self._persist_changes()
+        self.answer(instruction, data=data)
+        self._proceed()
+
+    def _execute(self, order: Any) -> bytes:
+        """Carry out `{"do": "cancel", "task": ID}`, and return the reply. Repeating an order changes nothing."""
+        match order:
+            case {"do": "cancel", "task": str(task_id)}:
+                return self._cancel(find_instance(self.state, TaskId(task_id)))
+            case _:
+                raise InvalidInput(
+                    "a batch takes the instruction cancel with the id of a task; "
+                    "a submitted one also requeue and update"
+                )
+
+    def _cancel(self, instance: Instance) -> bytes:
+        self.state.cancel(instance)
+
+        name, index = instance
+        cancelled = f"the gang {name}" if self.state.groups[name].spec.gang else f"{name}[{index}]"
+        return json.dumps({"instance": cancelled, "state": self.state.instances[instance].state}).encode()
+
+
+def find_instance(state: BatchState, task_id: TaskId) -> Instance:
+    """Return the instance of a past, current or future task. Raises InvalidInput."""
+    if task_id in state.running:
+        return state.running[task_id]
+
+    candidates = [name for name in state.groups if task_id.startswith(name)]
+    for name in sorted(candidates, key=len, reverse=True):  # `v1.1.0` is an instance of `v1.1`
+        found = re.fullmatch(rf"{re.escape(name)}\.(\d{{1,18}})(\.\d+)?", task_id)
+        if found and int(found[1]) in state.groups[name].spec.all_indexes():
+            return name, int(found[1])
+    raise InvalidInput(f"the batch has no task {task_id!r}; its tasks are called GROUP.INDEX")

@@ -1,0 +1,241 @@
+"""One group of instances: its counts, the tasks that it launches, and how they are spread over offers."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from functools import cached_property
+
+from ....actors.constraints import Constraint
+from ....protocol.durations import duration_ms
+from ....protocol.environment import INDEX
+from ....protocol.ids import Role, TaskId
+from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Task, TaskLimits
+from ....protocol.resources.bundle import Resources
+from ..placement import fill, listed
+from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
+from ..specs.dependencies import SAME_INDEX, Dependency
+from ..specs.jobs import TaskSpec
+from ..summary import task_id_of
+from .attempts import End
+from .queue_sizer import QueueSizer
+
+RESTART_COUNT = "MESOS_ACTOR_RESTART_COUNT"
+"""How often the instance has run before; absent in its first run."""
+WHOLE_HOST = ("cpus", "mem", "gpus")
+"""What an exclusive task gets all of."""
+
+
+class Group:
+    """The runtime state of one group of a checked spec. What only launches need is made on first use, because most
+    groups of a large graph wait."""
+
+    def __init__(self, spec: TaskSpec, dependencies: tuple[Dependency, ...] = (), rank: int = 0) -> None:
+        self.spec = spec
+        #: Its place in the dependency order.
+        self.rank = rank
+        self.dependencies = dependencies
+        #: The groups whose instance of the same index must be done first.
+        self.same_index = tuple(name for name, condition in dependencies if condition == SAME_INDEX)
+        #: How many of its other dependencies have not ended.
+        self.open_dependencies = len(dependencies) - len(self.same_index)
+        #: The groups that wait for its end, and those that wait for its instances one by one.
+        self.dependents: list[Group] = []
+        self.followers: list[Group] = []
+        #: Whether it may run. Only then are there indexes in `ready`.
+        self.opened = False
+        #: Whether the batch has failed: running tasks are killed, and none are launched.
+        self.given_up = False
+        #: Numbers of instances that have not ended, that failed, that were skipped, and that were cancelled.
+        self.remaining = spec.instances
+        self.failed = 0
+        self.skipped = 0
+        self.cancelled = 0
+        #: Of a gang: index -> end, for the ranks that have ended while others still run.
+        self.rank_ends: dict[int, End] = {}
+        #: Number of instances whose task is believed to be running.
+        self.running = 0
+        #: How it ended: `finished`, `failed`, `cancelled` or `skipped`; empty before.
+        self.result = ""
+
+    @cached_property
+    def ready(self) -> deque[int]:
+        """Indexes that may be launched now, subject to `max_running`."""
+        return deque()
+
+    @cached_property
+    def command(self) -> Command:
+        return self.spec.to_command()
+
+    @cached_property
+    def resources(self) -> Resources:
+        resources = self.spec.total_resources("task")
+        if self.spec.revocable == "cpus":
+            return resources.as_revocable(("cpus",))
+        if self.spec.revocable:
+            return resources.as_revocable(("cpus", "mem"))
+        return resources
+
+    @cached_property
+    def constraints(self) -> tuple[Constraint, ...]:
+        return self.spec.parsed_constraints("task")
+
+    @cached_property
+    def placement(self) -> Placement:
+        return Placement(self.constraints, self.spec.placement)
+
+    @cached_property
+    def grace_ms(self) -> int:
+        return duration_ms(self.spec.kill_grace, "task")
+
+    @cached_property
+    def limits(self) -> TaskLimits:
+        return self.spec.task_limits("task")
+
+    @cached_property
+    def limit_ms(self) -> int:
+        return duration_ms(self.spec.time_limit, "task")
+
+    @property
+    def start_timeout_s(self) -> float:
+        return duration_ms(self.spec.start_timeout, "task") / 1000
+
+    @cached_property
+    def warning(self) -> LimitWarning | None:
+        return self.spec.warning("task")
+
+    @cached_property
+    def sizer(self) -> QueueSizer | None:
+        """None if its tasks never wait at an agent: their number or their places matter, or they listen on ports."""
+        spec = self.spec
+        if spec.gang or spec.max_running or spec.members() or self.placement.relations:
+            return None
+        if spec.ports or spec.fixed_ports():
+            return None
+        return QueueSizer()
+
+    def is_queued(self, task_id: TaskId) -> bool:
+        """Whether the task waits at its agent, behind another."""
+        return self.sizer is not None and task_id in self.sizer.queued
+
+    def indexes_sharing_fate(self, index: int) -> Sequence[int]:
+        """The index itself; in a gang, those of all ranks."""
+        if self.spec.gang:
+            return self.spec.chosen()
+        return (index,)
+
+    def forget(self, *names: str) -> None:
+        """Drop these cached properties. They are made anew if they are used again."""
+        for name in names:
+            vars(self).pop(name, None)
+
+    def launchable(self) -> int:
+        """How many instances could be launched now, if there were room for them."""
+        if not self.spec.max_running:
+            return len(self.ready)
+        free_slots = max(0, self.spec.max_running - self.running)
+        return min(len(self.ready), free_slots)
+
+    def refusal(self, offer: Offer) -> str | None:
+        """Why this group cannot use the offer, or None."""
+        if self.spec.exclusive and not offer.is_whole_host:
+            return "it needs the whole host"
+        return self.placement.refusal(offer)
+
+    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int = 0) -> list[int]:
+        """How many of `waiting` instances to launch on each offer, of which `free` is left."""
+        waiting = waiting or self.launchable()
+        room = [self._count_fitting(resources, waiting) for resources in free]
+        if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
+            return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
+
+        counts = [0] * len(offers)
+        order = list(range(len(offers)))
+        if self.spec.placement == SPREAD:
+            order.sort(key=lambda at: (room[at], at), reverse=True)  # of equal scores, the one with most room wins
+
+        def take(position: int) -> bool:
+            at = order[position]
+            if counts[at] >= room[at]:
+                return False
+            counts[at] += 1
+            return True
+
+        self.placement.choose([offers[at] for at in order], waiting, take)
+        return counts
+
+    def distribute_gang(self, offers: Sequence[Offer]) -> list[int]:
+        """Like `distribute`, for all waiting instances; empty if the offers do not hold them all."""
+        usable = {offer.agent_id: offer for offer in offers}  # a gang takes one offer of each agent
+        free = [offer.resources if usable[offer.agent_id] is offer else Resources() for offer in offers]
+
+        counts = self.distribute(offers, free, self.launchable())
+        if sum(counts) < self.launchable():
+            return []
+        return counts
+
+    def gang_refusal(self, offer: Offer) -> str:
+        """Why no instance can use the offer; empty if one can. Only such an offer may be filtered when a gang declines
+        it, so that the master's next search leaves out that agent and no other."""
+        refusal = self.refusal(offer)
+        if refusal:
+            return refusal
+        if not self._count_fitting(offer.resources, 1):
+            return "an instance does not fit"
+        return ""
+
+    def demand(self, role: Role, waiting: int = 0) -> Demand:
+        """The demand of `waiting` instances."""
+        waiting = waiting or self.launchable()
+        if self.spec.exclusive:
+            return Demand(role, self.resources, waiting, spread=True, gang=self.spec.gang, exclusive=True)
+        if self.spec.gang:
+            return Demand(role, self.resources, waiting, spread=bool(self.placement.relations), gang=True)
+        if self.placement.relations:  # the allocator does not know them, so we need offers to choose from
+            return Demand(role, self.resources, waiting + EXTRA_CANDIDATES, spread=True, spare=EXTRA_CANDIDATES)
+        return Demand(role, self.resources, waiting, spread=self.spec.placement == SPREAD)
+
+    def task_id(self, index: int, attempt: int) -> TaskId:
+        """Return the id of the task that is this attempt of an instance."""
+        return TaskId(task_id_of(f"{self.spec.name}.{index}", attempt))
+
+    def task(
+        self, task_id: TaskId, name: str, resources: Resources, index: int | None, queued: bool, restarts: int
+    ) -> Task:
+        """Return the task of the instance `index`; with None, of a single command."""
+        command, ports = self.spec.port_command(self.command, resources)
+        if restarts:
+            command.env[RESTART_COUNT] = str(restarts)
+        if index is not None:
+            command.env[INDEX] = str(index)
+            command = self.spec.with_item(command, index)
+
+        task = Task(
+            task_id=task_id,
+            name=name,
+            resources=listed(resources),
+            command=command,
+            kill_grace_ms=self.grace_ms,
+            discovery=self.spec.discovery(ports) if ports else None,
+            max_completion_ms=self.limit_ms,
+            warning=self.warning,
+            limits=self.limits,
+            queued=queued,
+        )
+        return self.spec.with_sidecars(self.spec.with_checks(task))
+
+    def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:
+        """Return the resources of up to `most` instances that fit in `available`, and the remainder."""
+        if self.spec.exclusive:
+            most = min(most, 1)
+        bundles, rest = fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
+
+        if bundles and self.spec.exclusive:
+            regular = rest - rest.revocable()
+            rest_of_host = Resources(tuple(resource for resource in regular if resource.name in WHOLE_HOST))
+            return [bundles[0] + rest_of_host], rest - rest_of_host
+        return bundles, rest
+
+    def _count_fitting(self, available: Resources, most: int) -> int:
+        bundles, _ = self.fill(available, most)
+        return len(bundles)

@@ -16,6 +16,7 @@ import socket
 import subprocess
 import sys
 import time
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -31,6 +32,7 @@ STOP_LIMIT_S = 15.0
 END_LIMIT_S = 30.0
 """The timeout for all processes of a cluster to exit after SIGKILL."""
 LOOK_AGAIN_S = 0.02
+MAX_PORT_CLAIMS = 16
 TAIL_CHARS = 2_000
 """Characters of a log included in a failure report."""
 
@@ -213,12 +215,24 @@ def read_process(pid: int, name: str) -> bytes:
         return b""
 
 
+_port_claims: deque[int] = deque()
+"""The descriptors that hold this process's latest claims of ports."""
+
+
 def free_ports(count: int) -> list[int]:
-    """Unused ports, ascending, below the ephemeral range, so that no connection takes one while its master is down."""
-    found: dict[int, None] = {}
+    """Unused ports, ascending, below the ephemeral range, so that no connection takes one while its master is down.
+
+    No other caller on this host gets them until this process ends, or has claimed MAX_PORT_CLAIMS newer ones.
+    """
+    found: set[int] = set()
     while len(found) < count:
         port = random.randrange(20_000, 31_000)
-        with socket.socket() as probe, contextlib.suppress(OSError):
+        with socket.socket() as probe, socket.socket(socket.AF_UNIX) as claim, contextlib.suppress(OSError):
+            claim.bind(f"\0mesos-actor-port-{port}")  # an abstract name, which goes with its socket
             probe.bind(("127.0.0.1", port))
-            found[port] = None
+            _port_claims.append(claim.detach())
+            found.add(port)
+
+    while len(_port_claims) > MAX_PORT_CLAIMS:
+        os.close(_port_claims.popleft())
     return sorted(found)

@@ -19,7 +19,8 @@ class TransportSettings(msgspec.Struct, frozen=True, kw_only=True):
     """A peer that does not answer for this long is lost. This detects failed networks and machines, and frozen masters
     and agents; a killed process is detected at once by its closed connection (Mesos: 75 s of missed pings)."""
     connect_timeout_ms: int = 5_000
-    """If a link is not up by then, its queued messages are dropped and its loss is reported."""
+    """If a link is not up by then, its queued messages are dropped and its loss is reported. A pause of this process
+    does not count."""
     reconnect_ms: int = 100
     """First pause between attempts to connect, then doubled up to a second."""
     linger_ms: int = 1_000

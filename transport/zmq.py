@@ -336,8 +336,7 @@ class ZmqTransport:
             self._state.count("dropped.max-dialled", node=node)
             return None
         self._follow_keys()
-        now_us = monotonic_us()
-        link = Link(node, self._name_for(node), node, now_us, now_us)
+        link = Link(node, self._name_for(node), node, monotonic_us())
         link.may_be_agent = self._ring is not None
         if (via := self.routes.usual(node)) is not None and not self._dial(link, via):
             return None
@@ -617,7 +616,7 @@ class ZmqTransport:
             account = node if is_trusted(connection.principal) else connection.principal
             if self._receiver.unreported.get(node, account) != account:
                 return "claimed"  # our actors have not yet seen the previous owner's link end
-            link = self._links[node] = Link(node, self.node, account, connection.born_us, connection.born_us)
+            link = self._links[node] = Link(node, self.node, account, connection.born_us)
         if link.path is None:
             self._close_dialled(link, 0)  # our outbound connection is not up yet; send on the inbound one
             link.path = connection
@@ -707,7 +706,8 @@ class ZmqTransport:
         self._follow_keys()
         now_us = monotonic_us()
         for link in list(self._dialled.values()):
-            if link.path is None and now_us - link.opened_us > self._settings.connect_timeout_ms * 1_000:
+            link.dialled_ms += self._settings.sweep_ms
+            if link.path is None and link.dialled_ms > self._settings.connect_timeout_ms:
                 self._end_link(link, "connect-timeout")
             elif not link.watched and now_us - link.used_us > self._settings.idle_ms * 1_000:
                 self._end_link(link, "idle", self._settings.linger_ms)

@@ -163,8 +163,9 @@ class Link(Struct, eq=False):
     """Our node name on this link."""
     account: str
     """The account charged for incoming messages: see intake.py."""
-    opened_us: int
     used_us: int
+    dialled_ms: int = 0
+    """Time since we dialled, counted in sweeps like `silent_ms`."""
     silent_ms: int = 0
     """Time since the last frame came, counted in sweeps, so that a pause of this process does not count."""
     watched: bool = False

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cluster.real_cluster import Cluster
+from tests.cluster.real_cluster import H2_PORTS, Cluster
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
@@ -63,7 +63,9 @@ def shared(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iter
     try:
         cluster.start_master()
         cluster.start_agent("h1")
-        cluster.start_agent("h2", resources="cpus:4;mem:1024;disk:1024;ports:[32000-32019]", attributes="rack:r2")
+        cluster.start_agent(
+            "h2", resources=f"cpus:4;mem:1024;disk:1024;ports:[{H2_PORTS[0]}-{H2_PORTS[-1]}]", attributes="rack:r2"
+        )
         yield cluster
     finally:
         cluster.end()

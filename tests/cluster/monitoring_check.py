@@ -21,6 +21,7 @@ from typing import Any
 
 from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.real_cluster import Cluster, until
+from tests.patience import PATIENCE_S
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples" / "monitoring"
 LIMIT_S = 120
@@ -29,7 +30,7 @@ ROWS, COLUMNS = 45, 170
 
 def get(url: str, secret: str = "") -> bytes:
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {secret}"})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=20) as response:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request, timeout=PATIENCE_S) as response:
         return bytes(response.read())
 
 

@@ -22,15 +22,18 @@ from mesos_actor.runtime import client
 from mesos_actor.runtime.connection import Connection
 from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, LocalProcess, read_process
 from tests.cluster.in_process import Executed, run_command
+from tests.patience import PATIENCE_S
 
-LIMIT_S = 600.0 if os.environ.get("MESOS_ACTOR_IN_VM") == "1" else 30.0
-"""No condition that is waited for takes this long on a busy machine; past it the test fails and says what it saw. The
-emulated machine of scripts/vm is slow."""
+LIMIT_S: float = PATIENCE_S
 LOOK_AGAIN_S = 2.0 if os.environ.get("MESOS_ACTOR_IN_VM") else 0.02
 """The shortest pause between looks. A look is often a new connection, which takes time from what it awaits."""
 
 ROOT = Path(__file__).resolve().parents[2]
-RESOURCES = "cpus:4;mem:1024;disk:1024;ports:[31000-31019]"
+FIRST_PORT = 31_100 + 40 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+"""Each of pytest's workers has its own ports for tasks, because a launch fails if another program holds its port."""
+RESOURCES = f"cpus:4;mem:1024;disk:1024;ports:[{FIRST_PORT}-{FIRST_PORT + 19}]"
+H2_PORTS = range(FIRST_PORT + 20, FIRST_PORT + 40)
+"""The ports of the second agent of the fixture `shared`."""
 
 ISOLATION = possible_here()
 """cgroups where this host can; else these tests ask for process isolation, and pytest's header says so."""

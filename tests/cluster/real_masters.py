@@ -19,8 +19,6 @@ from mesos_actor.runtime.local_processes import free_ports
 from mesos_actor.runtime.registry_client import MasterStatus, describe, leader_of, read_registry
 from tests.cluster.real_cluster import LIMIT_S, Cluster, Process, until
 
-ASK_S = 5.0
-
 
 class Masters(Cluster):
     """Masters are numbered from 1. `form` makes the cluster; agents, tasks and commands as in any other."""

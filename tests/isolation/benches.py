@@ -25,11 +25,12 @@ from mesos_actor.protocol.messages.values import Command
 from mesos_actor.protocol.ports import Batching, Port, TimerHandle
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.simulation.world.containers import FakeContainerizer, FakeSandbox, Run, Survivors, run_of
+from tests.patience import PATIENCE_S
 
 AGENT = Address("/agent")
 FRAMEWORK = FrameworkId("c1-0001")
 M = TypeVar("M", bound=Message)
-DEADLINE_S = 10.0 if os.environ.get("MESOS_ACTOR_IN_VM") != "1" else 300.0
+DEADLINE_S = PATIENCE_S
 """How long what must happen may take; the emulated machine is slow."""
 LOOK_AGAIN_S = 0.002 if os.environ.get("MESOS_ACTOR_IN_VM") != "1" else 0.04
 """The pause between looks. In the emulated machine, shorter pauses keep one of its processors busy."""

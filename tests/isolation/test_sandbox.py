@@ -27,6 +27,7 @@ from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import REMOVED, CollectGarbage, FileData, GarbageCollected, ReadFile
 from mesos_actor.protocol.messages.http import InspectPath
 from mesos_actor.protocol.sandbox_age import allowed_age_ms
+from tests.patience import PATIENCE_S
 
 # Listing and reading a sandbox never leaves it, and never blocks.
 
@@ -102,7 +103,7 @@ class Files:
                 await asyncio.sleep(0.001)
             return self.answers.pop()
 
-        answer = self.loop.run_until_complete(asyncio.wait_for(until_told(), 10))
+        answer = self.loop.run_until_complete(asyncio.wait_for(until_told(), PATIENCE_S))
         assert isinstance(answer, GarbageCollected)
         assert answer.free_fraction_permille == self.free_permille
         return set(answer.removed)
@@ -129,7 +130,7 @@ def test_a_blocked_read_delays_only_its_team(files: Files, monkeypatch: pytest.M
     unlocked = threading.Event()
 
     def read_piece(_sandbox: str, path: str, *_range: int) -> tuple[int, int, bytes]:
-        return 0, 0, path.encode() if path == "ads" or unlocked.wait(1) else b"too late"
+        return 0, 0, path.encode() if path == "ads" or unlocked.wait(PATIENCE_S) else b"too late"
 
     async def play() -> None:
         for team in ("lab", "ads"):
@@ -142,7 +143,7 @@ def test_a_blocked_read_delays_only_its_team(files: Files, monkeypatch: pytest.M
             unlocked.set()
 
     monkeypatch.setattr("mesos_actor.isolation.sandbox.read_piece", read_piece)
-    files.loop.run_until_complete(asyncio.wait_for(play(), 10))
+    files.loop.run_until_complete(asyncio.wait_for(play(), PATIENCE_S))
 
     assert [one.data for one in files.answers if isinstance(one, FileData)] == [b"ads", b"lab"]
 

@@ -14,8 +14,7 @@ from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.store import MemoryStore
 from mesos_actor.runtime.supervisor import RestartType, Supervisor
 from mesos_actor.testing import Event, World
-
-PATIENCE_S = 5.0
+from tests.patience import PATIENCE_S
 
 
 class Bench(ABC):
@@ -104,7 +103,8 @@ class RealBench(Bench):
         self._run(wait())
 
     def settle(self) -> None:
-        self._run(asyncio.sleep(0.02))
+        for _ in range(15):  # turns are counted, because a stall would use up one long sleep
+            self._run(asyncio.sleep(0.001))
 
     def stop(self) -> None:
         self._run(self.runtime.stop())

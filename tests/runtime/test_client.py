@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Mapping
+from types import SimpleNamespace
 
 import pytest
 
@@ -62,7 +64,10 @@ def test_another_refusal_is_an_answer(reason: str) -> None:
     assert asked_by(Client((A, B), None), {A: refused}) == ([A], refused)
 
 
-def test_without_a_leader_all_are_asked_until_the_time_is_over() -> None:
+def test_without_a_leader_all_are_asked_until_the_time_is_over(monkeypatch: pytest.MonkeyPatch) -> None:
+    readings_s = itertools.count(step=0.02)
+    monkeypatch.setattr("mesos_actor.runtime.client.time", SimpleNamespace(monotonic=lambda: next(readings_s)))
+
     asked, answer = asked_by(Client((A, B), None, timeout_s=0.1), {A: refers_to(), B: refers_to(B)})
 
     assert answer is None

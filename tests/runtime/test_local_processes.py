@@ -115,3 +115,11 @@ def test_settings_of_whoever_starts_it_are_left_behind(
 
 def test_free_ports_are_different_ones() -> None:
     assert len(set(free_ports(20))) == 20
+
+
+def test_a_free_port_is_not_given_out_again_before_its_owner_binds_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    (claimed,) = free_ports(1)
+    draws = iter([claimed, *range(20_000, 31_000)])
+    monkeypatch.setattr("random.randrange", lambda *_: next(draws))
+
+    assert free_ports(1) != [claimed]

@@ -23,10 +23,10 @@ from mesos_actor.runtime.loop import Runtime, RuntimeSettings
 from mesos_actor.runtime.store import MemoryStore
 from mesos_actor.runtime.supervisor import RestartType
 from mesos_actor.runtime.turns import MIN_SWEEP, Timers
+from tests.patience import PATIENCE_S
 from tests.runtime.wire import PEER, Wire, ping
 
 CLUSTER = Principal("cluster")
-PATIENCE_S = 5.0
 
 
 def run(what: Coroutine[Any, Any, None]) -> None:

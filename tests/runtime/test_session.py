@@ -61,6 +61,7 @@ from mesos_actor.runtime.session import run, run_executor, running
 from mesos_actor.transport.security import executor_keys, user_key
 from mesos_actor.transport.transport import Deliver, LinkLost, Transport
 from mesos_actor.transport.zmq import ZmqTransport
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.zmq
 FRAMEWORK = FrameworkId("c0-0001")
@@ -112,7 +113,7 @@ class SmallMaster(Actor):
 
     def hears(self, kind: type[Message], count: int = 1) -> int:
         """How many it has got, once there are so many: it lives in a thread of its own, and may read a moment later."""
-        deadline = time.monotonic() + 10
+        deadline = time.monotonic() + PATIENCE_S
         while len(self.got(kind)) < count and time.monotonic() < deadline:
             os.sched_yield()
         return len(self.got(kind))
@@ -148,7 +149,7 @@ class Peer:
         self._ready = threading.Event()
         self._thread = threading.Thread(target=lambda: asyncio.run(self._main()))
         self._thread.start()
-        assert self._ready.wait(10)
+        assert self._ready.wait(PATIENCE_S)
 
     async def _main(self) -> None:
         def transport(deliver: Deliver, lost: LinkLost) -> Transport:
@@ -169,7 +170,7 @@ class Peer:
 
     def close(self) -> None:
         self._loop.call_soon_threadsafe(self.runtime.request_stop)
-        self._thread.join(10)
+        self._thread.join(PATIENCE_S)
 
 
 CONTAINER: Any = "e.c"
@@ -317,7 +318,8 @@ def test_a_slow_callback_is_warned_about_by_name(serve: Serve) -> None:
 
     run(framework, masters=serve(SmallMaster()).node, log=log)
 
-    assert [line["callback"] for line in log.events("slow_callback")] == ["Idle.on_posted"]
+    # On a busy host, other callbacks may be slow too.
+    assert "Idle.on_posted" in [line["callback"] for line in log.events("slow_callback")]
 
 
 def test_a_refusal_for_good_comes_out_of_run(serve: Serve) -> None:
@@ -331,7 +333,7 @@ def test_sigterm_leaves_in_order(serve: Serve) -> None:
     framework = Idle()
 
     def terminate() -> None:
-        framework.registered.wait(10)
+        framework.registered.wait(PATIENCE_S)
         os.kill(os.getpid(), signal.SIGTERM)
 
     threading.Thread(target=terminate).start()

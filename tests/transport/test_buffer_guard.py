@@ -20,6 +20,7 @@ from mesos_actor.transport.buffer_guard import FREE_BYTES, GROWTH_BYTES, Buffere
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.zmq_sockets import Listener
 from tests.features.gateway.shell.port_sharing.sharing import sharing
+from tests.patience import PATIENCE_S
 from tests.transport.team_peers import bob, connected
 from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld
 
@@ -81,7 +82,7 @@ def test_unfinished_frames_without_a_key_are_closed_oldest_first_and_once(
             world.run_until(lambda count=count: master.transport._guard.handshakes._number == count)  # type: ignore[misc]
         world.run_until(lambda: len(master.transport._guard.handshakes) == 2)
 
-        strangers[0].settimeout(5)
+        strangers[0].settimeout(PATIENCE_S)
         while strangers[0].recv(1_000):  # the master's greeting, and then the end
             pass
     assert master.transport.counters["buffering_connections_closed"] == 1

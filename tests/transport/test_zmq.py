@@ -16,9 +16,11 @@ from mesos_actor.protocol.ids import Address, AgentId, ExecutorId, FrameworkId, 
 from mesos_actor.protocol.messages.agents import Ping, Pong
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.scheduler import FromExecutor
+from mesos_actor.runtime.local_processes import free_ports
 from mesos_actor.transport.security import Keys
+from mesos_actor.transport.zmq_links import monotonic_us
 from tests.transport.conformance import pings
-from tests.transport.zmq_world import QUICK, Wire, ZmqEnd, ZmqWorld, cluster_keys, free_port
+from tests.transport.zmq_world import QUICK, Wire, ZmqEnd, ZmqWorld, cluster_keys
 
 pytestmark = pytest.mark.zmq
 
@@ -32,6 +34,21 @@ def hello(world: ZmqWorld, client: ZmqEnd, master: ZmqEnd) -> Address:
     client.send(address(master.node, "master"), Pong(AgentId("hello")))
     world.run_until(lambda: len(master.delivered) > count)
     return master.delivered[-1].sender
+
+
+def test_a_pause_of_this_process_is_no_connect_timeout(
+    world: ZmqWorld, keys: Keys, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    master = world.listening(keys)
+    client = world.end(keys)
+    client.send(address(master.node, "master"), Ping(Term(1)))
+
+    with monkeypatch.context() as after_a_minute:
+        after_a_minute.setattr("mesos_actor.transport.zmq.monotonic_us", lambda: monotonic_us() + 60_000_000)
+        client.transport._sweep()
+    world.run_until(lambda: bool(master.delivered or client.lost))
+
+    assert client.lost == []
 
 
 def test_a_turn_is_one_frame(world: ZmqWorld, keys: Keys) -> None:
@@ -155,7 +172,7 @@ def test_every_interface_under_a_given_name(world: ZmqWorld, keys: Keys) -> None
 
 
 def test_no_port_stays_bound_after_close(world: ZmqWorld, keys: Keys) -> None:
-    port = free_port()
+    (port,) = free_ports(1)
     for _ in range(5):
         master = world.end(keys, listen=f"tcp://127.0.0.1:{port}")
         client = world.end(keys)
@@ -173,7 +190,9 @@ def test_our_own_node_is_served_without_the_wire(world: ZmqWorld, keys: Keys) ->
 
 
 def test_two_listening_processes_that_dial_each_other_at_once(world: ZmqWorld, keys: Keys) -> None:
-    left, right = world.listening(keys), world.listening(keys)
+    (port,) = free_ports(1)
+    left = world.listening(keys)
+    right = world.end(keys, listen=f"tcp://127.0.0.1:{port}")
     for _ in range(3):
         left.send(address(right.node, "a"), *pings(10))
         right.send(address(left.node, "b"), *pings(10))
@@ -181,7 +200,6 @@ def test_two_listening_processes_that_dial_each_other_at_once(world: ZmqWorld, k
     assert left.messages == right.messages == pings(10) * 3
     assert left.lost == right.lost == []
 
-    port = right.node.rpartition(":")[2]
     right.transport.close()
     world.run_until(lambda: bool(left.lost))
     again = world.end(keys, listen=f"tcp://127.0.0.1:{port}")
@@ -229,7 +247,7 @@ def test_a_link_nobody_uses_or_watches_is_closed_and_told(world: ZmqWorld, keys:
 
 def test_zeromqs_own_reconnect_does_not_carry_an_epoch_over(world: ZmqWorld, keys: Keys) -> None:
     """A loop too busy to see its link break: ZeroMQ connects again under it, to a process that knows nothing."""
-    port = free_port()
+    (port,) = free_ports(1)
     master, client = world.end(keys, listen=f"tcp://127.0.0.1:{port}"), world.end(keys)
     hello(world, client, master)
     link = client.transport._links[master.node]
@@ -274,13 +292,11 @@ from pathlib import Path
 from mesos_actor.protocol.ids import Address, Term, address
 from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.transport.security import load_keys
-from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq import ZmqTransport
 
 async def main(keys, master):
-    settings = TransportSettings(heartbeat_interval_ms=100, heartbeat_timeout_ms=300)
     transport = ZmqTransport(security=load_keys(Path(keys)), on_deliver=lambda *a: None, on_link_lost=print,
-        listen="tcp://127.0.0.1:0", settings=settings)
+        listen="tcp://127.0.0.1:0")
     transport.send(Address(master), "agent", "", Ping(Term(1)))
     transport.flush()
     await asyncio.sleep(60)
@@ -298,8 +314,8 @@ def test_a_process_that_dies_or_freezes_is_told(
 ) -> None:
     keys = cluster_keys(tmp_path / "keys")
     beating = msgspec.structs.replace(QUICK, heartbeat_interval_ms=100, heartbeat_timeout_ms=300)
-    master = world.listening(keys, settings=beating)
-    observer = world.end(keys, settings=beating)
+    master = world.listening(keys)
+    observer = world.end(keys)
     command = [sys.executable, "-c", _PEER, str(tmp_path / "keys"), address(master.node, "master")]
     with subprocess.Popen(command, stdout=subprocess.DEVNULL) as peer:
         try:
@@ -308,6 +324,8 @@ def test_a_process_that_dies_or_freezes_is_told(
             if dial_back:
                 observer.transport.watch(Node(node))
                 world.run_until(lambda: observer.transport._links[node].path is not None)
+            # Only now, or a peer that is merely slow would be lost before the signal.
+            master.transport._settings = observer.transport._settings = beating
             os.kill(peer.pid, how)
             world.run_until(lambda: bool(master.lost and (observer.lost or not dial_back)))
         finally:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -11,13 +10,13 @@ from typing import Any
 import msgspec
 
 from mesos_actor.protocol.ids import Node
+from mesos_actor.runtime.local_processes import free_ports
 from mesos_actor.transport.codec import PROTOCOL_VERSION
 from mesos_actor.transport.security import Keys, create_cluster_key, load_keys
 from mesos_actor.transport.settings import TransportSettings
 from mesos_actor.transport.zmq import ZmqTransport
+from tests.patience import PATIENCE_S
 from tests.transport.conformance import End, Pair
-
-PATIENCE_S = 5.0
 
 QUICK = TransportSettings(connect_timeout_ms=600, sweep_ms=50, linger_ms=300, reconnect_ms=20)
 """Short enough for tests, else as in production."""
@@ -77,8 +76,9 @@ class ZmqWorld:
             raise AssertionError(f"waited in vain: {stories}") from error
 
     def settle(self) -> None:
-        """Loopback and both loops are through with anything sent after a few of these."""
-        self.loop.run_until_complete(asyncio.sleep(0.03))
+        """Give what must not happen a chance to happen. Turns are counted, because a stall would use up one sleep."""
+        for _ in range(20):
+            self.loop.run_until_complete(asyncio.sleep(0.001))
 
     def close_ends(self) -> None:
         for end in self._ends:
@@ -157,7 +157,8 @@ class ZmqPair(Pair):
     left: ZmqEnd
     right: ZmqEnd
 
-    def __init__(self, keys: Keys | None, listen: str = "tcp://127.0.0.1:0", behind: str = "") -> None:
+    def __init__(self, keys: Keys | None, listen: str = "", behind: str = "") -> None:
+        listen = listen or f"tcp://127.0.0.1:{free_ports(1)[0]}"  # nobody takes such a port before a restart
         self._keys = keys
         self._behind = behind
         self._world = ZmqWorld()
@@ -202,10 +203,3 @@ class ZmqPair(Pair):
         self._world.close_ends()
         self._wire.close()
         self._world.close()
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port

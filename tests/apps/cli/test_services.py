@@ -22,20 +22,24 @@ from mesos_actor.protocol.errors import Unanswered, Unavailable
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.runtime.connection import Connection
+from tests.patience import PATIENCE_S
 
 
 def row(**given: Any) -> dict[str, Any]:
     return {"name": "web", "framework_id": "c-0000", "state": "active", "principal": "ann", "copies": [], **given}
 
 
-def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, delay_s: float = 0) -> None:
-    """Every scheduler answers `data` after `delay_s`, except the framework `away`, which is being restarted."""
+def use_schedulers(monkeypatch: pytest.MonkeyPatch, data: bytes, together: int = 1) -> None:
+    """Every scheduler answers `data` once `together` are asked, except `away`, which is being restarted."""
 
     class Cluster:
         sleep = staticmethod(asyncio.sleep)
 
+        def __init__(self) -> None:
+            self.all_asked = asyncio.Barrier(together)
+
         async def order(self, message: Instruct) -> OperationResult:
-            await asyncio.sleep(delay_s)
+            await asyncio.wait_for(self.all_asked.wait(), PATIENCE_S)
             if message.framework_id == "away":
                 raise Unavailable("it is not connected")
             if message.framework_id == "frozen":
@@ -161,12 +165,10 @@ def test_the_note_on_a_frozen_scheduler_does_not_blame_the_masters(monkeypatch: 
 
 
 def test_slow_schedulers_are_all_listed_and_are_waited_for_together(monkeypatch: pytest.MonkeyPatch) -> None:
-    use_schedulers(monkeypatch, b"{}", delay_s=0.3)
+    use_schedulers(monkeypatch, b"{}", together=40)
     found = [row(principal=f"key{number % 20}") for number in range(40)]
 
-    began_s = time.monotonic()
-    assert jobs.describe(Connection("", "", True, timeout_s=0.3), found) == [{}] * 40
-    assert time.monotonic() - began_s < 6  # one after another: 12 s
+    assert jobs.describe(Connection("", "", True, timeout_s=1e-9), found) == [{}] * 40
 
 
 def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -177,7 +179,7 @@ def test_a_restarting_scheduler_is_waited_for(monkeypatch: pytest.MonkeyPatch) -
     began_s = time.monotonic()
     rows = jobs.describe(Connection("", "", True, 1e-9), [row(framework_id="away"), row()])
     assert ["away" in one for one in rows] == [True, False]
-    assert 0.1 < time.monotonic() - began_s < 20
+    assert time.monotonic() - began_s > 0.1
 
 
 @pytest.mark.parametrize("instances", [0, 1])

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from mesos_actor.apps.cli.submission.task_streams import MAX_LINE_BYTES, Lines, TaskInput, TaskOutput
 from mesos_actor.features.commands.input import InputRead
 from mesos_actor.protocol.ids import TaskId
+from tests.patience import PATIENCE_S
 
 
 def begun(descriptor: int) -> tuple[TaskInput, queue.Queue[InputRead]]:
@@ -28,7 +29,7 @@ def test_a_file_is_read_by_offset_from_where_it_stands_and_stays_there(tmp_path:
         source, posted = begun(file.fileno())
         for offset in (0, 3, 7):
             source.read(offset)
-        read = [posted.get(timeout=10) for _ in range(3)]
+        read = [posted.get(timeout=PATIENCE_S) for _ in range(3)]
 
         assert read == [InputRead(0, b"second\n"), InputRead(3, b"ond\n"), InputRead(7, b"")]
         assert file.tell() == 6
@@ -45,7 +46,7 @@ def test_a_pipe_is_read_when_it_is_asked_for_only() -> None:
     source.read(0)
     source.read(1)
 
-    assert [posted.get(timeout=10), posted.get(timeout=10)] == [InputRead(0, b"x"), InputRead(1, b"")]
+    assert [posted.get(timeout=PATIENCE_S), posted.get(timeout=PATIENCE_S)] == [InputRead(0, b"x"), InputRead(1, b"")]
     os.close(reader)
 
 
@@ -59,7 +60,7 @@ def test_a_pipe_that_does_not_wait_is_waited_for() -> None:
         posted.get(timeout=0.1)
     os.write(writer, b"x")
 
-    assert posted.get(timeout=10) == InputRead(0, b"x")
+    assert posted.get(timeout=PATIENCE_S) == InputRead(0, b"x")
     os.close(writer)
 
 
@@ -75,7 +76,10 @@ def test_a_terminal_of_nobodys_session_is_read() -> None:
     source.read(0)
     source.read(5)
 
-    assert [posted.get(timeout=10), posted.get(timeout=10)] == [InputRead(0, b"line\n"), InputRead(5, b"")]
+    assert [posted.get(timeout=PATIENCE_S), posted.get(timeout=PATIENCE_S)] == [
+        InputRead(0, b"line\n"),
+        InputRead(5, b""),
+    ]
     os.close(master)
     os.close(terminal)
 
@@ -85,7 +89,7 @@ def test_what_cannot_be_read_says_why(tmp_path: Path) -> None:
     source, posted = begun(directory)
     source.read(0)
 
-    assert "directory" in posted.get(timeout=10).error
+    assert "directory" in posted.get(timeout=PATIENCE_S).error
     os.close(directory)
 
 

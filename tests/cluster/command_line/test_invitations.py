@@ -13,6 +13,7 @@ from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.runtime.connection import Connection, new_id
 from mesos_actor.transport.security import create_client_key, load_keys
 from tests.cluster.real_cluster import RESOURCES, Cluster, Ended, until
+from tests.patience import UNTIL_REFUSED
 
 UNSET = {"MESOS_ACTOR_KEY_DIR": "", "MESOS_ACTOR_MASTERS": ""}
 
@@ -35,7 +36,7 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
     def file_of_task(*options: str) -> Ended:
         return laptop("files", "cat", "t", "stdout", "--timeout", "1s", *options)
 
-    assert "invitation" in laptop("status", "--masters", cluster.masters, "--timeout", "0.5s").err
+    assert "invitation" in laptop("status", "--masters", cluster.masters, *UNTIL_REFUSED).err
     assert not list(cluster.home.iterdir())
     command = cluster.ok("invite", "agent").split()[1:]
     agent = cluster.spawn(*command, "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
@@ -69,9 +70,9 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
 
     unused = cluster.ok("invite", "user", "ann").split()[1:]
     cluster.ok("keys", "revoke", "ann")
-    assert "revoked" in laptop("status", "--timeout", "0.5s").err
-    assert "revoked" in laptop(*unused, "--timeout", "0.5s").err
-    assert "no master of the token's cluster" in laptop(*command, "--timeout", "0.5s").err  # it names the retired key
+    assert "revoked" in laptop("status", *UNTIL_REFUSED).err
+    assert "revoked" in laptop(*unused, *UNTIL_REFUSED).err
+    assert "no master of the token's cluster" in laptop(*command, *UNTIL_REFUSED).err  # it names the retired key
     cluster.ok("keys", "revoke", next(row["key_id"] for row in cluster.json("keys", "list") if row["kind"] == "agent"))
     until(lambda: not cluster.rows("agents", state="active"), "the agent is cut off")
 

@@ -8,6 +8,7 @@ import socket
 from pathlib import Path
 
 from tests.cluster.real_cluster import Cluster, until
+from tests.patience import UNTIL_REFUSED
 
 
 def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Cluster) -> None:
@@ -27,9 +28,9 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
         "hostname": ("h", "other", "overridden"),
     }
     bare.batch("first", shell="sleep 86400")
-    second = bare.cli("submit", "--timeout", "0.5", "--", "true")
+    second = bare.cli("submit", *UNTIL_REFUSED, "--", "true")
     assert second.status != 0 and "frameworks" in second.err, second
-    third = bare.cli("run", "--timeout", "2", "--", "true")
+    third = bare.cli("run", *UNTIL_REFUSED, "--", "true")
     assert third.status == 69 and "(max_frameworks): tear one down, or raise the limit; trying" in third.err, third
 
     file.write_text("[master]\nmax_framewroks = 9\n")

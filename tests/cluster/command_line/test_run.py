@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from tests.cluster.real_cluster import LIMIT_S, Cluster, is_alive, until
+from tests.cluster.real_cluster import H2_PORTS, LIMIT_S, Cluster, is_alive, until
 
 
 def test_the_output_and_the_status_of_the_command_are_those_of_run(shared: Cluster) -> None:
@@ -29,7 +29,7 @@ def test_a_command_that_ends_well_gets_its_surroundings_and_says_only_where_it_r
     assert ended.status == 0, ended.err
     greeting, open_files, port, rest = ended.out.split("\n", 3)
     assert (greeting, int(open_files)) == ("hello", resource.getrlimit(resource.RLIMIT_NOFILE)[0])
-    assert 32000 <= int(port) <= 32019
+    assert int(port) in H2_PORTS
     assert rest == "".join(f"{n}\n" for n in range(1, 200_001)) + "no newline"
     assert len(ended.err.splitlines()) == 1
     assert ended.err.endswith(" on h2\n")

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 import shlex
-import socket
 import subprocess
 import sys
 from pathlib import Path
 
+from mesos_actor.runtime.local_processes import free_ports
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -45,8 +45,7 @@ def once_reported(cluster: Cluster, arguments: list[str], shown: str) -> str:
 def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
     for name, text in re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL, re.DOTALL):
         bare.file(name, text)
-    with socket.create_server(("127.0.0.1", 0)) as one, socket.create_server(("127.0.0.1", 0)) as other:
-        ports = ",".join(f"{port}-{port}" for port in (one.getsockname()[1], other.getsockname()[1]))
+    ports = ",".join(f"{port}-{port}" for port in free_ports(2))
     work_dir = ("--work-dir", str(bare.directory / "work"))
     steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", TUTORIAL, re.MULTILINE)
     assert len(steps) > 12

@@ -11,6 +11,7 @@ import pytest
 
 from tests.cluster.failures.small_disks import fill_up, small_disk
 from tests.cluster.real_cluster import Cluster, until
+from tests.patience import UNTIL_REFUSED
 
 __all__ = ["small_disk"]
 
@@ -119,9 +120,9 @@ def test_a_master_with_a_full_disk_leads_on_and_takes_nothing_new(bare: Cluster,
     fill = small_disk / "fill"
     fill_up(fill)
     until(lambda: "is full" in bare.cli("masters").err, "masters says that the disk is full")
-    refused = bare.cli("weight", "team", "2", "--timeout", "2")
+    refused = bare.cli("weight", "team", "2", *UNTIL_REFUSED)
     assert (refused.status, "takes nothing new: the disk of" in refused.err) == (69, True), refused
-    refused = bare.cli("run", "--timeout", "1", "--", "true")
+    refused = bare.cli("run", *UNTIL_REFUSED, "--", "true")
     assert (refused.status, "takes nothing new: the disk of" in refused.err) == (69, True), refused
     run = bare.spawn("run", "--", "echo", "in the end")
     agent.kill()
@@ -171,7 +172,7 @@ def test_a_file_system_that_turns_read_only_ends_nobody(
     until(lambda: bare.rows("agents")[0]["conditions"], "the agent says that its disk is read-only")
     (condition,) = bare.rows("agents")[0]["conditions"]
     assert (condition["kind"], condition["blocks_launches"]) == ("disk-read-only", True)
-    refused = bare.cli("run", "--timeout", "1", "--", "true")
+    refused = bare.cli("run", *UNTIL_REFUSED, "--", "true")
     assert (refused.status, "can keep nothing now" in refused.err) == (69, True), refused
     assert bare.task("t.0")["state"] == "RUNNING"
     assert master.is_alive() and agent.is_alive()

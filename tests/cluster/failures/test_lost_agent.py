@@ -9,12 +9,12 @@ import pytest
 
 from tests.cluster.real_cluster import Cluster, gate, until
 
-IMPATIENT = {"MESOS_ACTOR_MASTER_PING_INTERVAL": "200ms", "MESOS_ACTOR_MASTER_MAX_MISSED_PINGS": "3"}
+IMPATIENT = {"MESOS_ACTOR_MASTER_PING_INTERVAL": "200ms", "MESOS_ACTOR_MASTER_MAX_MISSED_PINGS": "14"}
 
 
 @pytest.fixture
 def two(bare: Cluster) -> Cluster:
-    """A master that gives agents up after 0.8 s, and two agents."""
+    """A master that gives agents up after 3 s, which a healthy one on a busy host survives, and two agents."""
     bare.master = bare.start_master(env=IMPATIENT)
     bare.agent = bare.start_agent("h1")
     bare.start_agent("h2", resources="cpus:4;mem:1024;disk:1024")

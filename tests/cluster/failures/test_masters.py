@@ -20,6 +20,7 @@ from mesos_actor.runtime.credentials import credentials
 from tests.cluster.failures.small_disks import fill_up, small_disk
 from tests.cluster.real_cluster import LIMIT_S, Process, gate, is_alive, until
 from tests.cluster.real_masters import Masters, flip
+from tests.patience import UNTIL_REFUSED
 
 __all__ = ["small_disk"]
 
@@ -206,7 +207,7 @@ def test_a_cluster_begins_only_when_all_its_masters_were_initialized(bare_master
     assert shown.status == 69, shown
     assert f"waits for {masters.names[2]}" in shown.err
     assert "no master leads now" in shown.err
-    assert "a master answers but does not lead" in masters.cli("status", "--timeout", "2").err
+    assert "a master answers but does not lead" in masters.cli("status", *UNTIL_REFUSED).err
     masters.spawn_one(3, "--initialize")
     assert masters.until_leader()
 

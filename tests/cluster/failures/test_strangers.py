@@ -20,6 +20,7 @@ from mesos_actor.protocol.messages.values import FrameworkInfo
 from mesos_actor.transport.codec import Batch
 from mesos_actor.transport.security import create_client_key, create_cluster_key, load_keys
 from tests.cluster.real_cluster import Cluster, until
+from tests.patience import PATIENCE_S, UNTIL_REFUSED
 
 
 class Stranger:
@@ -124,7 +125,7 @@ def test_what_is_no_frame_is_thrown_away(shared: Cluster, strangers: list[Strang
                 stranger.put(bytes(broken)[: rng.randrange(1, len(broken) + 1)])
         host, _, port = place.rpartition(":")
         for words in (b"GET / HTTP/1.1\r\n\r\n", rng.randbytes(5_000), b"\xff" + bytes(8) + b"\x7f\x03" + bytes(53)):
-            with socket.create_connection((host, int(port)), timeout=5) as connection:
+            with socket.create_connection((host, int(port)), timeout=PATIENCE_S) as connection:
                 connection.sendall(words)
 
     ended = shared.cli("run", "--", "echo", "still here")
@@ -136,7 +137,7 @@ def test_what_is_no_frame_is_thrown_away(shared: Cluster, strangers: list[Strang
 
 def test_a_client_with_another_clusters_key_is_told_what_to_check(shared: Cluster, tmp_path: Path) -> None:
     create_cluster_key(tmp_path / "other")
-    mine = ("--timeout", "1", "--key-dir", str(tmp_path / "other"))
+    mine = (*UNTIL_REFUSED, "--key-dir", str(tmp_path / "other"))
     for arguments in (("status", *mine), ("run", *mine, "--", "true"), ("kill", *mine, "t.0")):
         ended = shared.cli(*arguments)
         assert ended.status == 69, ended
@@ -174,7 +175,7 @@ def test_a_user_with_a_key_of_their_own_may_work_and_is_named(bare: Cluster, tmp
     bare.start_master()
     bare.start_agent()
     mine = ("--key-dir", str(tmp_path / "alice"))
-    unknown = bare.cli("status", "--timeout", "0.5", *mine)
+    unknown = bare.cli("status", *UNTIL_REFUSED, *mine)
     (keys / "authorized" / "alice.pub").write_text(public)
     ended = bare.cli("run", *mine, "--", "echo", "by alice")
 
@@ -187,7 +188,7 @@ def test_a_cluster_without_security_says_so_and_takes_only_clients_that_want_non
     both = bare.start("both", "--insecure", "--port", "0", "--work-dir", str(bare.directory / "w"))
     bare.masters = bare.ready("both")["address"]
     ended = bare.cli("run", "--insecure", "--", "echo", "for anybody")
-    secure = bare.cli("status", "--timeout", "1")
+    secure = bare.cli("status", *UNTIL_REFUSED)
 
     assert "NO ENCRYPTION, NO AUTHENTICATION" in both.err()
     assert (ended.status, ended.out) == (0, "for anybody\n"), ended

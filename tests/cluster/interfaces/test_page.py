@@ -55,10 +55,6 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
         page.get_by_role("button", name="Output").click()
         (tmp_path / "go").touch()
         page.get_by_role("log").get_by_text("später").wait_for()
-        page.goto(f"http://{bare.masters}/page/#/hosts")
-        page.locator(".list [data-row]").click()
-        confirm("Cordon", "new memory")
-        page.get_by_role("button", name="Uncordon").wait_for()
         assert [url for url in urls if not url.startswith(f"http://{bare.masters}/")] == []
 
         address = until(own.out, "the page's address").strip()
@@ -68,8 +64,19 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
         page.locator(".definition").get_by_text('name = "web"').wait_for()
         confirm("Scale", "0")
         page.get_by_text("scaled to 0").wait_for()
+        assert "token" not in page.url
+
+        # This comes last: on a cordoned host the service cannot fail again, and one failure is not yet a problem.
+        page.goto("about:blank")
+        urls.clear()
+        page.goto(f"http://{bare.masters}/page/#/hosts")
+        page.locator(".list [data-row]").click()
+        confirm("Cordon", "new memory")
+        page.get_by_role("button", name="Uncordon").wait_for()
+        assert [url for url in urls if not url.startswith(f"http://{bare.masters}/")] == []
+
         audit = bare.spawn("audit").ended().out  # Playwright runs an event loop in this thread
         assert "(HTTP)" in audit and "new memory" in audit and "Scale job=web instances=0" in audit
-        assert (errors, "token" in page.url) == ([], False)
+        assert errors == []
         page.goto(f"{address}x")
         page.get_by_text("Open the address that `mesos-actor page` printed").wait_for()

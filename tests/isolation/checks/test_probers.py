@@ -41,8 +41,8 @@ from mesos_actor.protocol.resources.bundle import Resources
 from tests.cluster.real_cluster import until
 from tests.isolation.benches import AGENT, FRAMEWORK, RealBench
 from tests.isolation.exec_sessions.port_bench import RunningTask
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 60
 LISTENER = """
 import socket, sys
 from mesos_actor.isolation.confinement.namespaces import loopback_up

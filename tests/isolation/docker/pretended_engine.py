@@ -9,9 +9,9 @@ from typing import IO, Any
 from mesos_actor.isolation.docker.engine import Engine, EngineError
 from mesos_actor.isolation.docker.spec import AGENT_LABEL, EngineState
 from mesos_actor.isolation.images.logins import Login
+from tests.patience import PATIENCE_S
 
 TERM, KILL = 15, 9
-DEADLINE_S = 10.0
 
 
 class PretendedContainer:
@@ -141,13 +141,13 @@ class PretendedEngine(Engine):
         if is_followed:
             self.followed.append(stream)
         yield container.output[stream][:2]
-        container.ended.wait(DEADLINE_S)
+        container.ended.wait(PATIENCE_S)
         if self.hasty and is_followed:
             return
         yield container.output[stream][2:]
 
     def wait(self, engine_id: str) -> None:
-        self._get(engine_id).ended.wait(DEADLINE_S)
+        self._get(engine_id).ended.wait(PATIENCE_S)
         self._reach()
 
     def kill(self, engine_id: str, signal: str) -> None:

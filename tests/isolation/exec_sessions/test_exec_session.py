@@ -27,6 +27,7 @@ from mesos_actor.protocol.messages.values import Command, RLimit
 from mesos_actor.protocol.resources.bundle import Resources
 from mesos_actor.transport import descriptors
 from tests.cluster.real_cluster import LIMIT_S, is_alive, until
+from tests.patience import PATIENCE_S
 
 # A session whose task keeps its streams locked.
 
@@ -37,7 +38,7 @@ class Locked(Streams):
     unlocked: threading.Event
 
     def _next_output(self) -> tuple[bytes, bool]:
-        return b"output" if self.unlocked.wait(1) else b"too late", False
+        return b"output" if self.unlocked.wait(PATIENCE_S) else b"too late", False
 
     def _watch_output(self, is_wanted: bool) -> None:
         pass
@@ -58,7 +59,7 @@ def test_a_locked_stream_delays_only_its_tenant() -> None:
             result = await results.get()
             assert (result.session, result.data) == (name, b"output")
 
-    asyncio.run(asyncio.wait_for(play(), 10))
+    asyncio.run(asyncio.wait_for(play(), PATIENCE_S))
 
 
 ID = OperationId("o")

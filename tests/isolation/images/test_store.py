@@ -31,6 +31,7 @@ from mesos_actor.isolation.images.store import (
 )
 from mesos_actor.protocol.validation.image_reference import parse_image_reference
 from tests.isolation.images.image_files import archive, docker_archive, member, sha, tree_of, write_layout
+from tests.patience import PATIENCE_S
 
 BASE, UPPER = archive(member("a", b"1"), member("b", b"2")), archive(member("b", b"3"), member(".wh.a", b""))
 OTHER = archive(member("c", b"4"))
@@ -319,7 +320,7 @@ class SlowSource(MemorySource):
 
     def open(self, layer: LayerBlob) -> Any:
         self.entered.set()
-        assert self.go_on.wait(10)
+        assert self.go_on.wait(PATIENCE_S)
         return super().open(layer)
 
 
@@ -328,14 +329,14 @@ def test_one_unpacking_at_a_time(store: ImageStore) -> None:
     found: list[StoredImage] = []
     threads = [threading.Thread(target=lambda: found.append(store.add(slow, "a")))]
     threads[0].start()
-    assert slow.entered.wait(10)
+    assert slow.entered.wait(PATIENCE_S)
 
     assert store.collect(0).busy
     threads.append(threading.Thread(target=lambda: found.append(store.add(second, "b"))))
     threads[1].start()
     slow.go_on.set()
     for thread in threads:
-        thread.join(10)
+        thread.join(PATIENCE_S)
 
     assert len(found) == 2
     assert second.read == []

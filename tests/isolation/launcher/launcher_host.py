@@ -13,6 +13,7 @@ import msgpack
 
 from mesos_actor.isolation.launcher.client import _command
 from mesos_actor.isolation.launcher.wire import OUTPUT_NAME, SOCKET_NAME, VERSION, pack
+from tests.patience import PATIENCE_S
 
 
 class Link:
@@ -22,7 +23,7 @@ class Link:
         descriptor = os.open(directory, os.O_RDONLY)
         try:
             self.socket = socket.socket(socket.AF_UNIX)
-            self.socket.settimeout(10)
+            self.socket.settimeout(PATIENCE_S)
             self.socket.connect(f"/proc/self/fd/{descriptor}/{SOCKET_NAME}")
         except OSError:
             self.socket.close()
@@ -139,7 +140,7 @@ def _answers(descriptor: int) -> bool:
 def _until(condition: Callable[[], bool]) -> None:
     import time
 
-    end = time.monotonic() + 10
+    end = time.monotonic() + PATIENCE_S
     while not condition():
         assert time.monotonic() < end
         time.sleep(0.005)

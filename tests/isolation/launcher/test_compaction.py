@@ -18,11 +18,11 @@ from mesos_actor.isolation.launcher import exit_log, supervision
 from mesos_actor.isolation.launcher.container import replay
 from mesos_actor.isolation.launcher.exit_log import COMPACT_RETRY_S, SYNC_AFTER_S, ExitLog
 from mesos_actor.isolation.launcher.supervision import Watcher
+from tests.patience import PATIENCE_S
 
 NAME = "exits.log"
 STEPS = ["fsync", "rename", "fdatasync", "fsync"]
 """The new file's sync and its renaming; then the next sync, which includes the directory."""
-PATIENCE_S = 60
 
 
 class Bench:

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from mesos_actor.isolation.launcher.container import InputPipe
+from tests.patience import PATIENCE_S
 
 
 @pytest.fixture
@@ -55,7 +56,7 @@ def test_a_guarded_pipe_that_is_locked_keeps_nobody_waiting(monkeypatch: pytest.
     pipe, unlocked, write = InputPipe(is_guarded=True), threading.Event(), os.write
 
     def after_the_lock(descriptor: int, data: bytes) -> int:
-        unlocked.wait(1)
+        unlocked.wait(PATIENCE_S)
         return write(descriptor, data)
 
     monkeypatch.setattr(os, "write", after_the_lock)

@@ -28,6 +28,7 @@ from mesos_actor.isolation.launcher.exit_log import (
 )
 from mesos_actor.isolation.launcher.supervision import Watcher
 from mesos_actor.runtime.storage.high_water import decode_mark
+from tests.patience import PATIENCE_S
 
 # When the launcher syncs its log, and that it works on meanwhile.
 
@@ -45,7 +46,7 @@ class Bench:
         patch.setattr(os, "fdatasync", self._sync)
 
     def _sync(self, descriptor: int) -> None:
-        assert self.may_end.wait(10), "the loop waits for the disk"
+        assert self.may_end.wait(PATIENCE_S), "the loop waits for the disk"
         os.fstat(descriptor)
         self.syncs += 1
         if self.fails:

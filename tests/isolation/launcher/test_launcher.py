@@ -17,6 +17,7 @@ from mesos_actor.isolation.launcher.client import _command
 from mesos_actor.isolation.launcher.launcher import LAUNCHES_A_TURN
 from mesos_actor.isolation.launcher.wire import OUTPUT_NAME, SOCKET_NAME, VERSION
 from tests.isolation.launcher.launcher_host import Host
+from tests.patience import PATIENCE_S
 
 pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
@@ -40,7 +41,7 @@ def test_second_launcher_leaves_the_directory_to_the_first(host: Host) -> None:
     link = host.link()
     second = host.start()
 
-    assert second.wait(10) == 3
+    assert second.wait(PATIENCE_S) == 3
     assert link.greet() == []
 
 
@@ -50,7 +51,7 @@ def test_a_socket_that_was_removed_is_made_anew_for_whoever_looks_for_it(host: H
     link.greet()
     (host.directory / SOCKET_NAME).unlink()
 
-    assert host.start().wait(10) == 3  # an agent that finds no socket starts a launcher
+    assert host.start().wait(PATIENCE_S) == 3  # an agent that finds no socket starts a launcher
 
     link.close()
     assert host.link().greet() == []
@@ -74,7 +75,7 @@ def test_agent_of_another_version_is_told_so(host: Host) -> None:
     link.say(k="hello", version=VERSION + 1)
 
     assert "speaks version" in link.hear()["text"]
-    assert launcher.wait(10) == 0
+    assert launcher.wait(PATIENCE_S) == 0
 
 
 @pytest.mark.parametrize("rubbish", [b"\xc1" * 100, b"\xdd\xff\xff\xff\xff", b"\xc6\xff\xff\xff\xff" + b"x" * 9999])
@@ -173,7 +174,7 @@ def test_it_ends_when_idle_and_keeps_what_was_not_taken_over(host: Host, tmp_pat
     link.launch("a.1", "false", cwd=tmp_path)
     assert link.hear_kind("exited")["code"] == 1
     link.close()
-    assert first.wait(10) == 0
+    assert first.wait(PATIENCE_S) == 0
     host.start()
 
     assert [(c["id"], c["ended"], c["code"]) for c in host.link().greet()] == [("a.1", True, 1)]
@@ -188,7 +189,7 @@ def test_it_stays_while_something_runs_and_ends_after(host: Host, tmp_path: Path
         launcher.wait(0.25)
     (tmp_path / "go").touch()
 
-    assert launcher.wait(10) == 0
+    assert launcher.wait(PATIENCE_S) == 0
 
 
 def test_told_to_stop_it_ends_when_nothing_runs(host: Host, tmp_path: Path) -> None:
@@ -203,7 +204,7 @@ def test_told_to_stop_it_ends_when_nothing_runs(host: Host, tmp_path: Path) -> N
     link.say(k="kill", id="a.1", grace_ms=0)
 
     assert link.hear_kind("exited")["code"] == -9
-    assert launcher.wait(10) == 0
+    assert launcher.wait(PATIENCE_S) == 0
 
 
 def test_last_words_of_an_agent_count_even_if_it_does_not_wait_for_answers(host: Host, tmp_path: Path) -> None:
@@ -218,7 +219,7 @@ def test_last_words_of_an_agent_count_even_if_it_does_not_wait_for_answers(host:
         link.say(k="shutdown" if number == 19 else "ping")
         link.close()
 
-    assert launcher.wait(10) == 0
+    assert launcher.wait(PATIENCE_S) == 0
 
 
 def test_a_new_agent_is_told_of_launches_that_the_last_one_asked_for_and_did_not_live_to_see(
@@ -244,7 +245,7 @@ def test_damaged_log_is_named_and_nothing_is_started(host: Host) -> None:
     host.directory.mkdir()
     (host.directory / "exits.log").write_text("this is not a log of exits at all")
 
-    assert host.start().wait(10) == 1
+    assert host.start().wait(PATIENCE_S) == 1
     assert "cannot work in" in (host.directory / OUTPUT_NAME).read_text()
 
 

@@ -23,6 +23,7 @@ from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
 from tests.isolation.network.network_bench import ALL, A, Log, agent, of_team
 from tests.isolation.network.pretended_network import PretendedNetwork
+from tests.patience import PATIENCE_S
 
 GATEWAY = "127.0.0.2"
 
@@ -83,7 +84,7 @@ class Elsewhere(BaseIsolator):
         namespaces.loopback_up()
         self._path = f"/proc/{threading.get_native_id()}/ns/net"
         self.server = socket.create_server((GATEWAY, 80))
-        self.server.settimeout(20)
+        self.server.settimeout(PATIENCE_S)
 
     def outlet(self, launch: LaunchContainer) -> nullcontext[Outlet]:
         return nullcontext(Outlet(self._path, GATEWAY))

@@ -27,6 +27,7 @@ from mesos_actor.protocol.messages.containers import (
     RecoverContainers,
 )
 from mesos_actor.protocol.messages.values import Command, Uri
+from tests.patience import PATIENCE_S
 
 if TYPE_CHECKING:
     RealBench = Any
@@ -69,12 +70,12 @@ def test_kill_while_files_are_fetched_means_that_it_never_runs(
 
     def slow(_uris: object, _sandbox: str, cancelled: threading.Event, *_: object) -> None:
         here.set()
-        assert on.wait(10)
+        assert on.wait(PATIENCE_S)
         assert cancelled.is_set()
 
     monkeypatch.setattr(preparation, "fetch", slow)
     real.send(make_launch(A, Command(("touch", "ran"), uris=(Uri("/x"),))))
-    assert here.wait(10)
+    assert here.wait(PATIENCE_S)
     real.send(KillContainer(A, grace_ms=1_000))
     exited = real.expect(ContainerExited, A)
     on.set()

@@ -41,6 +41,7 @@ from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.runtime.loop import Runtime
 from mesos_actor.transport.transport import Deliver, LinkLost, Transport
 from mesos_actor.transport.zmq import ZmqTransport
+from tests.patience import PATIENCE_S
 
 FRAMEWORK, AGENT = FrameworkId("c0-0001"), AgentId("c0-S1")
 PYTHON = (sys.version_info[0], sys.version_info[1])
@@ -118,7 +119,7 @@ class Served:
         self.ready = threading.Event()
         self.thread = threading.Thread(target=lambda: asyncio.run(self.main()))
         self.thread.start()
-        assert self.ready.wait(10)
+        assert self.ready.wait(PATIENCE_S)
 
     async def main(self) -> None:
         def transport(deliver: Deliver, lost: LinkLost) -> Transport:
@@ -135,7 +136,7 @@ class Served:
 
     def close(self) -> None:
         self._loop.call_soon_threadsafe(self.runtime.request_stop)
-        self.thread.join(10)
+        self.thread.join(PATIENCE_S)
         if self.cluster.process is not None:
             self.cluster.process.close()
 

@@ -22,6 +22,7 @@ from mesos_actor.features.calls.shell.wire import VALUE
 from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.runtime.logs import MemoryLog
 from tests.features.calls.shell.instant_cluster import InstantCluster, Served, executor
+from tests.patience import PATIENCE_S
 
 
 @pytest.fixture
@@ -52,8 +53,8 @@ def test_results_come_back(served: Served) -> None:
     with executor(served) as pool:
         futures = [pool.submit(lambda x: x * factor, number) for number in range(20)]
 
-        assert [future.result(10) for future in futures] == [number * 3 for number in range(20)]
-        assert pool.submit(pow, 2, exp=5).result(10) == 32
+        assert [future.result(PATIENCE_S) for future in futures] == [number * 3 for number in range(20)]
+        assert pool.submit(pow, 2, exp=5).result(PATIENCE_S) == 32
 
 
 @pytest.mark.zmq
@@ -91,7 +92,7 @@ def test_map_keeps_the_order(served: Served, chunksize: int) -> None:
 @pytest.mark.zmq
 def test_waiting_calls_can_be_cancelled(served: Served) -> None:
     with executor(served) as pool:
-        assert pool.submit(abs, 0).result(10) == 0
+        assert pool.submit(abs, 0).result(PATIENCE_S) == 0
         served.cluster.hold = True
         waiting = [pool.submit(abs, number) for number in range(40)]
         cancelled = [future.cancel() for future in waiting]

@@ -113,13 +113,21 @@ def test_a_process_that_dies_breaks_its_call(pool: Executor) -> None:
     assert isinstance(pool.submit(die, 1).exception(LIMIT_S), BrokenProcessPool)
 
 
-def test_map_gives_up_in_time_and_cancels_what_waits(pool: Executor) -> None:
-    pool.submit(double, 1).result(LIMIT_S)
-    results = pool.map(nap, [0.0, 1.0, 0.0, 0.0, 0.0, 0.0], timeout=0.5)
+def wait_for_file(path: Path) -> Path:
+    deadline_s = time.monotonic() + LIMIT_S
+    while not path.exists() and time.monotonic() < deadline_s:
+        time.sleep(0.01)
+    return path
 
-    assert next(results) == 0
+
+def test_map_gives_up_in_time_and_cancels_what_waits(pool: Executor, tmp_path: Path) -> None:
+    gate = tmp_path / "go"
+    assert next(pool.map(wait_for_file, [tmp_path], timeout=LIMIT_S)) == tmp_path
+    results = pool.map(wait_for_file, [gate] * 5, timeout=0.1)
+
     with pytest.raises(TimeoutError):
         next(results)
+    gate.touch()
     with pytest.raises(StopIteration):
         next(results)
 

@@ -21,8 +21,8 @@ from mesos_actor.features.calls.shell.wire import VALUE, FileNote, LaneAddress
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.protocol.errors import LocalError
 from mesos_actor.runtime.logs import MemoryLog
+from tests.patience import PATIENCE_S
 
-LIMIT_S = 10
 CALL = CallContent(Content())
 
 
@@ -41,7 +41,7 @@ class Idle:
         pass
 
     def run(self, _framework: Any) -> None:
-        self.over.wait(LIMIT_S)
+        self.over.wait(PATIENCE_S)
 
 
 @pytest.fixture
@@ -73,9 +73,9 @@ def test_a_call_may_be_cancelled_while_the_scheduler_takes_it(
         while not future.cancelled():
             threading.Event().wait(0.001)
         assert not meanwhile(calls)
-    canceller.join(LIMIT_S)
+    canceller.join(PATIENCE_S)
 
-    assert wait([future], LIMIT_S).done == {future}
+    assert wait([future], PATIENCE_S).done == {future}
     assert caplog.records == []
 
 
@@ -86,7 +86,7 @@ def test_a_call_submitted_while_the_scheduler_ends_fails_with_its_reason(idle: I
     future = calls.submit(CALL)
     idle.over.set()
 
-    assert isinstance(future.exception(LIMIT_S), BrokenExecutor)
+    assert isinstance(future.exception(PATIENCE_S), BrokenExecutor)
 
 
 def test_large_calls_wait_for_room_and_one_alone_never_does(idle: Idle, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -100,7 +100,7 @@ def test_large_calls_wait_for_room_and_one_alone_never_does(idle: Idle, monkeypa
     assert not second
 
     first.cancel()
-    submitter.join(LIMIT_S)
+    submitter.join(PATIENCE_S)
 
     assert len(second) == 1
 
@@ -113,13 +113,13 @@ def test_a_callback_that_submits_cannot_hold_up_the_end(idle: Idle) -> None:
     def submits(_: Any) -> None:
         idle.over.set()
         try:
-            calls.submit(CALL).result(LIMIT_S)
+            calls.submit(CALL).result(PATIENCE_S)
         except BrokenExecutor as error:
             said.append(error)
 
     long.add_done_callback(submits)
     calls.settle(0, (VALUE, cloudpickle.dumps(bytes(OPENED_APART_BYTES))), "")
-    calls.thread.ended.result(LIMIT_S)
+    calls.thread.ended.result(PATIENCE_S)
 
     assert isinstance(other.exception(0), BrokenExecutor)
     assert len(said) == 1
@@ -142,7 +142,7 @@ def test_the_callback_of_a_large_result_does_not_wait_for_the_scheduler(idle: Id
 
     calls.settle(0, (VALUE, cloudpickle.dumps(bytes(OPENED_APART_BYTES))), "")
 
-    assert seen.get(timeout=LIMIT_S) and not calls.in_own_thread()
+    assert seen.get(timeout=PATIENCE_S) and not calls.in_own_thread()
 
 
 def test_an_exception_that_is_false_is_raised() -> None:

@@ -21,9 +21,9 @@ from mesos_actor.features.calls.shell.state import UNREAD, Returned
 from mesos_actor.features.calls.shell.wire import ENDED, LaneAddress, channel_name, framed, read_framed
 from mesos_actor.isolation.launcher.process_tree import boot_id
 from mesos_actor.runtime.logs import MemoryLog
+from tests.patience import PATIENCE_S
 
 CALL = CallContent(Content([b"call"]))
-PATIENCE_S = 60
 
 
 class Loan:

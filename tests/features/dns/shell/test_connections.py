@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from mesos_actor.features.dns.shell import server
+from tests.patience import PATIENCE_S
 
 
 def test_idle_connections_keep_nobody_out(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -24,4 +25,4 @@ def test_idle_connections_keep_nobody_out(monkeypatch: pytest.MonkeyPatch) -> No
             for _, writer in clients:
                 writer.close()
 
-    asyncio.run(asyncio.wait_for(main(), 5))
+    asyncio.run(asyncio.wait_for(main(), PATIENCE_S))

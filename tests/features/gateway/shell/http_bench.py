@@ -15,6 +15,7 @@ from mesos_actor.protocol.messages.http import (
     HttpRequest,
     HttpResponse,
 )
+from tests.patience import PATIENCE_S
 
 ME = Principal("me")
 
@@ -61,7 +62,7 @@ def talk(*parts: bytes, outlet: Outlet | None = None, until: bytes = b"") -> tup
                 writer.write(part)
                 await writer.drain()
                 await asyncio.sleep(0)
-            answer = await asyncio.wait_for(reader.readuntil(until) if until else reader.read(), 10)
+            answer = await asyncio.wait_for(reader.readuntil(until) if until else reader.read(), PATIENCE_S)
             writer.close()
             return answer
         finally:

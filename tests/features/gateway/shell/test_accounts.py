@@ -12,6 +12,7 @@ from mesos_actor.features.gateway.shell import http_server
 from mesos_actor.features.gateway.shell import http_server as accounts
 from mesos_actor.protocol.messages.http import HttpRequest
 from tests.features.gateway.shell.http_bench import ALICE, BOB, STRANGER, outlet_of, post, talk
+from tests.patience import PATIENCE_S
 
 EXECUTORS = [post("/", b"", f"User: executor:{name}", close=False) for name in "abc"]
 UPLOAD = post("/", b"x" * 10_000, "User: alice")
@@ -34,7 +35,7 @@ async def first_closed(inputs: Sequence[bytes], revoked: str) -> set[int]:
                 await reader.read(1)
             reads.append(asyncio.gather(reader.read(), return_exceptions=True))
         users.discard(revoked)
-        done, _ = await asyncio.wait(reads, timeout=20, return_when=asyncio.FIRST_COMPLETED)
+        done, _ = await asyncio.wait(reads, timeout=PATIENCE_S, return_when=asyncio.FIRST_COMPLETED)
     await asyncio.wait(reads)
     return {reads.index(one) for one in done}
 

@@ -17,6 +17,7 @@ from mesos_actor.protocol.ids import Principal, local
 from mesos_actor.protocol.messages.http import PeerMessage
 from mesos_actor.protocol.validation.network import MARKS
 from mesos_actor.transport.settings import TransportSettings
+from tests.patience import PATIENCE_S
 
 
 @pytest.mark.parametrize("name", ["scheduler-1", "crammd5-authenticatee(1)"])
@@ -45,7 +46,7 @@ def test_the_gateway_connects_with_the_mark_of_the_caller(name: str, sent: int, 
             for _ in range(2):  # the kernel tells the mark only once
                 server.dispatch(1, connection, request)
 
-        assert asyncio.run(asyncio.wait_for(call_back(driver, listening, server.marks), 10)) == returned
+        assert asyncio.run(asyncio.wait_for(call_back(driver, listening, server.marks), PATIENCE_S)) == returned
 
 
 def test_a_driver_whose_mark_is_not_known_reaches_no_segment() -> None:

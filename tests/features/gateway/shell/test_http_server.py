@@ -20,6 +20,7 @@ from mesos_actor.protocol.messages.http import (
     MeasureHost,
 )
 from tests.features.gateway.shell.http_bench import ME, Outlet, post, talk
+from tests.patience import PATIENCE_S
 
 
 def test_a_request_is_handed_over_whole_and_answered() -> None:
@@ -64,9 +65,9 @@ def test_a_second_request_on_a_streams_connection_ends_the_stream() -> None:
         outlet.server.start(outlet)
         reader, writer = await asyncio.open_connection("127.0.0.1", outlet.server.port)
         writer.write(post("/", b"", close=False))
-        await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), 10)
+        await asyncio.wait_for(reader.readuntil(b"\r\n\r\n"), PATIENCE_S)
         writer.write(post("/", b"", close=False))
-        assert await asyncio.wait_for(reader.read(), 10) == b""
+        assert await asyncio.wait_for(reader.read(), PATIENCE_S) == b""
         writer.close()
         outlet.server.close()
 
@@ -99,7 +100,7 @@ def test_a_body_of_records_is_handed_over_while_it_comes() -> None:
         writer.close()
         outlet.server.close()
 
-    asyncio.run(asyncio.wait_for(main(), 10))
+    asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
     assert [type(message) for message in outlet.said[:3]] == [HttpRequest, HttpBody, HttpBody]
     assert outlet.said[1:3] == [HttpBody(1, b"one"), HttpBody(1, b"", last=True)]
 

@@ -13,6 +13,7 @@ from mesos_actor.features.gateway.shell.http_connection import HttpConnection
 from mesos_actor.features.gateway.shell.paced_input import SLICE_BYTES
 from mesos_actor.protocol.messages.http import HttpBody, HttpRequest
 from tests.features.gateway.shell.http_bench import ALICE, outlet_of, post, talk
+from tests.patience import PATIENCE_S
 
 CHUNKS = 10_000
 HEAD = b"POST / HTTP/1.1\r\nTransfer-Encoding: chunked\r\nConnection: close\r\n"
@@ -34,7 +35,7 @@ def test_a_request_overtakes_the_tiny_chunks_of_strangers_and_none_is_lost() -> 
                 client.setblocking(False)
                 outlet.server.take(accepted)
             for client in clients:
-                await asyncio.wait_for(asyncio.get_running_loop().sock_recv(client, 1), 20)
+                await asyncio.wait_for(asyncio.get_running_loop().sock_recv(client, 1), PATIENCE_S)
 
     asyncio.run(main())
 

@@ -14,6 +14,7 @@ from mesos_actor.protocol.ids import Address, Node, Principal, local
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.http import ClosePeer, PeerGone, PeerMessage
 from mesos_actor.protocol.ports import TimerHandle
+from tests.patience import PATIENCE_S
 
 
 class Outlet:
@@ -58,7 +59,7 @@ def test_messages_arrive_in_order_and_the_end_of_the_connection_is_told() -> Non
             assert gone == PeerGone(to)
             return data, gone
 
-    data, _ = asyncio.run(asyncio.wait_for(main(), 10))
+    data, _ = asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
     first, second, third, rest = data.split(b"0\r\n\r\n")
     assert rest == b""
     assert first.startswith(b"POST /driver/mesos.internal.Some HTTP/1.1\r\n")
@@ -74,7 +75,7 @@ def test_a_peer_that_cannot_be_reached_is_gone() -> None:
         port.on_message(local("gateway"), "", Principal("local"), message)
         return await outlet.said.get()
 
-    assert asyncio.run(asyncio.wait_for(main(), 10)) == PeerGone("driver@127.0.0.1:1")
+    assert asyncio.run(asyncio.wait_for(main(), PATIENCE_S)) == PeerGone("driver@127.0.0.1:1")
 
 
 @pytest.mark.parametrize("reset", [False, True])
@@ -93,7 +94,7 @@ def test_a_closed_peer_gets_its_last_message_and_is_not_reported(reset: bool) ->
             writer.close()
             assert outlet.said.empty()
 
-    asyncio.run(asyncio.wait_for(main(), 10))
+    asyncio.run(asyncio.wait_for(main(), PATIENCE_S))
 
 
 def test_above_the_total_the_peer_that_has_been_behind_longest_is_gone(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,4 +124,4 @@ def test_a_peer_that_sends_more_than_responses_is_gone() -> None:
                 writer.write(bytes(libprocess_port.MAX_RESPONSE_BYTES + 1))
                 assert await outlet.said.get() == PeerGone(to)
 
-    asyncio.run(asyncio.wait_for(main(), 10))
+    asyncio.run(asyncio.wait_for(main(), PATIENCE_S))

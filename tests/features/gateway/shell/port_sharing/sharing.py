@@ -12,8 +12,8 @@ from typing import NamedTuple
 
 from mesos_actor.features.gateway.shell.port_sharing.process import SharingProcess
 from mesos_actor.features.gateway.shell.port_sharing.relay import shared_counters
+from tests.patience import PATIENCE_S
 
-PATIENCE_S = 10.0
 MANY = 1 << 20
 
 

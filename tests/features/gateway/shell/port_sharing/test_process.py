@@ -9,7 +9,8 @@ import pytest
 
 from mesos_actor.features.gateway.shell.port_sharing import process
 from mesos_actor.features.gateway.shell.port_sharing.process import SILENT_S
-from tests.features.gateway.shell.port_sharing.sharing import PATIENCE_S, sharing
+from tests.features.gateway.shell.port_sharing.sharing import sharing
+from tests.patience import PATIENCE_S
 
 pytestmark = pytest.mark.zmq
 

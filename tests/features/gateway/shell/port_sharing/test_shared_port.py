@@ -22,12 +22,11 @@ from mesos_actor.runtime.logs import MemoryLog
 from mesos_actor.transport.security import Keys
 from mesos_actor.transport.settings import TransportSettings
 from tests.features.gateway.shell.port_sharing.sharing import sharing
+from tests.patience import PATIENCE_S
 from tests.transport.conformance import Conformance, Pair, pings
 from tests.transport.zmq_world import ZmqPair, ZmqWorld, cluster_keys
 
 pytestmark = pytest.mark.zmq
-
-PATIENCE_S = 10.0
 
 
 @asynccontextmanager

@@ -337,6 +337,8 @@ class Watchers(TermPart):
         return False
 
     def _send(self, ctx: Context, to: Address, watcher: _Watcher, changes: Changes) -> None:
+        if changes.position < self.log.end:
+            changes = replace(changes, remaining=self.log.end - changes.position)
         if changes.master is not None:
             changes = replace(changes, watcher=watcher.principal)
         ctx.send(to, for_client(changes, self.cluster, watcher.client, watcher.shown) if watcher.client else changes)

@@ -33,6 +33,8 @@ class Route(NamedTuple):
     """Whether longer paths are excluded from matching."""
     reads_body: bool = True
     """Otherwise the handler gets none, so that a waiting request holds little memory."""
+    reads_cluster: bool = True
+    """Whether a master's gateway must bring its copy of the leader's state up to date first."""
 
 
 def find(routes: Mapping[str, Route], path: str, prefix: str) -> Route | None:

@@ -9,9 +9,10 @@ from msgspec.structs import replace
 
 from ...actors.agent_parts.launches import TaskOutcome
 from ...actors.agent_parts.workload import TaskRun
-from ...protocol.messages.history import DAY_US, LaunchOrigin, TaskHistory, UsageHistory
+from ...protocol.messages.history import DAY_US, REQUEUED, LaunchOrigin, TaskHistory, UsageHistory
 from ...protocol.messages.values import Command, FrameworkInfo, Status
 from ...protocol.task_state import TaskState
+from ..jobs.batch.requeues import REQUEUE_LABEL, is_unfinished
 
 MAX_MESSAGE_CHARS = 200
 MAX_NAME_CHARS = 100
@@ -38,6 +39,8 @@ def task_row(
     origin = run.origin or NO_ORIGIN
     amounts = task.resources.scalars()
     _, _, reason, message = stream.history[-1]
+    if status is not None and REQUEUE_LABEL in task.labels and is_unfinished(reason, status.exit_status):
+        reason = REQUEUED
     statistics = None if status is None else status.statistics
     command = task.command if task.executor is None else task.executor.command
     return TaskHistory(
@@ -123,11 +126,12 @@ class UsageCounters:
                 mem_mib_ms=min(MAX_COUNT, row.mem_mib_ms + task.mem_bytes * duration_us // (MIB * 1_000)),
             )
         if task.ended_us:
+            has_failed = task.state in FAILURES and task.reason != REQUEUED
             key, row = self._changing(task, task.ended_us // DAY_US)
             self.rows[key] = replace(
                 row,
                 tasks=min(MAX_COUNT, row.tasks + 1),
-                failed=min(MAX_COUNT, row.failed + (task.state in FAILURES)),
+                failed=min(MAX_COUNT, row.failed + has_failed),
                 cpu_time_ms=min(MAX_COUNT, row.cpu_time_ms + max(0, task.cpu_time_ms or 0)),
             )
 

@@ -53,7 +53,7 @@ class MasterGateway(FeedActor):
     """Routes HTTP requests. Spawn it as `gateway`, in a process with the ports `http`, `host` and `libprocess`."""
 
     def __init__(self, settings: GatewaySettings) -> None:
-        self.feed = Feed(settings.masters, Mirror(), self._tell, lambda: bool(self.streams.open))
+        self.feed = Feed(settings.masters, Mirror(), self._tell, lambda: bool(self.streams.open), self._serve)
         self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
         self.streams = EventStreams(self.feed.mirror)
         self.facts = Facts(self.feed, self.streams, settings.masters[0], settings.hostname, settings.attributes)
@@ -64,7 +64,7 @@ class MasterGateway(FeedActor):
         self.page = Page(self.feed, self.orders, settings.page_files)
         self.routes = {
             **self.page.routes,
-            "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER),
+            "/api/v1/scheduler": routes.Route(self.scheduler_api.on_request, routes.SCHEDULER, reads_cluster=False),
             **self.drivers.routes,
             "/api/v1": routes.Route(operator_api.on_request, routes.READWRITE),
             **Endpoints(self.facts).routes,
@@ -88,6 +88,9 @@ class MasterGateway(FeedActor):
     @handles(HttpRequest, sender=Sender.PORT)
     def on_request(self, ctx: Context, _sender: Address, request: HttpRequest) -> None:
         self.facts.process.verbosity.note(ctx, request)
+        self.feed.admit(ctx, request, routes.find(self.routes, request.path, "/master"))
+
+    def _serve(self, ctx: Context, request: HttpRequest) -> None:
         self.feed.mirror.reader = request.principal
         try:
             routes.dispatch(ctx, self.routes, request, "/master")
@@ -97,6 +100,7 @@ class MasterGateway(FeedActor):
     @handles(HttpGone, sender=Sender.PORT)
     def on_gone(self, ctx: Context, _sender: Address, message: HttpGone) -> None:
         self.streams.gone(message.exchange)
+        self.feed.barrier.discard(message.exchange)
         self.page.gone(message.exchange)
         self.scheduler_api.on_gone(ctx, message)
 

@@ -23,7 +23,7 @@ class PageServer(FeedActor):
     that sees everything: the leader and the agents filter and authorize by the process's key."""
 
     def __init__(self, masters: Sequence[Address], files: Mapping[str, bytes], read_only: bool = False) -> None:
-        self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False)
+        self.feed = Feed(masters, Mirror(as_client=True), lambda _ctx, _events: None, lambda: False, self._serve)
         self.orders = Orders(lambda: self.feed.leader, self.feed.mirror)
         self.page = Page(self.feed, None if read_only else self.orders, files, files_are_open=True)
         self.refusal = ""
@@ -45,10 +45,14 @@ class PageServer(FeedActor):
             # Not 401, for which a browser would ask for a password.
             answer(ctx, request, 403, "Open the address that `mesos-actor page` printed; it has this session's token.")
         else:
-            routes.dispatch(ctx, self.page.routes, request, "/master")
+            self.feed.admit(ctx, request, route)
+
+    def _serve(self, ctx: Context, request: HttpRequest) -> None:
+        routes.dispatch(ctx, self.page.routes, request, "/master")
 
     @handles(HttpGone, sender=Sender.PORT)
     def on_gone(self, _ctx: Context, _sender: Address, message: HttpGone) -> None:
+        self.feed.barrier.discard(message.exchange)
         self.page.gone(message.exchange)
 
     @handles(Refused, sender=Sender.ASKED)

@@ -72,7 +72,7 @@ class Reads:
         state = self._feed.mirror.state
         principal = request.principal
         query = routes.query_of(request)
-        if not (self._feed.mirror.whole and self._feed.leader):
+        if not self._feed.is_current:
             raise CallError(503, "No leading master answers")
         readers = (pending.principal for pending, _ in self._open.values())
         is_full = state.access.is_full_for(principal, len(self._open), MAX_READS, readers)

@@ -130,8 +130,8 @@ class Page:
         self._led_us = 0
         """When the mirror last had a leader."""
         self.routes = {
-            "": routes.Route(self._on_root, "", of_master=False),
-            "/page": routes.Route(self._on_file, "" if files_are_open else routes.READONLY),
+            "": routes.Route(self._on_root, "", of_master=False, reads_cluster=False),
+            "/page": routes.Route(self._on_file, "" if files_are_open else routes.READONLY, reads_cluster=False),
             "/page/stream": routes.Route(self._on_stream),
             "/page/view": routes.Route(self._on_stream),
             "/page/read": routes.Route(self.reads.on_request),
@@ -175,15 +175,24 @@ class Page:
         if len(self.streams) >= MAX_STREAMS or own >= MAX_STREAMS_PER_PRINCIPAL:
             raise CallError(503, f"{len(self.streams)} pages are open, {own} of them yours; close one")
         once = request.path.rstrip("/").endswith("/view")
-        if once and not self._feed.mirror.whole:
-            raise CallError(503, "No leading master has answered yet")
+        if once and not self._feed.is_current:
+            raise CallError(503, "No leading master answers")
         cursor = query.pop("hosts", "")
-        self.streams[request.exchange] = _Stream(request.principal, query, cursor, once)
+        stream = _Stream(request.principal, query, cursor, once)
+        self.streams[request.exchange] = stream
+        self._expire_view(stream)
         if not once:
             ctx.send(HTTP, HttpResponse(request.exchange, 200, _STREAM, more=True))
         if len(self.streams) == 1 or self._budget.allows(request.principal, ctx.now_us):
             self._budget.spend(request.principal, ROWS_PER_REQUEST, ctx.now_us)
             self._wake(ctx)
+
+    def _expire_view(self, stream: _Stream) -> None:
+        """What was built for other pages may lack a write that this reader has just made."""
+        _, view_key = self._keys(stream)
+        if view_key in self._built:
+            self._built[view_key].parts = {}
+            self._built[view_key].due_us = 0
 
     def _wake(self, ctx: Context) -> None:
         ctx.set_timer("page", 0)

@@ -20,6 +20,8 @@ from .bounds import Few, Id, Many, Match, Text
 
 MAX_ROWS = 2_500
 """Rows of one table in one message."""
+REQUEUED = "REQUEUED"
+"""The `reason` of a task that has ended in order to run again. No sum counts it as failed."""
 DAY_US = 86_400 * 1_000_000
 
 

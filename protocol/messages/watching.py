@@ -227,6 +227,8 @@ class Changes(Message, frozen=True):
     watcher: Id[str] = ""
     """With `master`: the principal of the watcher's key."""
     usage: Many[UsageRow] = ()
+    remaining: int = 0
+    """How far the leader's own position was ahead of `position`."""
 
 
 class MeasureTerm(Message, frozen=True):

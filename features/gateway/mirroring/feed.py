@@ -9,15 +9,21 @@ from ....actors.composition import Composition, timer
 from ....actors.leader_search import LeaderSearch
 from ....protocol.ids import Address, Node, node_of
 from ....protocol.messages.base import Message
+from ....protocol.messages.http import HttpRequest
 from ....protocol.messages.scheduler import Refused
 from ....protocol.messages.watching import Changes
 from ....protocol.senders import Sender
+from ..answers import answer
+from ..routes import Handler, Route
 from .mirror import Event, Mirror
+from .read_barrier import ReadBarrier
 
 ASK_AGAIN_US = 10 * SECOND_US
 """After this much silence the Watch is repeated; a live leader answers a repeat immediately."""
 WATCH_TIMER = "watch"
 NEXT_TIMER = "next-watch"
+BARRIER_TIMER = "read-barrier"
+BARRIER_RETRY_US = SECOND_US // 2
 INTERVAL_US = 40_000
 BURST = 25
 """Rate limit on Watches. Without it, a busy scheduler causes two round trips to the leader for each task."""
@@ -28,6 +34,7 @@ class Feed:
 
     The actor calls `start` at startup, `link_lost` for every lost link, and `refused` for every refused Watch.
     The rate limit does not apply while `is_streamed` returns True, because a batch omits short-lived frameworks.
+    HTTP requests go through `admit` to `serve`.
     """
 
     def __init__(
@@ -36,6 +43,7 @@ class Feed:
         mirror: Mirror,
         on_events: Callable[[Context, list[Event]], None],
         is_streamed: Callable[[], bool],
+        serve: Handler,
     ) -> None:
         self.mirror = mirror
         self.leader = Address("")
@@ -46,6 +54,50 @@ class Feed:
         self._next_us = 0
         self._is_repeated = False
         """Whether the Watch was repeated and is still unanswered."""
+        self.barrier = ReadBarrier()
+        self._serve = serve
+        self._is_serving_overdue = False
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the mirror may answer for the leader."""
+        return self.mirror.whole and bool(self.leader) and not self._is_serving_overdue
+
+    def admit(self, ctx: Context, request: HttpRequest, route: Route | None) -> None:
+        """Serve a request once the mirror has every write that was acknowledged before it. If no leader confirms that
+        in time, `is_current` is False while it is served. Orders wait too, since the mirror validates them."""
+        needs_mirror = route is not None and route.reads_cluster and request.principal
+        if not needs_mirror or not self.is_current:
+            self._serve(ctx, request)
+            return
+        if not self.barrier.has_room_for(request):
+            answer(ctx, request, 503, "Too many of your requests wait for the leading master; try again later")
+            return
+
+        self.barrier.hold(request, ctx.now_us)
+        if len(self.barrier) == 1:
+            self._ask_urgently(ctx)
+            ctx.set_timer(BARRIER_TIMER, BARRIER_RETRY_US)
+
+    def _ask_urgently(self, ctx: Context) -> None:
+        """Have the leader answer the Watch although nothing has changed. It does so for one that is repeated."""
+        ctx.cancel_timer(NEXT_TIMER)
+        ctx.send(self.leader, self.mirror.question)
+        if not self.mirror.question.copied:  # the pages of a copy are never held back
+            ctx.send(self.leader, self.mirror.question)
+
+    @timer(BARRIER_TIMER)
+    def check_barrier(self, ctx: Context, _rest: str) -> None:
+        """End the waits that are too long, and make up for a lost Watch or answer."""
+        self._is_serving_overdue = True
+        for request in self.barrier.release_overdue(ctx.now_us):
+            self._serve(ctx, request)
+        self._is_serving_overdue = False
+
+        if self.barrier:
+            ctx.set_timer(BARRIER_TIMER, BARRIER_RETRY_US)
+            if self.leader:
+                self._ask_urgently(ctx)
 
     def start(self, ctx: Context) -> None:
         """Send the Watch to the current candidate for leader."""
@@ -63,16 +115,28 @@ class Feed:
             self._search.found()
         self._is_repeated = False
         events = self.mirror.take(message)
-        is_limited = not (message.copied or self._is_streamed())
-        if is_limited:
-            self._next_us = max(self._next_us, ctx.now_us - BURST * INTERVAL_US) + INTERVAL_US
-        if is_limited and self._next_us > ctx.now_us:
-            ctx.set_timer(NEXT_TIMER, self._next_us - ctx.now_us)
-        else:
+        ready = list(self.barrier.release_ready(message))
+
+        if self.barrier:
+            self._ask_urgently(ctx)
+        elif ready or message.copied or self._is_streamed():
             ctx.send(sender, self.mirror.question)
+        else:
+            self._ask_within_rate(ctx)
         ctx.set_timer(WATCH_TIMER, ASK_AGAIN_US)
+
+        # Events first: a stream that one of the requests opens begins with a state that includes them.
         if events:
             self._on_events(ctx, events)
+        for request in ready:
+            self._serve(ctx, request)
+
+    def _ask_within_rate(self, ctx: Context) -> None:
+        self._next_us = max(self._next_us, ctx.now_us - BURST * INTERVAL_US) + INTERVAL_US
+        if self._next_us > ctx.now_us:
+            ctx.set_timer(NEXT_TIMER, self._next_us - ctx.now_us)
+        else:
+            ctx.send(self.leader, self.mirror.question)
 
     @timer(NEXT_TIMER)
     def ask_next(self, ctx: Context, _rest: str) -> None:

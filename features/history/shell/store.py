@@ -18,6 +18,7 @@ from ....protocol.messages.base import Value
 from ....protocol.messages.clients import MAX_PAGE
 from ....protocol.messages.history import (
     DAY_US,
+    REQUEUED,
     FrameworkHistory,
     HistoryRows,
     QueryHistory,
@@ -215,7 +216,7 @@ _HOUR_MS = 3.6e6
 TASK_SUMS = {
     "tasks": "count(*)",
     "finished": "count(CASE WHEN state = 'FINISHED' THEN 1 END)",
-    "failed": "count(CASE WHEN state IN ('FAILED', 'ERROR') THEN 1 END)",
+    "failed": f"count(CASE WHEN state IN ('FAILED', 'ERROR') AND reason != '{REQUEUED}' THEN 1 END)",
     "mean_elapsed_s": f"avg({_ELAPSED_US}) / 1e6",
     "cpu_hours": f"total(cpus_milli / 1e6 * {_ELAPSED_US}) / {_HOUR_MS}",
     "gpu_hours": f"total(gpus_milli / 1e6 * {_ELAPSED_US}) / {_HOUR_MS}",

@@ -18,6 +18,7 @@ from ....protocol.messages.values import Status
 from ....protocol.ownership import EVICTORS
 from ....protocol.task_state import Reason, TaskState
 from ....protocol.validation.network import taken_port
+from .requeues import is_unfinished
 
 if TYPE_CHECKING:  # reading records needs no specs
     from ..specs.jobs import TaskSpec
@@ -29,8 +30,6 @@ LOST = frozenset(
 MAX_LOSSES = 50
 """Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
 that never ends would hide it."""
-REQUEUE_STATUS = 75
-"""The exit status with which a command asks to run again: EX_TEMPFAIL of sysexits.h."""
 DETAILS_WAIT_S = 30.0
 """How long to wait for the agent's update, which has the exit status, after the master has reported a task's end."""
 
@@ -101,7 +100,7 @@ def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> End:
         return End.LOST
     if state is TaskState.KILLED and (status.killed_by in EVICTORS or not status.is_killed_as_unhealthy):
         return End.WITH_GANG if spec.gang and not status.killed_by else End.EVICTED
-    if status.reason is Reason.MAX_COMPLETION_TIME_REACHED or status.exit_status == REQUEUE_STATUS:
+    if is_unfinished(status.reason, status.exit_status):
         return End.UNFINISHED
     return End.INVALID if state is TaskState.ERROR else End.FAILED
 

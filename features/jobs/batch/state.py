@@ -35,6 +35,7 @@ from .order import FAILURE, OVER, BatchOrder
 from .output_names import output_files
 from .pending import PendingQueue
 from .records import END, Instance
+from .requeues import REQUEUE_LABEL
 
 _STILL_AWAY = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN, TaskState.GONE_BY_OPERATOR})
 """States of a task whose agent has not returned."""
@@ -288,6 +289,8 @@ class BatchState(BatchOrder):
         task_id = group.task_id(index, record.attempt)
         name = f"{self.spec.name}/{spec.name}{spec.which(index)}"
         task = group.task(task_id, name, bundle, index, queued, record.restarts)
+        if record.requeues < spec.requeues:
+            task = replace(task, labels=task.labels | {REQUEUE_LABEL: "true"})
         if not self.spec.output_marker or task.command is None:
             return task
 

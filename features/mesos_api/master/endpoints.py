@@ -57,7 +57,7 @@ class Endpoints:
         self._json = EndpointJson(facts.mirror)
         self.routes = {
             **facts.process.routes(READONLY, READWRITE),
-            "/redirect": Route(self._redirect, realm="", exact=True),
+            "/redirect": Route(self._redirect, realm="", exact=True, reads_cluster=False),
             "/state": self._reading(self._state),
             "/state-summary": self._reading(self._state_summary),
             "/slaves": self._reading(self._slaves),

@@ -63,8 +63,8 @@ class Facts:
         return self.mirror.state
 
     def check_known(self) -> None:
-        """Raise CallError (503) if there is no leader or the mirror is incomplete."""
-        if not (self.mirror.whole and self.feed.leader):
+        """Raise CallError (503) unless a leader has brought the mirror up to date."""
+        if not self.feed.is_current:
             raise CallError(503, "No leader elected")
 
     def count(self, events: list[Event]) -> None:

@@ -85,12 +85,18 @@ class ProcessEndpoints:
         """Return the routes by path, given the authentication realms."""
         version = dict(sorted(VERSION.items()))
         return {
-            "/health": Route(lambda ctx, request: answer(ctx, request, 200, ""), realm=""),
-            "/version": Route(lambda ctx, request: answer_json(ctx, request, version), realm="", of_master=False),
-            "/flags": Route(lambda ctx, request: answer_json(ctx, request, {"flags": self._flags(request)}), readonly),
+            "/health": Route(lambda ctx, request: answer(ctx, request, 200, ""), realm="", reads_cluster=False),
+            "/version": Route(
+                lambda ctx, request: answer_json(ctx, request, version), realm="", of_master=False, reads_cluster=False
+            ),
+            "/flags": Route(
+                lambda ctx, request: answer_json(ctx, request, {"flags": self._flags(request)}),
+                readonly,
+                reads_cluster=False,
+            ),
             "/metrics/snapshot": Route(self._snapshot, readonly, of_master=False),
             "/metrics": Route(self._metrics, readonly, of_master=False),
-            "/system/stats.json": Route(self._system, readonly, of_master=False),
+            "/system/stats.json": Route(self._system, readonly, of_master=False, reads_cluster=False),
             "/logging/toggle": Route(self.verbosity.toggle, readwrite, of_master=False),
         }
 

@@ -42,7 +42,10 @@ class NativeDrivers:
         self._master = master
         #: driver -> its mailbox here
         self._mailboxes: dict[str, Address] = {}
-        self.routes = {f"/{kind}": Route(partial(self.on_call, kind), SCHEDULER) for kind in (CALL, *LEGACY_CALLS)}
+        self.routes = {
+            f"/{kind}": Route(partial(self.on_call, kind), SCHEDULER, reads_cluster=False)
+            for kind in (CALL, *LEGACY_CALLS)
+        }
 
     def on_call(self, kind: str, ctx: Context, request: HttpRequest) -> None:
         """Handle a driver's message of type `kind`. Raises CallError if the call is malformed or not allowed."""

@@ -52,7 +52,11 @@ def ask(sim: SimCluster, request: Message, principal: str = "ann") -> OperationR
 
 
 def rows(sim: SimCluster, what: str, principal: str = "ann", **match: str) -> list[Any]:
-    answer = _ask(sim, Query(OperationId("q"), what, match), principal)
+    return rows_of(sim, Query(OperationId("q"), what, match), principal)
+
+
+def rows_of(sim: SimCluster, query: Message, principal: str = "ann") -> list[Any]:
+    answer = _ask(sim, query, principal)
     assert isinstance(answer, QueryResult)
     return list(map(json.loads, answer.rows))
 

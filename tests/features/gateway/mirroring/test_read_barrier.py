@@ -1,0 +1,84 @@
+"""A read over HTTP sees every write that was acknowledged before it, or ends with 503 in time."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from mesos_actor.actors.master_parts import changes
+from mesos_actor.features.gateway.mirroring import read_barrier
+from mesos_actor.protocol.ids import OperationId, Role
+from mesos_actor.protocol.messages.clients import SetRoleWeight
+from mesos_actor.testing import SimCluster, cluster
+from tests.features.jobs.job_cluster import ask
+from tests.simulation.gateways import JSON, Exchange, SimGateway, SimPage, page_server
+
+
+def answered(sim: SimCluster, exchange: Exchange) -> Exchange:
+    sim.until(lambda: bool(exchange.status), 6)
+    return exchange
+
+
+def get(gateway: SimGateway, target: str, principal: str = "cluster") -> Exchange:
+    if target == "/api/v1":
+        return gateway.request(target, b'{"type": "GET_WEIGHTS"}', JSON, principal)
+    return gateway.request(target, b"", {}, principal, "GET")
+
+
+@pytest.mark.parametrize(
+    ("target", "key"),
+    [
+        ("/weights", ""),
+        ("/roles", ""),
+        ("/api/v1", ""),
+        ("/page/view?view=roles", ""),
+        ("/page/view?view=roles", "ann"),
+    ],
+)
+def test_a_read_sees_the_write_before_it(target: str, key: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(changes, "MIN_PAUSE_US", changes.MAX_PAUSE_US)  # as in a busy cluster
+    monkeypatch.setattr(changes, "MAX_ROWS", 2)  # a write takes many pages
+    sim = cluster(1, masters=3)
+    writer = page_server(sim, "writer")
+    reader = page_server(sim, "reader", key)
+    SimPage(reader, "cluster", view="roles")  # keeps a view in the cache
+    sim.run(5)
+
+    for turn in range(3):
+        weights = [{"role": f"http{turn}x{number}", "weight": 2} for number in range(15)]
+        write = writer.request("/weights", json.dumps(weights).encode(), {}, "cluster", "PUT")
+        assert answered(sim, write).status == 200
+        assert answered(sim, get(reader, target)).body.count(b"http%dx" % turn) >= len(weights)
+
+        ask(sim, SetRoleWeight(OperationId(f"order{turn}"), Role(f"order{turn}"), 2_000), "cluster")
+        assert b"order%d" % turn in answered(sim, get(reader, target)).body
+
+
+def test_waits_for_a_silent_leader_are_bounded_in_time_and_number(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(read_barrier, "MAX_BYTES_PER_PRINCIPAL", read_barrier.OVERHEAD_BYTES)
+    sim = cluster(1)
+    gateway = page_server(sim, "gateway")
+    sim.run(2)
+    sim.faults.pause("master", at_s=sim.now_s, for_s=8)
+    sim.run(0.1)
+
+    reads = [get(gateway, "/state"), get(gateway, "/state"), get(gateway, "/page/view?view=hosts", "ann")]
+    reads.append(get(gateway, "/health"))
+    sim.run(1)
+    assert [read.status for read in reads] == [0, 503, 0, 200]
+
+    sim.run(5)
+    assert [read.status for read in reads] == [503, 503, 503, 200]
+    assert answered(sim, get(gateway, "/state")).status == 200
+
+
+def test_no_stream_is_opened_for_a_client_that_left_while_it_waited() -> None:
+    sim = cluster(1)
+    gateway = page_server(sim, "gateway")
+    sim.run(2)
+
+    gateway.disconnect(get(gateway, "/page/stream?view=hosts"))
+    sim.run(1)
+
+    assert not gateway.actor.page.streams

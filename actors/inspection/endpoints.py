@@ -18,7 +18,7 @@ from itertools import chain, islice
 from typing import Any
 
 from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
-from ...protocol.messages.job_kinds import claimed_properties
+from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.values import NamedPort
 from ...protocol.resources.entry import MAX_ROLE_CHARS
 from ...protocol.task_state import TaskState

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ...protocol.ids import Address, FrameworkId, Node, Principal, node_of
 from ...protocol.messages.agents import ShutdownFramework
 from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
-from ...protocol.messages.job_kinds import KIND_LABEL
+from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.registry import (
     AdmitFramework,
     Committed,

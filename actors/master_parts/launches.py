@@ -21,7 +21,7 @@ from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
 from ...protocol.messages.history import LaunchOrigin
-from ...protocol.messages.job_kinds import claimed_properties
+from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.scheduler import Accept, OperationResult, Update
 from ...protocol.messages.values import ExecutorInfo, Launch, Status, Task
 from ...protocol.resources import ranges

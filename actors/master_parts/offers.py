@@ -16,7 +16,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
 from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS, MAX_FEW
-from ...protocol.messages.job_kinds import claimed_properties
+from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
 from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Offer
 from ...protocol.resources.bundle import Resources, total

@@ -12,8 +12,7 @@ from msgspec.structs import asdict, replace
 
 from ...protocol.ids import TaskId, node_of
 from ...protocol.messages.clients import Needs
-from ...protocol.messages.job_kinds import PLAIN_FRAMEWORK
-from ...protocol.messages.jobs import Fault, FaultKind, Progress
+from ...protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
 from ...protocol.task_state import NEVER_RAN, TaskState

@@ -21,7 +21,7 @@ from typing import NamedTuple
 import msgspec
 
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
-from ...protocol.messages.job_kinds import claimed_properties
+from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.values import Demand, Offer
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState

@@ -26,7 +26,7 @@ from ...protocol.messages.history import (
     ReportHistory,
     StoreHistory,
 )
-from ...protocol.messages.job_kinds import KIND_LABEL
+from ...protocol.messages.jobs import KIND_LABEL
 from ...protocol.messages.registry import (
     AdmitFramework,
     ClusterRecords,

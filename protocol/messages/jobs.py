@@ -6,15 +6,15 @@ interpret. The leading master runs the schedulers in child processes, one per pr
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated, Literal
 
-from msgspec import Meta
+from msgspec import Meta, Struct
 
 from ..ids import FrameworkId, OperationId, Principal
 from ..resources.bundle import Resources
 from .base import Message, Value
 from .bounds import Few, Id, Many
-from .job_kinds import KINDS, KindProperties
 from .values import FrameworkInfo
 
 MAX_CHUNK_BYTES = 512 << 10
@@ -26,6 +26,52 @@ MAX_CHUNKS = 4_000
 
 JobKind = Literal["batch", "service", "cron", "actors"]
 Chunk = Annotated[bytes, Meta(max_length=MAX_CHUNK_BYTES)]
+KIND_LABEL = "mesos-actor/kind"
+"""The label in which a framework names its kind."""
+
+
+class KindProperties(Struct, frozen=True, kw_only=True):
+    """How the kernel treats a kind of job; it never compares a kind's name. The defaults are for a user's framework.
+
+    Only the name is sent and stored. So no client chooses properties, and a replica applies an old log as its writer
+    did. The registry reads the first four: to change one of those takes a new version of its rules.
+    """
+
+    registry_version: int = 1
+    """The first version of the registry's rules that knows this kind."""
+    name_unique_in: Literal["team", "principal"] | None = None
+    """Submitting a name that is in use there refers to the existing job. None: names may repeat."""
+    runs_to_completion: bool = False
+    """Its work is known from its submission on. So its end can be estimated, and its log is kept for another try."""
+    has_copies: bool = False
+    """It keeps numbered copies running under a name in DNS, and binds them to their volumes."""
+    runs_until_stopped: bool = False
+    """Waiting for its tasks to end makes no room for others."""
+    may_fix_ports: bool = False
+    """Its offers name the free ports outside an agent's resources, if its owner has the right to those."""
+    polled_instruction: str = ""
+    """An instruction that changes nothing, and that the owner sends too often for the audit log."""
+    unit: tuple[str, str] = ("copy", "copies")
+    """What it keeps ready, in the singular and the plural."""
+
+
+PLAIN_FRAMEWORK = KindProperties()
+KINDS = {
+    "batch": KindProperties(runs_to_completion=True, may_fix_ports=True),
+    "service": KindProperties(name_unique_in="team", has_copies=True, runs_until_stopped=True, may_fix_ports=True),
+    "cron": KindProperties(name_unique_in="team"),
+    "actors": KindProperties(
+        registry_version=4, name_unique_in="principal", polled_instruction="locate", unit=("actor", "actors")
+    ),
+    "commands": KindProperties(may_fix_ports=True),
+    "calls": PLAIN_FRAMEWORK,
+}
+
+
+def claimed_properties(labels: Mapping[str, str]) -> KindProperties:
+    """Return the properties of the kind that a framework's labels name. Anybody can claim these, so they must grant
+    no right. `Job.properties` has those of a job that the cluster runs."""
+    return KINDS.get(labels.get(KIND_LABEL, ""), PLAIN_FRAMEWORK)
 
 
 class Job(Value, frozen=True):

@@ -10,8 +10,7 @@ from typing import get_args
 import pytest
 
 from mesos_actor.features.optional import OptionalFeature
-from mesos_actor.protocol.messages.job_kinds import KINDS
-from mesos_actor.protocol.messages.jobs import JobKind
+from mesos_actor.protocol.messages.jobs import KINDS, JobKind
 from tests.structure.sources import ROOT, modules, nodes
 
 KERNEL = ("protocol", "actors", "transport", "runtime", "isolation", "raft")

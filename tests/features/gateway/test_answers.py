@@ -35,7 +35,6 @@ def state_of(cluster: Cluster) -> MirroredState:
 def gateway() -> Cluster:
     """A gateway with an access table, whose mirror has eve's tasks."""
     state = state_of(cluster := Cluster())
-    cluster.leads = False
     state.access.load(TABLE)
     state.put_framework(FrameworkRow(LAB, FrameworkInfo("x", roles=(Role("lab"),), principal=EVE)))
     for number in range(TASKS):

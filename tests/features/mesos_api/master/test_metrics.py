@@ -74,11 +74,11 @@ def test_the_leader_is_asked_for_its_counters_at_most_once_a_second() -> None:
     assert 'mesos_master_messages_total{type="status_update"} 1.0' in cluster.ask("/metrics").text
 
 
-def test_a_silent_leader_delays_the_other_metrics_by_a_second() -> None:
+def test_a_silent_leader_delays_the_other_metrics_by_six_seconds() -> None:
     cluster = Cluster()
     cluster.leads = False
     cluster.begin("/metrics/snapshot")
-    cluster.advance(1_000)
+    cluster.advance(6_000)
 
     (response,) = map(repr, cluster.to_http)
     assert ("master/cpus_total" in response, "master/messages_" in response) == (True, False)

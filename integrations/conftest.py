@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import os
 import signal
-import sys
 from collections.abc import Iterator
 
 import pytest
 
-from mesos_actor.runtime.local_processes import LocalProcess
 from mesos_actor.testing import LocalCluster
 
 AGENT_RESOURCES = "cpus:4;mem:8192"
@@ -58,13 +56,9 @@ def limiting_agent(two_agents: LocalCluster) -> Iterator[str]:
     """
     if not IN_VM:
         pytest.skip("needs cgroup v2; see limiting_agent in integrations/conftest.py")
-    command = [sys.executable, "-m", "mesos_actor", "start", "--as", "agent", "--isolation", "cgroups"]
-    command += ["--masters", two_agents.masters, "--work-dir", str(two_agents.file("limiting"))]
-    command += ["--ready-file", str(two_agents.file("limiting.ready")), "--resources", AGENT_RESOURCES]
-    agent = LocalProcess("limiting", two_agents.directory, command, two_agents.environment())
-    agent.start()
+    agent = two_agents.start_agent("limiting", "--isolation", "cgroups")
     try:
-        agent.wait_ready()
         yield "isolation==cgroups"
     finally:
         agent.stop()
+        del two_agents.members["limiting"]

@@ -38,7 +38,7 @@ LINGER_S = 0.01
 """The longest delay of a commit that no Send waits for."""
 QUICK_SYNC_S = 0.002
 """If the last sync was quicker and no message is queued, the loop syncs without the thread. On an idle host, waking the
-thread and the loop again added 0.3 ms to each commit (benchmarks/latency.py)."""
+thread and the loop again added 0.3 ms to each commit (benchmarks/cluster/latency.py)."""
 
 
 class Group(Struct, eq=False):

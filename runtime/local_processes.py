@@ -1,6 +1,6 @@
 """Starts, kills, restarts and reliably cleans up the processes of a cluster on this host, through the command line.
 
-Used by tests, the chaos test, benchmarks and the demo. All processes of one cluster share a unique HOME. It identifies
+`LocalCluster` and the chaos test are built on it. All processes of one cluster share a unique HOME. It identifies
 launchers and tasks, which outlive their agents, regardless of their parent, and ensures that no other process is
 killed.
 """
@@ -18,6 +18,7 @@ import sys
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -44,17 +45,38 @@ QUICK = {
 """Environment variables that shorten, for one host, delays meant for thousands of hosts."""
 
 
+@dataclass(frozen=True)
+class Ended:
+    """How a process ended: its exit status, standard output and standard error."""
+
+    status: int
+    out: str
+    err: str
+
+    def __repr__(self) -> str:
+        return f"status {self.status}\n--- out\n{self.out}\n--- err\n{self.err}"
+
+
 class LocalProcess:
     """A process that can be killed and restarted. Its output is appended to `NAME.log` or, with `apart`, to `NAME.out`
     and `NAME.err`."""
 
     def __init__(
-        self, name: str, directory: Path, command: Sequence[str], env: Mapping[str, str], *, apart: bool = False
+        self,
+        name: str,
+        directory: Path,
+        command: Sequence[str],
+        env: Mapping[str, str],
+        *,
+        apart: bool = False,
+        limit_s: float = START_LIMIT_S,
     ) -> None:
         self.name = name
         self.directory = directory
         self.command = list(command)
         self.env = dict(env)
+        self.limit_s = limit_s
+        """How long `wait_ready` and `ended` wait by default."""
         self.output = directory / f"{name}.{'out' if apart else 'log'}"
         self.log = directory / f"{name}.{'err' if apart else 'log'}"
         self.ready = directory / f"{name}.ready"
@@ -91,8 +113,11 @@ class LocalProcess:
             raise Unavailable(f"{self.name} has ended; its last words:\n{self.tail()}")
         return False
 
-    def wait_ready(self, limit_s: float = START_LIMIT_S) -> None:
+    def wait_ready(self, limit_s: float | None = None) -> None:
         """Wait until the process is ready. Raises Unavailable, with the log's tail, if it does not become ready."""
+        if limit_s is None:
+            limit_s = self.limit_s
+
         began_s = time.monotonic()
         while not self.is_ready():
             if (waited_s := time.monotonic() - began_s) > limit_s:
@@ -124,6 +149,28 @@ class LocalProcess:
         except subprocess.TimeoutExpired:
             self.kill()
         return self.popen.wait()
+
+    def ended(self, limit_s: float | None = None) -> Ended:
+        """Wait until the process ends by itself. Raises Unavailable, with its output, if it does not."""
+        if self.popen is None:
+            raise Unavailable(f"{self.name} has not been started")
+        if limit_s is None:
+            limit_s = self.limit_s
+
+        try:
+            status = self.popen.wait(limit_s)
+        except subprocess.TimeoutExpired:
+            output = f"--- out\n{self.out()}\n--- err\n{self.err()}"
+            raise Unavailable(f"{self.name} still runs after {limit_s:g} s\n{output}") from None
+        return Ended(status, self.out(), self.err())
+
+    def out(self) -> str:
+        """Its standard output so far."""
+        return self.output.read_text(errors="replace")
+
+    def err(self) -> str:
+        """Its standard error so far."""
+        return self.log.read_text(errors="replace")
 
     def tail(self, from_bytes: int = 0) -> str:
         """The end of the log, excluding anything before offset `from_bytes`."""

@@ -29,7 +29,7 @@ from mesos_actor.isolation.selection import possible_here
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.runtime.client import Client
 from mesos_actor.runtime.credentials import credentials
-from mesos_actor.runtime.local_processes import ClusterProcesses, LocalProcess, free_ports
+from mesos_actor.testing import LocalCluster
 
 HERE = Path(__file__).resolve().parent
 CHUNKS = 60
@@ -51,83 +51,48 @@ def check(is_true: bool, claim: str) -> None:
     say(f"checked: {claim}")
 
 
-class Cluster(ClusterProcesses):
-    """The processes of three masters and some agents, started, killed and stopped as an operator would."""
+def make_cluster(directory: Path) -> LocalCluster:
+    """Describe a cluster whose commands and tasks find this Python, `mesos-actor`, and Slurm's commands."""
+    isolation = possible_here()
+    if isolation.warning:
+        say(f"agents   with --isolation process: {isolation.warning}")
 
-    def __init__(self, directory: Path) -> None:
-        super().__init__(directory)
-        self.masters = ""
-        self.isolation = possible_here()
-        self.processes: list[LocalProcess] = []
+    path = (Path(sys.executable).parent, directory / "cluster/home/bin", os.environ.get("PATH", os.defpath))
+    return LocalCluster(
+        directory,
+        agents=0,
+        master_count=MASTERS,
+        master_options=("--http", "on"),
+        isolation=isolation.name,
+        env={"PATH": os.pathsep.join(map(str, path))},
+    )
 
-    def environment(self) -> dict[str, str]:
-        """Lets the tour and its tasks find this Python, `mesos-actor`, and Slurm's commands."""
-        path = (Path(sys.executable).parent, self.home / "bin", os.environ.get("PATH", os.defpath))
-        return super().environment() | {"PATH": os.pathsep.join(map(str, path))}
 
-    def start(self) -> None:
-        if self.isolation.warning:
-            say(f"agents   with --isolation process: {self.isolation.warning}")
-        self.make_keys()
-        ports = free_ports(MASTERS)
-        self.masters = ",".join(f"127.0.0.1:{port}" for port in ports)
-        for number, port in enumerate(ports, 1):
-            say(f"master   {number} at {self.start_master(number, port, '--initialize')}")
-        for number in range(1, AGENTS + 1):
-            first = 31_000 + 100 * number
-            resources = f"cpus:{AGENT_CPUS};mem:2048;disk:4096;ports:[{first}-{first + 9}]"
-            address = self._start(
-                f"agent-{number}",
-                *("--as", "agent", "--masters", self.masters, "--hostname", f"host-{number}"),
-                *("--resources", resources, "--attributes", f"rack:r{number}"),
-            )
-            say(f"agent    host-{number} at {address}: {resources}")
+def start_agents(cluster: LocalCluster) -> None:
+    for number in range(1, AGENTS + 1):
+        first_port = 31_000 + 100 * number
+        resources = f"cpus:{AGENT_CPUS};mem:2048;disk:4096;ports:[{first_port}-{first_port + 9}]"
+        agent = cluster.start_agent(f"host-{number}", "--attributes", f"rack:r{number}", resources=resources)
+        say(f"agent    {agent.name} at {agent.address()}: {resources}")
 
-    def start_master(self, number: int, port: int, *arguments: str) -> str:
-        """Start one of the masters: the first time with `--initialize`, later without."""
-        options = ("--masters", self.masters, "--port", str(port), "--http", "on", *arguments)
-        return self._start(f"master-{number}", *options)
 
-    def kill_master(self, address: str) -> tuple[int, int]:
-        """Send SIGKILL to the master at `host:port`. Returns its number and port."""
-        port = int(address.rpartition(":")[2])
-        number = self.masters.split(",").index(f"127.0.0.1:{port}") + 1
-        process = next(process for process in self.processes if process.name == f"master-{number}")
-        process.kill()
-        self.processes.remove(process)
-        return number, port
-
-    def _start(self, name: str, *arguments: str) -> str:
-        """Start one process and return its `host:port`."""
-        where = ("--work-dir", str(self.directory / name), "--isolation", self.isolation.name)
-        command = self.start_command(name, *arguments, *where)
-        process = LocalProcess(name, self.directory, command, self.environment())
-        self.processes.append(process)
-        process.start()
-        try:
-            process.wait_ready()
-        except Unavailable as error:
-            sys.exit(str(error))
-        return process.address()
-
-    def stop(self) -> bool:
-        """Send SIGTERM to the agents, then to the masters. Returns whether all exited cleanly."""
-        well = True
-        for process in reversed(self.processes):
-            status = process.stop()
-            if status != 0:
-                well = False
-                say(f"{process.name} ended with status {status}:\n{process.tail()}")
-        self.end()  # the tasks of a tour that was interrupted
-        return well
+def stop_cleanly(cluster: LocalCluster) -> None:
+    """Send SIGTERM to the agents, then to the masters. Exits unless each ends with status 0."""
+    for member in reversed(cluster.members.values()):
+        status = member.stop()
+        if status != 0:
+            sys.exit(f"WRONG: {member.name} ended with status {status}:\n{member.tail()}")
+    say("Every process ended cleanly.")
 
 
 class Tour:
     """The chapters of the demo. They work in the cluster's home directory, which gets a copy of this folder."""
 
-    def __init__(self, cluster: Cluster, clients: str) -> None:
-        self.cluster, self.clients, self.home = cluster, clients, cluster.home
-        self.env = cluster.environment() | {"MESOS_ACTOR_MASTERS": cluster.masters}
+    def __init__(self, cluster: LocalCluster, clients: str) -> None:
+        self.cluster = cluster
+        self.clients = clients
+        self.home = cluster.all_processes.home
+        self.env = cluster.environment()
         self.style = Style.of(sys.stdout)
         shutil.copytree(HERE, self.home, dirs_exist_ok=True)
         shutil.copy(HERE.parent / "mesos" / "pymesos_scheduler.py", self.home)
@@ -175,14 +140,14 @@ class Tour:
             self.type(f"mesos-actor submit --name merge {here} --after count -- python3 merge.py . total.json")
             self.type("mesos-actor why count")
             say(f"\nThe leading master, at {leader}, gets a kill -9.")
-            number, port = self.cluster.kill_master(leader)
+            self.cluster.master_at(leader).crash()
             self.type("mesos-actor wait merge && mesos-actor logs merge")
             ends = mesos_ends.result()
         same = json.loads((self.home / "total.json").read_text()) == count_here(files)
         check(same, "a single process counts the same")
         check(ends["TASK_FINISHED"] == 20, f"the unmodified pymesos has run its tasks: {dict(ends)}")
         self.type("mesos-actor status")
-        self.cluster.start_master(number, port)
+        self.cluster.master_at(leader).start()
         say(f"\nThe master at {leader} is back.")
 
     def run_pymesos(self, leader: str) -> Counter[str]:
@@ -224,7 +189,7 @@ def count_here(files: list[str]) -> Counter[str]:
     return counted
 
 
-async def sample_shares(cluster: Cluster, is_over: threading.Event) -> list[dict[str, float]]:
+async def sample_shares(cluster: LocalCluster, is_over: threading.Event) -> list[dict[str, float]]:
     """Return the cpus that each job has used, at intervals until `is_over`."""
     samples = []
     async with Client(*credentials(cluster.masters, str(cluster.key_dir), False)) as client:
@@ -246,7 +211,7 @@ def chart(samples: list[dict[str, float]]) -> None:
         say(f"{name[:16]:>16} |{''.join(bars[math.ceil(8 * cpus / most)] for cpus in heights)}|")
 
 
-def show(cluster: Cluster, clients: str, page: bool) -> None:
+def show(cluster: LocalCluster, clients: str, page: bool) -> None:
     tour, is_over, began_s = Tour(cluster, clients), threading.Event(), time.monotonic()
     with ThreadPoolExecutor(1) as beside:
         samples = beside.submit(asyncio.run, sample_shares(cluster, is_over))
@@ -269,27 +234,29 @@ def show(cluster: Cluster, clients: str, page: bool) -> None:
         say("With --page, the cluster would now stay, and serve its web page.")
 
 
-def main() -> int:
+def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--keep", action="store_true", help="keep the work directory with logs and sandboxes")
     parser.add_argument("--page", action="store_true", help="at the end, serve the cluster's web page until Ctrl-C")
     parser.add_argument("--clients", required=True, help="the directory with pymesos, as printed by scripts/clients")
     options = parser.parse_args()
     directory = Path(tempfile.mkdtemp(prefix="mesos-actor-demo-"))
-    cluster, well = Cluster(directory), False
+    keep = True  # after a failure, the logs are needed
     try:
-        cluster.start()
-        show(cluster, options.clients, options.page)
-        well = True
+        with make_cluster(directory) as cluster:
+            say(f"masters  at {cluster.masters}")
+            start_agents(cluster)
+            show(cluster, options.clients, options.page)
+            stop_cleanly(cluster)
+        keep = options.keep
+    except Unavailable as error:
+        sys.exit(str(error))
     finally:
-        stopped = cluster.stop()
-        say(f"{'Every' if stopped else 'Not every'} process ended cleanly.")
-        if options.keep or not (well and stopped):
+        if keep:
             say(f"Logs and sandboxes are in {directory}")
         else:
             shutil.rmtree(directory)
-    return 0 if stopped else 1
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    main()

@@ -13,13 +13,13 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Self, TypeVar
 
 from ...actors.framework import Framework
 from ...protocol.errors import ConfigError
-from ...runtime.local_processes import QUICK, ClusterProcesses, LocalProcess
+from ...runtime.local_processes import QUICK, ClusterProcesses, LocalProcess, free_ports
 from ...runtime.session import Session, running
 
 F = TypeVar("F", bound=Framework)
@@ -38,10 +38,11 @@ class LocalMember(LocalProcess):
     def up(self) -> bool:
         return self.is_alive()
 
-    def start(self, *arguments: str) -> None:
+    def start(self, *arguments: str, wait: bool = True) -> None:
         """Start the process if needed and wait until it is ready. Raises Unavailable with the end of its log."""
         if not self.up:
             super().start(*arguments)
+        if wait:
             self.wait_ready()
 
     def crash(self) -> None:
@@ -50,17 +51,79 @@ class LocalMember(LocalProcess):
 
 
 class LocalCluster:
-    """A context manager that runs one master and some agents under `directory`. With `masters` (`host:port[,…]`) it
-    uses an existing cluster and does not start or stop its processes."""
+    """A real cluster of processes on this host, for tests, benchmarks and demonstrations.
 
-    def __init__(self, directory: Path, *, masters: str = "", agents: int = AGENTS, resources: str = RESOURCES) -> None:
+    Entering the context starts the masters and agents. Leaving it ends them, with all their tasks. The cluster has its
+    own keys and home directory, so it neither reads nor changes yours.
+
+    Example:
+        ```python
+        with LocalCluster(tmp_path, agents=1) as cluster:
+            cluster.start_agent("large", resources="cpus:8;mem:4096")
+            subprocess.run(["mesos-actor", "run", "--", "true"], env=cluster.environment(), check=True)
+        ```
+
+    Args:
+        directory: Where to create the folder `cluster`, for keys, logs and work directories. It is not deleted.
+        masters: `host:port[,…]` of an existing cluster to use. Nothing is then started or stopped, and of the arguments
+            below only `key_dir` applies.
+        agents: How many agents to start. They are named `agent0`, `agent1` and so on.
+        resources: What each agent offers, with `mem` and `disk` in MiB.
+        master_count: How many masters to start. One is named `master`, and several `master0`, `master1` and so on.
+            With 0, you call `start_master` yourself.
+        master_options: More options of `mesos-actor start` for each master, such as `["--http", "on"]`.
+        isolation: The agents' `--isolation`. The default works on every host, and enforces no limits.
+        key_dir: A directory with keys to use. By default, a new cluster gets new keys, and an existing one yours.
+        env: More environment variables for its processes. By default, settings that shorten the agents' retries.
+
+    Raises:
+        ConfigError: A count is negative, or there would be agents without a master.
+        Unavailable: On entering, a process has ended, or is not ready within 60 s. The message ends with its log.
+    """
+
+    directory: Path
+    """The folder with the keys, each process's log `NAME.log`, and its work directory `NAME`."""
+    masters: str
+    """The masters' addresses, as `host:port[,…]`."""
+    key_dir: Path | None
+    """The directory of the cluster's keys; None for an existing cluster that takes your own."""
+    members: dict[str, LocalMember]
+    """The masters and agents by name. Each has `up`, `pid`, `crash()` and `start()`."""
+
+    def __init__(
+        self,
+        directory: Path,
+        *,
+        masters: str = "",
+        agents: int = AGENTS,
+        resources: str = RESOURCES,
+        master_count: int = 1,
+        master_options: Sequence[str] = (),
+        isolation: str = "process",
+        key_dir: Path | None = None,
+        env: Mapping[str, str] | None = None,
+    ) -> None:
+        if agents < 0 or master_count < 0:
+            raise ConfigError(f"LocalCluster: agents={agents}, master_count={master_count}: give 0 or more of each")
+        if agents and not master_count:
+            raise ConfigError("LocalCluster: agents need a master; with master_count=0, give agents=0")
+
         self.directory = directory / "cluster"
         self.masters = masters
-        self.key_dir: Path | None = None if masters else self.directory / "keys"
-        self.agents: list[LocalMember] = []
-        self.master: LocalMember | None = None
-        self._wanted = 0 if masters else agents
+        self.members = {}
+        self.key_dir = key_dir
+        self._makes_keys = key_dir is None and not masters
+        if self._makes_keys:
+            self.key_dir = self.directory / "keys"
+
+        self._agent_count = agents
         self._resources = resources
+        self._master_count = master_count
+        self._master_options = master_options
+        self._env = {"MESOS_ACTOR_ISOLATION": isolation, **(QUICK if env is None else env)}
+
+        self._master_ports: dict[str, int] = {}
+        self._agent_names: set[str] = set()
         self._processes: ClusterProcesses | None = None
         self._frameworks: list[_Thread] = []
 
@@ -68,7 +131,7 @@ class LocalCluster:
         if not self.masters:
             self._processes = ClusterProcesses(self.directory, self.key_dir)
             try:
-                self._begin(self._processes)
+                self._start_all()
             except BaseException:
                 self.close()
                 raise
@@ -79,8 +142,28 @@ class LocalCluster:
 
     # -- what SimCluster has too ------------------------------------------------------------------------------------
 
+    @property
+    def master(self) -> LocalMember | None:
+        """The first master; None if this object has started none."""
+        return next((member for name, member in self.members.items() if name in self._master_ports), None)
+
+    @property
+    def agents(self) -> list[LocalMember]:
+        """The agents, in the order of their first start."""
+        return [member for name, member in self.members.items() if name in self._agent_names]
+
     def spawn(self, framework: F) -> F:
-        """Run a framework in a thread of its own; returns it."""
+        """Run a framework in a thread of its own, until it stops or the cluster is closed.
+
+        Args:
+            framework: The scheduler object, not its class.
+
+        Returns:
+            The same object.
+
+        Raises:
+            ConfigError: It is no `Framework` object.
+        """
         if not isinstance(framework, Framework):
             raise ConfigError(f"spawn: {framework!r} is no Framework object; a real cluster runs one, not its class")
         thread = _Thread(framework, self.masters, self.key_dir)
@@ -89,7 +172,16 @@ class LocalCluster:
         return framework
 
     def until(self, reached: Callable[[], bool], within_s: float = 60) -> None:
-        """Wait until `reached()` is true. Raises AssertionError on timeout, or the error of a failed framework."""
+        """Wait for a condition, as in `cluster.until(lambda: framework.connected)`.
+
+        Args:
+            reached: Called repeatedly until it returns true.
+            within_s: The longest wait, in seconds.
+
+        Raises:
+            AssertionError: The time is over.
+            Exception: Whatever has ended a spawned framework.
+        """
         deadline_s = time.monotonic() + within_s
         while True:
             self.check()
@@ -100,26 +192,37 @@ class LocalCluster:
             time.sleep(LOOK_AGAIN_S)
 
     def run(self, for_s: float) -> None:
-        """Wait for `for_s` seconds."""
+        """Let real time pass. To wait for something, use `until`.
+
+        Args:
+            for_s: How long, in seconds.
+        """
         time.sleep(for_s)
 
     def check(self) -> None:
-        """Raise the error of a failed framework. Unlike `SimCluster.check`, this cannot inspect process state."""
+        """Check that no spawned framework has failed. Unlike `SimCluster.check`, this sees no process's state.
+
+        Raises:
+            Exception: Whatever has ended a spawned framework.
+        """
         for thread in self._frameworks:
             if thread.failure is not None:
                 raise thread.failure
 
     def last_words(self) -> str:
-        """Return diagnostics for a failed test: the task list, and each process's status and last log lines."""
+        """Describe the cluster for the report of a failed test.
+
+        Returns:
+            The list of tasks, and each process's status and last log lines.
+        """
         lines = ["mesos-actor tasks", *self._tasks().splitlines()]
-        for process in self._members():
-            told = process.tail().splitlines()[-LOG_LINES:]
-            lines += ["", f"{process.name}, which {'runs' if process.up else 'has ended'}: {process.log}", *told]
+        for member in self.members.values():
+            last_lines = member.tail().splitlines()[-LOG_LINES:]
+            lines += ["", f"{member.name}, which {'runs' if member.up else 'has ended'}: {member.log}", *last_lines]
         return "\n".join(lines)
 
     def _tasks(self) -> str:
-        where = ["--masters", self.masters] if self.masters else []
-        command = [sys.executable, "-m", "mesos_actor", "tasks", *where]
+        command = [sys.executable, "-m", "mesos_actor", "tasks"]
         try:
             asked = subprocess.run(
                 command,
@@ -136,43 +239,178 @@ class LocalCluster:
 
     # -- its processes ----------------------------------------------------------------------------------------------
 
+    @property
+    def all_processes(self) -> ClusterProcesses:
+        """Finds everything that runs for this cluster, also launchers and tasks: `living()` returns the process ids.
+
+        Raises:
+            ConfigError: The context has not been entered, or the cluster is an existing one.
+        """
+        if self._processes is None:
+            raise ConfigError("LocalCluster has no processes of its own: use it in a `with`, and without `masters`")
+        return self._processes
+
     def file(self, name: str) -> Path:
-        """The path of `name` in the cluster's temporary directory."""
+        """Name a file in the cluster's directory, without creating it.
+
+        Args:
+            name: A relative path.
+
+        Returns:
+            The path below `directory`.
+        """
         return self.directory / name
 
     def environment(self) -> dict[str, str]:
-        """Return the environment for commands against this cluster. The user's own settings are removed, unless an
-        existing cluster is used."""
-        return dict(os.environ) if self._processes is None else self._processes.environment() | QUICK
+        """Make the environment for commands against this cluster.
 
-    def _begin(self, processes: ClusterProcesses) -> None:
-        processes.make_keys()
-        self.master = self._member(processes, "master", "--as", "master", "--port", "0", "--initialize")
-        self.master.start()
-        self.masters = self.master.address()
-        for number in range(self._wanted):
-            name = f"agent{number}"
-            # These tests are not about resource limits, and process isolation works on every host.
-            where = ("--as", "agent", "--isolation", "process", "--masters", self.masters)
-            agent = self._member(processes, name, *where, "--hostname", name, "--resources", self._resources)
-            self.agents.append(agent)
-            agent.start()
+        Returns:
+            This process's variables, with the cluster's masters and keys. Your own settings of mesos-actor are removed,
+            unless an existing cluster is used.
+        """
+        env = dict(os.environ)
+        if self._processes is not None:
+            env = self._processes.environment() | self._env
 
-    def _member(self, processes: ClusterProcesses, name: str, *arguments: str) -> LocalMember:
-        command = processes.start_command(name, "--work-dir", str(self.file(name)), *arguments)
-        return LocalMember(name, self.directory, command, self.environment())
+        if self.masters:
+            env["MESOS_ACTOR_MASTERS"] = self.masters
+        if self.key_dir is not None:
+            env["MESOS_ACTOR_KEY_DIR"] = str(self.key_dir)
+        return env
+
+    def start_master(self, name: str = "master", *, env: Mapping[str, str] | None = None) -> LocalMember:
+        """Start the first master, or restart one that has ended, with its port and its registry.
+
+        Args:
+            name: The master's name.
+            env: More environment variables for this process.
+
+        Returns:
+            The master, once it listens.
+
+        Raises:
+            ConfigError: The cluster has masters, but none of this name, or it is an existing cluster.
+            Unavailable: The process has ended, or is not ready within 60 s.
+        """
+        if not self._master_ports:
+            (self._master_ports[name],) = free_ports(1)
+        if name not in self._master_ports:
+            raise ConfigError(f"start_master: there is no master {name!r}; name one of {', '.join(self._master_ports)}")
+
+        options = ["--as", "master", "--port", str(self._master_ports[name]), "--work-dir", str(self.file(name))]
+        options += self._master_options
+        if name in self.members:
+            return self.start(name, *options, env=env)
+
+        master = self.start(name, *options, "--initialize", env=env)
+        master.command = self.all_processes.start_command(name, *options)  # only the first start may initialize
+        self.masters = self.masters or master.address()
+        return master
+
+    def start_agent(
+        self,
+        name: str,
+        *options: str,
+        resources: str = "",
+        env: Mapping[str, str] | None = None,
+        through: Sequence[str] = (),
+    ) -> LocalMember:
+        """Start a further agent, or restart one that has ended, with its work directory.
+
+        Args:
+            name: The agent's name, which is also its host name.
+            *options: More options of `mesos-actor start`, such as `"--attributes", "rack:r1"`.
+            resources: What it offers; by default, the cluster's `resources`.
+            env: More environment variables for this process.
+            through: A program, with its arguments, that executes the command, such as `["nice"]`.
+
+        Returns:
+            The agent, once it listens. It registers with the leader a moment later.
+
+        Raises:
+            ConfigError: The cluster is an existing one.
+            Unavailable: The process has ended, or is not ready within 60 s.
+        """
+        self._agent_names.add(name)
+        defaults = ["--as", "agent", "--hostname", name, "--work-dir", str(self.file(name))]
+        defaults += ["--resources", resources or self._resources]
+        return self.start(name, *defaults, *options, env=env, through=through)
+
+    def start(
+        self,
+        name: str,
+        *options: str,
+        env: Mapping[str, str] | None = None,
+        through: Sequence[str] = (),
+        wait: bool = True,
+    ) -> LocalMember:
+        """Run `mesos-actor start` with just these options, for example for a master that joins.
+
+        Args:
+            name: The name of its log, and its key in `members`.
+            *options: The command's options.
+            env: More environment variables for this process.
+            through: A program, with its arguments, that executes the command.
+            wait: Whether to wait until it listens.
+
+        Returns:
+            The process.
+
+        Raises:
+            ConfigError: The cluster is an existing one.
+            Unavailable: With `wait`, the process has ended, or is not ready within 60 s.
+        """
+        command = [*through, *self.all_processes.start_command(name, *options)]
+        member = self._make_member(name, command, self.environment() | dict(env or {}))
+        self.members[name] = member
+        member.start(wait=wait)
+        return member
+
+    def master_at(self, address: str) -> LocalMember:
+        """Find a master by its address, for example to crash the leader.
+
+        Args:
+            address: `host:port`, or `tcp://host:port/master` as in `mesos-actor status --json`.
+
+        Returns:
+            That master.
+
+        Raises:
+            ConfigError: This object has started no master there.
+        """
+        for name, port in self._master_ports.items():
+            if address in (f"127.0.0.1:{port}", f"tcp://127.0.0.1:{port}/master"):
+                return self.members[name]
+        raise ConfigError(f"master_at: no master was started at {address}; the masters are {self.masters}")
 
     def close(self) -> None:
         """End the frameworks and every process that was started for this cluster, its launchers and tasks too."""
         for thread in self._frameworks:
             thread.stop()
+        for member in reversed(self.members.values()):
+            member.stop()
         if self._processes is not None:
-            for process in reversed(self._members()):
-                process.stop()
             self._processes.end()
 
-    def _members(self) -> list[LocalMember]:
-        return [*([self.master] if self.master is not None else []), *self.agents]
+    def _start_all(self) -> None:
+        if self._makes_keys:
+            self.all_processes.make_keys()
+
+        if self._master_count == 1:
+            self.start_master()
+        else:
+            # Each of several masters must know all addresses when it starts.
+            ports = free_ports(self._master_count)
+            self._master_ports = {f"master{number}": port for number, port in enumerate(ports)}
+            self.masters = ",".join(f"127.0.0.1:{port}" for port in ports)
+            for name in self._master_ports:
+                self.start_master(name)
+
+        for number in range(self._agent_count):
+            self.start_agent(f"agent{number}")
+
+    def _make_member(self, name: str, command: Sequence[str], env: Mapping[str, str]) -> LocalMember:
+        return LocalMember(name, self.directory, command, env)
 
 
 class _Thread(threading.Thread):

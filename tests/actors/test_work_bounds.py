@@ -2,8 +2,7 @@
 takes it from outside.
 
 Work is counted, not timed, so that a busy machine changes nothing: every call, of Python or of C, that a handler makes;
-texts that stand for ids are compared by Python code, so that a search in a long tuple counts as what it is. How long
-the dearest of them take is for `benchmarks/handlers.py`.
+texts that stand for ids are compared by Python code, so that a search in a long tuple counts as what it is.
 """
 
 from __future__ import annotations

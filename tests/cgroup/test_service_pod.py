@@ -59,4 +59,4 @@ def test_a_probe_reaches_the_file_that_the_sidecars_check_wrote(
         assert len(networks) == 1
         assert str(Path("/proc/self/ns/net").readlink()) not in networks
     finally:
-        cluster.end()
+        cluster.close()

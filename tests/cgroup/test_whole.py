@@ -44,7 +44,7 @@ def whole(place: Path) -> Iterator[Cluster]:
     # An agent takes half a minute to be started again there, which is not meant to count as unreachable.
     made.start_master(env={"MESOS_ACTOR_MASTER_MAX_MISSED_PINGS": "100"})
     yield made
-    made.end()
+    made.close()
 
 
 @pytest.fixture
@@ -85,7 +85,7 @@ def test_one_host_uses_cgroups_and_tells_why_a_task_was_killed(
         assert (ended.value.code, out) == (128 + signal.SIGKILL, "30\n"), f"{err}\n{one.logs()}"
         assert [row["reason"] for row in one.rows("tasks")] == ["CONTAINER_LIMITATION_MEMORY"]
     finally:
-        one.end()
+        one.close()
 
 
 @pytest.mark.thorough
@@ -97,7 +97,7 @@ def test_limits_and_causes_reach_whoever_asked_for_them(cluster: Cluster) -> Non
     (row,) = cluster.rows("agents")
     assert (row["isolation"], row["warning"]) == ("cgroups", "")
     tree = TOP / tree_name(cluster.directory / "h1" / "agent")
-    lasting = cluster.spawn(
+    lasting = cluster.spawn_cli(
         *("run", "--cpus", "0.5", "--mem", "64", "--limit", "cpus:1;mem:96MiB;pids:50"),
         *("--name", "lasting", "--", "sleep", "1000"),
     )

@@ -39,7 +39,7 @@ def make_cluster(tmp_path: Path, cluster_keys: Path) -> Iterator[Callable[[], Cl
 
     yield make
     for cluster in made:
-        cluster.end()
+        cluster.close()
 
 
 @pytest.fixture
@@ -51,8 +51,8 @@ def bare(make_cluster: Callable[[], Cluster]) -> Cluster:
 @pytest.fixture
 def cluster(bare: Cluster) -> Cluster:
     """A master, and an agent `h1`; `cluster.master` and `cluster.agent` are their processes."""
-    bare.master = bare.start_master()
-    bare.agent = bare.start_agent()
+    bare.start_master()
+    bare.start_agent()
     return bare
 
 
@@ -64,8 +64,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iter
         cluster.start_master()
         cluster.start_agent("h1")
         cluster.start_agent(
-            "h2", resources=f"cpus:4;mem:1024;disk:1024;ports:[{H2_PORTS[0]}-{H2_PORTS[-1]}]", attributes="rack:r2"
+            "h2", "--attributes", "rack:r2", resources=f"cpus:4;mem:1024;disk:1024;ports:[{H2_PORTS[0]}-{H2_PORTS[-1]}]"
         )
         yield cluster
     finally:
-        cluster.end()
+        cluster.close()

@@ -1,8 +1,4 @@
-"""A cluster of real processes, started and asked by the commands a person types.
-
-Every process of one cluster has the cluster's own HOME in its environment, or works below its directory: that is how
-`Cluster.end` finds and kills all of them, launchers, tasks and detached schedulers too, whoever their parents are.
-"""
+"""A `LocalCluster` that tests ask by the commands a person types."""
 
 from __future__ import annotations
 
@@ -20,7 +16,8 @@ from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.clients import Instruct
 from mesos_actor.runtime import client
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, LocalProcess, read_process
+from mesos_actor.runtime.local_processes import QUICK, ClusterProcesses, Ended, LocalProcess, read_process
+from mesos_actor.simulation.pytest_plugin.local_cluster import LocalCluster, LocalMember
 from tests.cluster.in_process import Executed, run_command
 from tests.patience import PATIENCE_S
 
@@ -28,6 +25,7 @@ LIMIT_S: float = PATIENCE_S
 LOOK_AGAIN_S = 2.0 if os.environ.get("MESOS_ACTOR_IN_VM") else 0.02
 """The shortest pause between looks. A look is often a new connection, which takes time from what it awaits."""
 
+MESOS_ACTOR = [sys.executable, "-m", "mesos_actor"]
 ROOT = Path(__file__).resolve().parents[2]
 FIRST_PORT = 31_100 + 40 * int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 """Each of pytest's workers has its own ports for tasks, because a launch fails if another program holds its port."""
@@ -56,126 +54,84 @@ def gate(path: Path) -> str:
     return f"until [ -e {path} ]; do sleep 0.05; done"
 
 
-class Ended:
-    """How a command ended: `status`, `out`, `err`."""
+class ProcessesBelow(ClusterProcesses):
+    """The processes of a cluster whose directory nobody else works in."""
 
-    def __init__(self, status: int, out: str, err: str) -> None:
-        self.status = status
-        self.out = out
-        self.err = err
-
-    def __repr__(self) -> str:
-        return f"status {self.status}\n--- out\n{self.out}\n--- err\n{self.err}"
-
-
-class Process(LocalProcess):
-    """A process of ours that has been started."""
-
-    def out(self) -> str:
-        return self.output.read_text(errors="replace")
-
-    def err(self) -> str:
-        return self.log.read_text(errors="replace")
-
-    def ended(self, limit_s: float = LIMIT_S) -> Ended:
-        """Wait for its end."""
-        assert self.popen is not None
+    def has(self, pid: int) -> bool:
+        """Also what works below the cluster's directory with another HOME."""
+        if super().has(pid):
+            return True
         try:
-            status = self.popen.wait(limit_s)
-        except subprocess.TimeoutExpired:
-            raise AssertionError(
-                f"still runs after {limit_s:g} s\n--- out\n{self.out()}\n--- err\n{self.err()}"
-            ) from None
-        return Ended(status, self.out(), self.err())
+            return Path(f"/proc/{pid}/cwd").readlink().is_relative_to(self.directory)
+        except OSError:
+            return False
 
 
-class Cluster(ClusterProcesses):
-    """`start_master`, `start_agent`, then `cli`, `json`, `spawn`; all with this cluster's HOME, keys and masters."""
+class Cluster(LocalCluster):
+    """Begins without any process, in `directory` itself. `cli`, `json` and `spawn_cli` run commands against it."""
+
+    key_dir: Path  # pyright: ignore[reportIncompatibleVariableOverride]
 
     def __init__(self, directory: Path, keys: Path) -> None:
-        super().__init__(directory, keys)
-        self.masters = ""
-        #: Of the fixture `cluster`: its two processes.
-        self.master: Process
-        self.agent: Process
-        self.started: list[Process] = []
+        super().__init__(
+            directory,
+            agents=0,
+            master_count=0,
+            resources=RESOURCES,
+            isolation=ISOLATION.name,
+            key_dir=keys,
+            env={"PYTHONDEVMODE": ""},
+        )
+        self.directory = directory
+        self._processes = ProcessesBelow(directory, keys)
+        self._children: list[LocalProcess] = []
         self.spawned = 0
 
-    # -- its processes ----------------------------------------------------------------------------------------------
+    @property
+    def master(self) -> LocalMember:
+        """The process that was started first."""
+        return next(iter(self.members.values()))
 
-    def environment(self) -> dict[str, str]:
-        env = super().environment() | {"PYTHONDEVMODE": ""}
-        if self.masters:
-            env["MESOS_ACTOR_MASTERS"] = self.masters
-        if ISOLATION.name == "process":
-            env["MESOS_ACTOR_ISOLATION"] = ISOLATION.name
-        return env
+    @property
+    def agent(self) -> LocalMember:
+        return self.agents[0]
 
-    def spawn(self, *arguments: str, env: Mapping[str, str] | None = None) -> Process:
-        """Start a command and return at once."""
-        self.spawned += 1
-        return self._begin(f"command-{self.spawned}", [sys.executable, "-m", "mesos_actor", *arguments], env)
-
-    def spawn_start(
-        self, name: str, *arguments: str, env: Mapping[str, str] | None = None, through: Sequence[str] = ()
-    ) -> Process:
-        """`mesos-actor start`, without waiting; its output adds to `NAME.out` and `NAME.err`. `through`: a program,
-        with arguments, that executes what follows. Without one, the options are checked in this process, and if they
-        are accepted only the daemon that `start` executes is a new one."""
-        command, env = self.start_command(name, *arguments), QUICK | dict(env or {})
-        if not through:
+    def _make_member(self, name: str, command: Sequence[str], env: Mapping[str, str]) -> LocalMember:
+        """To save time, `start` checks its options in this process. Only the daemon that it executes is a new one."""
+        env = QUICK | dict(env)
+        if list(command[:3]) == MESOS_ACTOR:
             try:
-                self.cli(*command[command.index("start") :], env=env)
+                self.cli(*command[3:], env=env)
             except Executed as executed:
                 command = executed.command
-        return self._begin(name, [*through, *command], env)
 
-    def _begin(self, name: str, command: Sequence[str], env: Mapping[str, str] | None) -> Process:
-        process = Process(name, self.directory, command, self.environment() | dict(env or {}), apart=True)
+        member = LocalMember(name, self.directory, command, env, apart=True, limit_s=LIMIT_S)
+        self._children.append(member)
+        return member
+
+    def start_agent(self, name: str = "h1", *options: str, **more: Any) -> LocalMember:
+        """Start an agent, by default in rack r1, and wait until a master has taken it in."""
+        before = self.registrations(name)
+        agent = super().start_agent(name, "--attributes", "rack:r1", *options, **more)
+        until(lambda: self.registrations(name) > before, f"{name} is registered")
+        return agent
+
+    def spawn_cli(self, *arguments: str, env: Mapping[str, str] | None = None) -> LocalProcess:
+        """Start a command and return at once."""
+        self.spawned += 1
+        return self.spawn_program(f"command-{self.spawned}", [*MESOS_ACTOR, *arguments], env)
+
+    def spawn_program(self, name: str, command: Sequence[str], env: Mapping[str, str] | None) -> LocalProcess:
+        """Start any program, with its output in `NAME.out` and `NAME.err`."""
+        env = self.environment() | dict(env or {})
+        process = LocalProcess(name, self.directory, command, env, apart=True, limit_s=LIMIT_S)
         process.start()
-        self.started.append(process)
-        return process
-
-    def start(
-        self, name: str, *arguments: str, env: Mapping[str, str] | None = None, through: Sequence[str] = ()
-    ) -> Process:
-        """`mesos-actor start`, until it takes part."""
-        process = self.spawn_start(name, *arguments, env=env, through=through)
-        process.wait_ready(LIMIT_S)
+        self._children.append(process)
         return process
 
     def ready(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads((self.directory / f"{name}.ready").read_text())
+        found: dict[str, Any] = json.loads(self.file(f"{name}.ready").read_text())
         return found
-
-    def start_master(self, port: str = "0", env: Mapping[str, str] | None = None) -> Process:
-        work_dir = self.directory / "master"
-        new = () if (work_dir / "master" / "registry").exists() else ("--initialize",)
-        options = ("--as", "master", "--port", port, "--work-dir", str(work_dir), *new)
-        process = self.start("master", *options, env=env)
-        self.masters = self.ready("master")["address"]
-        return process
-
-    def start_agent(
-        self,
-        name: str = "h1",
-        *arguments: str,
-        resources: str = RESOURCES,
-        attributes: str = "rack:r1",
-        env: Mapping[str, str] | None = None,
-        through: Sequence[str] = (),
-    ) -> Process:
-        """An agent whose host name is `name`, until a master has taken it in."""
-        before = self.registrations(name)
-        process = self.start(
-            name,
-            *("--as", "agent", "--work-dir", str(self.directory / name), "--hostname", name),
-            *("--resources", resources, "--attributes", attributes, *arguments),
-            env=env,
-            through=through,
-        )
-        until(lambda: self.registrations(name) > before, f"{name} is registered")
-        return process
 
     def registrations(self, name: str) -> int:
         """How often an agent told its log that a master took it in."""
@@ -185,7 +141,7 @@ class Cluster(ClusterProcesses):
     # -- asking -----------------------------------------------------------------------------------------------------
 
     def cli(self, *arguments: str, env: Mapping[str, str] | None = None, limit_s: float = LIMIT_S) -> Ended:
-        """Run a command to its end, in this process. Where its process matters, use `spawn(...).ended()`."""
+        """Run a command to its end, in this process. Where its process matters, use `spawn_cli(...).ended()`."""
         self.spawned += 1
         out, err = (self.directory / f"command-{self.spawned}.{name}" for name in ("out", "err"))
         status = run_command(arguments, self.environment() | dict(env or {}), self.directory, out, err, limit_s)
@@ -247,7 +203,7 @@ class Cluster(ClusterProcesses):
             raise AssertionError(f"{error}: {seen}\n{self.logs()}") from None
         return seen
 
-    def file(self, name: str, text: str) -> str:
+    def write_file(self, name: str, text: str) -> str:
         """Write a file beside the cluster; its path."""
         path = self.directory / name
         path.write_text(text)
@@ -256,9 +212,9 @@ class Cluster(ClusterProcesses):
     def batch(self, name: str, *, shell: str, group: str = "t", **fields: object) -> str:
         """Submit a batch of one group; its framework's id. The first task is `GROUP.0`."""
         task = {"name": group, "shell": shell, "cpus": 0.1, "mem": 16, **fields}
-        return self.ok("submit", self.file(f"{name}.json", json.dumps({"name": name, "task": [task]}))).strip()
+        return self.ok("submit", self.write_file(f"{name}.json", json.dumps({"name": name, "task": [task]}))).strip()
 
-    def own_batch(self, spec: dict[str, Any]) -> tuple[Process, str]:
+    def own_batch(self, spec: dict[str, Any]) -> tuple[LocalProcess, str]:
         """Run a batch's scheduler as a user's own framework; its process, and its id once it has launched a task."""
         program = (
             "import json, sys; from mesos_actor import run\n"
@@ -266,7 +222,9 @@ class Cluster(ClusterProcesses):
             "from mesos_actor.features.jobs.specs.jobs import batch_spec\n"
             "run(Batch(batch_spec(json.loads(sys.argv[1]))), sys.argv[2])"
         )
-        process = self._begin(spec["name"], [sys.executable, "-c", program, json.dumps(spec), self.masters], None)
+        process = self.spawn_program(
+            spec["name"], [sys.executable, "-c", program, json.dumps(spec), self.masters], None
+        )
         return process, self.until_task(f"{spec['task'][0]['name']}.0", "RUNNING")["framework_id"]
 
     def logs(self) -> str:
@@ -282,24 +240,17 @@ class Cluster(ClusterProcesses):
     def pids_with(self, text: str) -> list[int]:
         """Processes of this cluster whose command line holds `text`."""
         needle = text.encode()
-        return [pid for pid in self.living() if needle in read_process(pid, "cmdline").replace(b"\0", b" ")]
+        return [
+            pid for pid in self.all_processes.living() if needle in read_process(pid, "cmdline").replace(b"\0", b" ")
+        ]
 
-    def has(self, pid: int) -> bool:
-        """Also what works below the cluster's directory with another HOME."""
-        if super().has(pid):
-            return True
-        try:
-            return Path(f"/proc/{pid}/cwd").readlink().is_relative_to(self.directory)
-        except OSError:
-            return False
-
-    def end(self) -> list[int]:
-        """Kill every process of this cluster, also those that were not asked to outlive it."""
-        left = super().end()
+    def close(self) -> None:
+        """Kill everything at once, which is quicker than an orderly stop."""
+        left = self.all_processes.end()
         assert left == [], "every process of the cluster has gone"
-        for process in self.started:
+        for process in self._children:
             process.kill()
-        return left
+        super().close()
 
 
 def is_alive(pid: int) -> bool:

@@ -15,9 +15,9 @@ from mesos_actor.protocol.messages.registry import WeightRecord
 from mesos_actor.raft.backup import decode_backup
 from mesos_actor.runtime import client
 from mesos_actor.runtime.connection import Connection
-from mesos_actor.runtime.local_processes import free_ports
+from mesos_actor.runtime.local_processes import LocalProcess, free_ports
 from mesos_actor.runtime.registry_client import MasterStatus, describe, leader_of, read_registry
-from tests.cluster.real_cluster import LIMIT_S, Cluster, Process, until
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 
 class Masters(Cluster):
@@ -29,7 +29,7 @@ class Masters(Cluster):
         self.masters = ",".join(self.names)
         self.numbers = range(1, count + 1)
         self.work_dirs = {n: directory / f"master-{n}" for n in self.numbers}
-        self.processes: dict[int, Process] = {}
+        self.processes: dict[int, LocalProcess] = {}
 
     # -- their processes ----------------------------------------------------------------------------------------------
 
@@ -39,11 +39,11 @@ class Masters(Cluster):
             self.spawn_one(n, "--initialize")
         return self.until_leader()
 
-    def spawn_one(self, n: int, *arguments: str, **more: Any) -> Process:
+    def spawn_one(self, n: int, *arguments: str, **more: Any) -> LocalProcess:
         """Start master `n`, without waiting. What `arguments` say goes before what is said here."""
         options = ["--as", "master", "--port", self.names[n - 1].rpartition(":")[2]]
         options += ["--work-dir", str(self.work_dirs[n])]
-        self.processes[n] = self.spawn_start(f"master-{n}", *options, *arguments, **more)
+        self.processes[n] = self.start(f"master-{n}", *options, *arguments, wait=False, **more)
         return self.processes[n]
 
     def start_one(self, n: int, *arguments: str) -> None:

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 import pytest
-from emulated_agents import EmulatedAgent  # pyright: ignore[reportMissingImports]
-from failover import measure  # pyright: ignore[reportMissingImports]
-from scale_world import Charged  # pyright: ignore[reportMissingImports]
 
+from benchmarks.cluster.emulated_agents import EmulatedAgent
+from benchmarks.simulated.failover import measure
+from benchmarks.simulated.scale_world import Charged
 from mesos_actor.actors.master_parts.membership import agent_failures
 from mesos_actor.simulation.build import cluster
 
 
 @pytest.fixture(autouse=True)
 def no_measured_time(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("scale_world.time.thread_time_ns", int)
+    monkeypatch.setattr("benchmarks.simulated.scale_world.time.thread_time_ns", int)
 
 
 @pytest.mark.parametrize("announced", [True, False])

@@ -1,7 +1,7 @@
 """Every run that once broke something: with its planted bug it still does, without it ends well.
 
 A file whose bug does not break the same any more has lost its meaning, because messages are counted differently by now:
-search for it again with `python benchmarks/planted_bugs.py --starts 1 --write tests/simulation/regressions NAME`.
+search for it again with `python -m tests.simulation.planted_bugs --starts 1 --write tests/simulation/regressions NAME`.
 """
 
 from __future__ import annotations

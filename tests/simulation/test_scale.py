@@ -1,4 +1,4 @@
-"""benchmarks/scale.py: its parts, and a small run of it."""
+"""benchmarks/simulated/scale.py: its parts, and a small run of it."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import time
 from xml.etree import ElementTree
 
 import pytest
-from scale import PAPER, measure, paper_at, sizes  # pyright: ignore[reportMissingImports]
-from scale_plot import Curve, plot, step_of  # pyright: ignore[reportMissingImports]
-from scale_world import Charged  # pyright: ignore[reportMissingImports]
 
+from benchmarks.simulated.scale import PAPER, measure, paper_at, sizes
+from benchmarks.simulated.scale_plot import Curve, plot, step_of
+from benchmarks.simulated.scale_world import Charged
 from mesos_actor.actors.actor import Actor, Context, handles
 from mesos_actor.protocol.ids import Address, Term
 from mesos_actor.protocol.messages.agents import Ping

@@ -1,8 +1,9 @@
-"""What tests share lies in modules of its own."""
+"""What tests share lies in modules of its own, and benchmarks/ has only benchmarks."""
 
 from __future__ import annotations
 
 import ast
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -37,3 +38,27 @@ def test_nothing_imports_a_test_module() -> None:
         if imported.name.startswith("test_")
     ]
     assert not found, "move what they share to a module whose name does not begin with test_"
+
+
+def test_benchmarks_import_nothing_from_the_tests() -> None:
+    found = [
+        f"{path.relative_to(ROOT)} imports {imported.name}"
+        for path in modules("benchmarks")
+        for imported in imported_files(path)
+        if imported.is_relative_to(ROOT / "tests")
+    ]
+    assert not found
+
+
+def test_every_benchmark_is_named_by_a_page_or_serves_one_that_is() -> None:
+    pages = "".join(page.read_text() for page in (ROOT / "benchmarks/README.md", *ROOT.glob("docs/**/*.md")))
+    unused = {path for path in modules("benchmarks") if path.stem != "__init__"}
+    used = {path for path in unused if re.search(rf"[`. ]{path.parent.name}\.{path.stem}[` ]", pages)}
+
+    while used:
+        path = used.pop()
+        unused.remove(path)
+        started = [path.with_name(name) for name in re.findall(r'"(\w+\.py)"', path.read_text())]
+        used |= unused & {*imported_files(path), *started}
+
+    assert not unused

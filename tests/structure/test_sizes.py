@@ -32,6 +32,6 @@ def test_modules_are_small_and_say_what_they_are() -> None:
 
 
 def test_no_source_folder_is_crowded() -> None:
-    counts = Counter(str(path.parent.relative_to(ROOT)) for path in modules(*PRODUCT))
+    counts = Counter(str(path.parent.relative_to(ROOT)) for path in modules(*PRODUCT, "benchmarks"))
 
     assert {folder: count for folder, count in counts.items() if count > FOLDER_MODULES} == {}

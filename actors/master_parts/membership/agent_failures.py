@@ -46,7 +46,7 @@ CALL_ROUNDS = 3
 """After this many rounds the agents' own links have timed out, and they search for the leader themselves."""
 AGENT_RECOVERY_US = 150
 TASK_RECOVERY_US = 15
-"""A new leader's CPU time to register an agent, and each of its tasks (benchmarks/failover.py)."""
+"""A new leader's CPU time to register an agent, and each of its tasks (benchmarks/simulated/failover.py)."""
 MIN_RECOVERY_MS = 1_000
 """A shorter recovery is not announced, because the agents' default back-off covers it."""
 GONE = (

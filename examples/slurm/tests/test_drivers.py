@@ -5,12 +5,10 @@ from __future__ import annotations
 import shutil
 import subprocess
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from mesos_actor.runtime.local_processes import LocalProcess
 from mesos_actor.testing import LocalCluster
 
 HOSTS = ("127.0.0.2", "127.0.0.3")
@@ -34,15 +32,10 @@ DRIVERS = {
 @pytest.fixture
 def environment(tmp_path: Path) -> Iterator[dict[str, str]]:
     """The variables for commands against a new cluster, with Slurm's commands on the PATH."""
-    with LocalCluster(tmp_path, agents=0) as cluster, ExitStack() as agents:
-        variables = cluster.environment() | {"MESOS_ACTOR_MASTERS": cluster.masters}
+    with LocalCluster(tmp_path, agents=0, resources="cpus:4;mem:8192") as cluster:
+        variables = cluster.environment()
         for host in HOSTS:
-            command = ["mesos-actor", "start", "--as", "agent", "--isolation", "process", "--hostname", host]
-            command += ["--work-dir", str(cluster.file(host)), "--ready-file", str(cluster.file(f"{host}.ready"))]
-            agent = LocalProcess(host, cluster.directory, [*command, "--resources", "cpus:4;mem:8192"], variables)
-            agent.start()
-            agents.callback(agent.stop)
-            agent.wait_ready()
+            cluster.start_agent(host)
         subprocess.run(["mesos-actor", "slurm", "install", tmp_path / "bin"], env=variables, check=True)
         yield variables | {"PATH": f"{tmp_path / 'bin'}:{variables['PATH']}"}
 

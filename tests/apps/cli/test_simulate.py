@@ -10,10 +10,11 @@ from pathlib import Path
 
 import pytest
 
+from mesos_actor.runtime.local_processes import Ended
 from mesos_actor.simulation.runs.replay import Replay
 from mesos_actor.simulation.runs.trial import Broken, draw_trial
 from tests.cluster.in_process import run_command
-from tests.cluster.real_cluster import LIMIT_S, Ended
+from tests.cluster.real_cluster import LIMIT_S
 from tests.simulation import bugs
 
 REGRESSIONS = Path(__file__).resolve().parents[2] / "simulation" / "regressions"

@@ -15,7 +15,7 @@ from tests.cluster.real_cluster import RESOURCES, Cluster, gate, is_alive, until
 
 def test_status_of_a_cluster(shared: Cluster) -> None:
     row = shared.json("status")
-    words = shared.spawn("status").ended().out
+    words = shared.spawn_cli("status").ended().out
 
     assert row["leader"] == f"tcp://{shared.masters}/master"
     assert row["agents"]["active"] == 2
@@ -40,8 +40,8 @@ def test_tasks_frameworks_and_logs_of_a_running_batch(shared: Cluster, tmp_path:
     shared.until_task("look.0", "RUNNING")
     (task,) = shared.json("tasks", "--framework", framework_id, "--state", "running")
     (framework,) = [row for row in shared.json("frameworks") if row["framework_id"] == framework_id]
-    following = shared.spawn("logs", "-f", "look.0")
-    errors = shared.spawn("logs", "-f", "--stderr", "look.0")
+    following = shared.spawn_cli("logs", "-f", "look.0")
+    errors = shared.spawn_cli("logs", "-f", "--stderr", "look.0")
 
     assert (task["task_id"], task["resources"]) == ("look.0", {"cpus": 0.1, "mem": 16})
     assert (framework["name"], framework["state"], framework["tasks"]) == ("looked-at", "active", 1)
@@ -123,7 +123,7 @@ def test_why_a_framework_does_not_run(shared: Cluster) -> None:
             {"name": "picky", "command": ["true"], "constraints": ["rack==r9"]},
         ],
     }
-    framework_id = shared.ok("submit", shared.file("nowhere.json", json.dumps(spec))).strip()
+    framework_id = shared.ok("submit", shared.write_file("nowhere.json", json.dumps(spec))).strip()
 
     def told() -> bool:
         rows = shared.rows("why", framework_id=framework_id)
@@ -145,7 +145,7 @@ def test_weights_and_roles(shared: Cluster, tmp_path: Path) -> None:
         "task": [{"name": "w", "shell": gate(tmp_path / "go"), "cpus": 0.8, "mem": 16}],
     }
     assert shared.ok("weight", "science", "2.5") == "science: weight 2.5\n"
-    framework_id = shared.ok("submit", shared.file("weighty.json", json.dumps(spec))).strip()
+    framework_id = shared.ok("submit", shared.write_file("weighty.json", json.dumps(spec))).strip()
     shared.until_task("w.0", "RUNNING")
     (row,) = [row for row in shared.json("roles") if row["role"] == "science"]
     (tmp_path / "go").touch()
@@ -196,7 +196,7 @@ def test_an_agent_that_is_gone_may_not_come_back(cluster: Cluster) -> None:
     assert cluster.task("lost.0")["state"] == "GONE_BY_OPERATOR"
     until(lambda: not cluster.pids_with("sleep 86405"), "what it ran has been ended")
     assert [a for a in cluster.rows("agents") if a["state"] == "active"] == []
-    again = cluster.spawn_start("h1", "--as", "agent", "--work-dir", str(cluster.directory / "h1"))
+    again = cluster.start("h1", "--as", "agent", "--work-dir", str(cluster.directory / "h1"), wait=False)
     assert again.ended().status == 1
     assert cluster.framework(framework_id)["state"] == "active"
 

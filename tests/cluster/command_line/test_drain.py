@@ -12,7 +12,7 @@ def test_a_copy_stays_until_another_host_has_replaced_it(bare: Cluster) -> None:
     bare.start_agent("h1")
     spec = {"name": "web", "command": ["sleep", "86400"], "cpus": 0.1, "update": {"healthy_after": "200ms"}}
     patient = ("--timeout", "60")
-    bare.ok("service", "apply", bare.file("web.json", json.dumps(spec)), "--wait", *patient)
+    bare.ok("service", "apply", bare.write_file("web.json", json.dumps(spec)), "--wait", *patient)
 
     bare.ok("drain", "h1", "--reason", "new disk", *patient)
     assert "draining (new disk) and has 1 task\n" in bare.ok("why", "h1", *patient)

@@ -25,7 +25,7 @@ def test_the_table_of_exit_statuses_holds(shared: Cluster, tmp_path: Path) -> No
         (Exit.WRONG_USE, ("run",)),
         (Exit.AWAY, ("tasks", *away)),
         (Exit.AWAY, ("run", *away, "--", "true")),
-        (Exit.OUTPUT_LOST, (*small, "--stdout", shared.file("a-file", "") + "/out", "--", "echo", "lost")),
+        (Exit.OUTPUT_LOST, (*small, "--stdout", shared.write_file("a-file", "") + "/out", "--", "echo", "lost")),
         (Exit.NOT_YET, ("wait", "--for", "0.1", running)),
         (Exit.OUT_OF_TIME, (*small, "--time-limit", "300ms", "--shell", "--", saves_its_state)),
         (Exit.NO_STATUS, (*small, "--", "/no/such/program")),

@@ -11,8 +11,9 @@ import pytest
 from mesos_actor.protocol.ids import Address, ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import ReadFile
 from mesos_actor.runtime.connection import Connection, new_id
+from mesos_actor.runtime.local_processes import Ended
 from mesos_actor.transport.security import create_client_key, load_keys
-from tests.cluster.real_cluster import RESOURCES, Cluster, Ended, until
+from tests.cluster.real_cluster import RESOURCES, Cluster, until
 from tests.patience import UNTIL_REFUSED
 
 UNSET = {"MESOS_ACTOR_KEY_DIR": "", "MESOS_ACTOR_MASTERS": ""}
@@ -27,7 +28,7 @@ def is_answered(key_dir: Path, agent: str) -> bool:
 
 def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest) -> None:
     cluster = Cluster(tmp_path / "cluster", Path(shutil.copytree(cluster_keys, tmp_path / "keys")))
-    request.addfinalizer(cluster.end)
+    request.addfinalizer(cluster.close)
     master, work_dir = cluster.start_master(), tmp_path / "agent"
 
     def laptop(*arguments: str) -> Ended:
@@ -37,29 +38,29 @@ def test_from_invitation_to_revocation(tmp_path: Path, cluster_keys: Path, reque
         return laptop("files", "cat", "t", "stdout", "--timeout", "1s", *options)
 
     assert "invitation" in laptop("status", "--masters", cluster.masters, *UNTIL_REFUSED).err
-    assert not list(cluster.home.iterdir())
+    assert not list(cluster.all_processes.home.iterdir())
     command = cluster.ok("invite", "agent").split()[1:]
-    agent = cluster.spawn(*command, "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
+    agent = cluster.spawn_cli(*command, "--work-dir", str(work_dir), "--resources", RESOURCES, env=UNSET)
     command = cluster.ok("invite", "user", "ann").split()[1:]
     assert [laptop(*command).status, laptop(*command).status] == [0, 0]
     assert "used already" in laptop(*command, "--context", "second").err
     assert "second" not in laptop("context", "list").out
-    assert cluster.spawn("run", "--name", "t", "--", "echo", "hello", env=UNSET).ended().out == "hello\n"
+    assert cluster.spawn_cli("run", "--name", "t", "--", "echo", "hello", env=UNSET).ended().out == "hello\n"
     assert "processes asked: 2" in cluster.cli("reload").err
-    files = b"".join(path.read_bytes() for one in (work_dir, cluster.home) for path in one.rglob("*.key"))
+    files = b"".join(path.read_bytes() for one in (work_dir, cluster.all_processes.home) for path in one.rglob("*.key"))
     assert load_keys(cluster.key_dir).secret not in files
 
     (cluster.key_dir / "authorized/bob.pub").write_text(create_client_key(bob := tmp_path / "bob"))
     shutil.copy(cluster.key_dir / "cluster.pub", bob)
     as_bob = ("run", "--masters", cluster.masters, "--key-dir", str(bob), "--", "echo", "hello")
-    assert cluster.spawn(*as_bob).ended().out == "hello\n"
+    assert cluster.spawn_cli(*as_bob).ended().out == "hello\n"
     assert {(row["name"], row["source"]) for row in cluster.json("keys", "list") if row["kind"] == "user"} == {
         ("ann", "joined"),
         ("bob", "file"),
     }
 
     cluster.ok("keys", "rotate")
-    rotated, (ann,) = load_keys(cluster.key_dir), cluster.home.rglob("client.key")
+    rotated, (ann,) = load_keys(cluster.key_dir), cluster.all_processes.home.rglob("client.key")
     until(lambda: load_keys(work_dir / "agent-keys").server_public == rotated.public, "the agent follows")
     os.utime(ann.with_name("cluster.pub"), (0, 0))
     assert laptop("status").status == 0 and load_keys(ann.parent).server_public == rotated.public

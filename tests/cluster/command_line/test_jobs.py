@@ -69,7 +69,7 @@ def test_logs_follows_tasks_that_start_later_and_finds_the_failed_attempts(share
     once = f"mkdir {tmp_path}/$MESOS_ACTOR_INDEX 2>/dev/null && [ $MESOS_ACTOR_INDEX = 1 ] && printf 'a\\nb' && exit 3"
     shell = f"{gate(tmp_path / 'go')}; {once}; echo well"
     shared.batch("retried", shell=shell, group="try", instances=2, max_running=1, retries=1)
-    following = shared.spawn("logs", "-f", "retried")
+    following = shared.spawn_cli("logs", "-f", "retried")
     (tmp_path / "go").touch()
 
     assert {"[try.0] well", "[try.1.1] well"} <= set(following.ended().out.splitlines())
@@ -102,8 +102,8 @@ def test_jobs_have_true_states_and_a_name_that_means_several_ends_none(shared: C
 def test_a_service_shows_its_addresses_and_a_cron_job_stands_for_its_latest_run(shared: Cluster) -> None:
     service = 'name = "shown"\nshell = "echo $PORT0; exec sleep 600"\nports = 1\ncpus = 0.1\nshutdown_delay = 0\n'
     cron = 'name = "nightly"\nschedule = "@yearly"\n[[task]]\nname = "n"\nshell = "echo ran; sleep 600"\ncpus = 0.1\n'
-    shared.ok("service", "apply", "--wait", shared.file("shown.toml", service))
-    shared.ok("cron", "apply", shared.file("nightly.toml", cron))
+    shared.ok("service", "apply", "--wait", shared.write_file("shown.toml", service))
+    shared.ok("cron", "apply", shared.write_file("nightly.toml", cron))
     port = until(lambda: shared.ok("logs", "shown.0"), "its port").strip()
     shown = shared.json("show", "shown")
 
@@ -131,7 +131,7 @@ def test_cancel_succeeds_if_the_job_ends_just_before_its_order(
     def end_it_first(cluster: Connection, row: Row) -> None:
         if first == "wait":
             (tmp_path / "go").touch()
-        assert shared.spawn(first, framework_id).ended().status == 0
+        assert shared.spawn_cli(first, framework_id).ended().status == 0
         cancel_job(cluster, row)
 
     monkeypatch.setattr(work, "_cancel_job", end_it_first)

@@ -82,7 +82,7 @@ def test_every_command_succeeds(
     tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = Masters(tmp_path / "cluster", Path(shutil.copytree(cluster_keys, tmp_path / "own-keys")))
-    request.addfinalizer(cluster.end)
+    request.addfinalizer(cluster.close)
     cluster.form()
     cluster.start_agent("h7")
     monkeypatch.chdir(tmp_path)
@@ -95,7 +95,7 @@ def test_every_command_succeeds(
         assert ended.value.code == 0, shlex.join(arguments)
 
     web = 'name = "web"\nshell = "exec sleep 999"\ncpus = 0.1\n[[sidecar]]\nname = "clock"\nshell = "exec sleep 999"'
-    run("service", "apply", cluster.file("web.toml", web), "--wait")
+    run("service", "apply", cluster.write_file("web.toml", web), "--wait")
     run("exec", "web.0", "--", "true")  # the copy, although its sidecar runs too
     cluster.start_agent("h8")
     batch, ended = cluster.batch("waits", shell="true", cpus=1_000), cluster.batch("ends", shell="true")
@@ -116,7 +116,7 @@ def test_every_command_succeeds(
         if command in NAMES or command.startswith(ELSEWHERE):
             run(*arguments, "--help")
         elif command.startswith(ENDLESS):
-            process = cluster.spawn(*arguments, *("--port", "0") * (arguments[0] == "page"))
+            process = cluster.spawn_cli(*arguments, *("--port", "0") * (arguments[0] == "page"))
             printed = until(process.out, f"{command} prints")
             assert arguments[0] != "page" or b"mesos-actor" in urlopen(printed.strip()).read()
         else:

@@ -71,11 +71,11 @@ def test_each_question_is_answered_within_the_terminal(
     broken.kill()
     printed("quota", "set", "ml", "--limit", "gpus:2")
     service = {"name": "pay", "cpus": 0.1, "shell": "echo connecting; echo wrong password >&2; exit 3"}
-    printed("service", "apply", bare.file("pay.json", json.dumps(service)))
+    printed("service", "apply", bare.write_file("pay.json", json.dumps(service)))
     line = f"[ $MESOS_ACTOR_INDEX = 0 ] || exec sleep 86406; {gate(tmp_path / 'go')}"
     part = {"name": "part", "shell": line, "instances": 5, "cpus": 0.1, "mem": 16, "gpus": 1}
     spec = {"name": "train", "role": "ml", "task": [part]}
-    batch = printed("submit", bare.file("train.json", json.dumps(spec))).strip()
+    batch = printed("submit", bare.write_file("train.json", json.dumps(spec))).strip()
     until(lambda: progress() == (0, 2), "the batch has reported its start")
     (tmp_path / "go").touch()
     until(lambda: progress() == (1, 2), "one instance has ended, and the next runs")

@@ -12,7 +12,7 @@ from tests.patience import UNTIL_REFUSED
 
 
 def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Cluster) -> None:
-    file = Path(bare.file("c.toml", "[master]\nmax_frameworks = 5\nmax_registry_version = 3\n"))
+    file = Path(bare.write_file("c.toml", "[master]\nmax_frameworks = 5\nmax_registry_version = 3\n"))
     options = ("--config", str(file), "--port", "0", "--work-dir", str(bare.directory / "w"), "--hostname", "h")
     process = bare.start("one", *options, "--isolation", "process")
     bare.masters = bare.ready("one")["address"]
@@ -58,7 +58,7 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
 
 
 def test_the_ports_use_reloaded_settings(bare: Cluster) -> None:
-    file, work_dir = Path(bare.file("c.toml", "")), bare.directory / "w"
+    file, work_dir = Path(bare.write_file("c.toml", "")), bare.directory / "w"
     bare.start("one", "--config", str(file), "--port", "0", "--work-dir", str(work_dir), "--isolation", "process")
     bare.masters = bare.ready("one")["address"]
     file.write_text(f'[agent]\nfetcher_stall_timeout = "50ms"\noutput_file_bytes = {1 << 20}\n')

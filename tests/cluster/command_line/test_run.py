@@ -13,7 +13,7 @@ from tests.cluster.real_cluster import H2_PORTS, LIMIT_S, Cluster, is_alive, unt
 
 
 def test_the_output_and_the_status_of_the_command_are_those_of_run(shared: Cluster) -> None:
-    ended = shared.spawn(
+    ended = shared.spawn_cli(
         "run", "--cpus", "0.1", "--", "sh", "-c", "echo to out; printf 'to err\\n\\377\\000' >&2; exit 7"
     ).ended()
 
@@ -22,7 +22,7 @@ def test_the_output_and_the_status_of_the_command_are_those_of_run(shared: Clust
 
 
 def test_a_command_that_ends_well_gets_its_surroundings_and_says_only_where_it_ran(shared: Cluster) -> None:
-    path = shared.file("greeting.txt", "hello")
+    path = shared.write_file("greeting.txt", "hello")
     line = "cat greeting.txt; echo; ulimit -S -n; echo $PORT0; seq 1 200000; printf 'no newline'"
     ended = shared.cli("run", "--constraint", "rack==r2", "--ports", "1", "--uri", path, "--shell", "--", line)
 
@@ -104,7 +104,7 @@ def test_two_thousand_instances_run_as_one_batch(shared: Cluster) -> None:
 
 
 def test_ctrl_c_ends_the_task(shared: Cluster) -> None:
-    run = shared.spawn("run", "--", "sh", "-c", "echo $$; exec sleep 86401")
+    run = shared.spawn_cli("run", "--", "sh", "-c", "echo $$; exec sleep 86401")
     pid = int(until(run.out, "the task says its process id"))
 
     run.signal(signal.SIGINT)
@@ -119,7 +119,7 @@ def test_ctrl_c_ends_the_task(shared: Cluster) -> None:
 def test_no_cluster_is_told_long_before_the_timeout_and_not_blamed_on_a_key(
     shared: Cluster, words: tuple[str, ...]
 ) -> None:
-    waiting = shared.spawn(words[0], "--masters", "127.0.0.1:1", "--timeout", "600", *words[1:])
+    waiting = shared.spawn_cli(words[0], "--masters", "127.0.0.1:1", "--timeout", "600", *words[1:])
     until(lambda: waiting.err().endswith("\n"), "it says why it waits")
     waiting.signal(signal.SIGINT)
 
@@ -135,7 +135,7 @@ def test_run_without_a_cluster_gives_up_in_one_line(shared: Cluster) -> None:
 
 
 def test_a_script_that_was_not_sent_gets_a_hint_that_works(shared: Cluster) -> None:
-    shared.file("hello.sh", "echo hello")
+    shared.write_file("hello.sh", "echo hello")
     without = shared.cli("run", "--cpus", "0.1", "--", "sh", "hello.sh")
     sent = shared.cli("run", "--cpus", "0.1", "--uri", "hello.sh", "--", "sh", "hello.sh")
 
@@ -148,13 +148,13 @@ def test_every_way_to_start_work_tells_at_once_that_no_host_is_large_enough(shar
     cron = f'name = "huge-cron"\nschedule = "0 0 29 2 *"\n[[task]]\nname = "t"\n{task}'
     for words in (
         ("submit", "--cpus", "1000", "--", "true"),
-        ("service", "apply", shared.file("huge.toml", f'name = "huge"\n{task}')),
-        ("cron", "apply", shared.file("huge-cron.toml", cron)),
+        ("service", "apply", shared.write_file("huge.toml", f'name = "huge"\n{task}')),
+        ("cron", "apply", shared.write_file("huge-cron.toml", cron)),
     ):
         ended = shared.cli(*words)
         shared.ok("teardown", ended.out.strip())
         assert cause in ended.err, ended
-    run = shared.spawn("run", "--cpus", "1000", "--", "true")
+    run = shared.spawn_cli("run", "--cpus", "1000", "--", "true")
     (problem,) = until(lambda: shared.rows("problems", kind="job-unfit"), "it is a problem")
     rows = shared.json("why", problem["framework_id"])
     run.signal(signal.SIGINT)
@@ -164,7 +164,7 @@ def test_every_way_to_start_work_tells_at_once_that_no_host_is_large_enough(shar
 
 
 def test_a_run_that_is_killed_takes_its_task_with_it(shared: Cluster) -> None:
-    run = shared.spawn("run", "--", "sh", "-c", "echo $$; exec sleep 86402")
+    run = shared.spawn_cli("run", "--", "sh", "-c", "echo $$; exec sleep 86402")
     pid = int(until(run.out, "the task says its process id"))
 
     run.kill()

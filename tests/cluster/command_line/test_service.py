@@ -23,7 +23,7 @@ def spec(cluster: Cluster, name: str, words: str = "v1", **fields: object) -> st
         "update": {"healthy_after": "200ms"},
         **fields,
     }
-    return cluster.file(f"{name}.json", json.dumps(whole))
+    return cluster.write_file(f"{name}.json", json.dumps(whole))
 
 
 def until_running(cluster: Cluster, framework_id: str, copies: int, version: int = 0) -> dict[str, Any]:
@@ -42,7 +42,7 @@ def until_running(cluster: Cluster, framework_id: str, copies: int, version: int
 
 def test_a_service_is_applied_three_times_at_once_scaled_and_removed(shared: Cluster) -> None:
     file = spec(shared, "web", instances=2, ports=1)
-    several = [shared.spawn("service", "apply", "--wait", file) for _ in range(3)]
+    several = [shared.spawn_cli("service", "apply", "--wait", file) for _ in range(3)]
     endings = [process.ended() for process in several]
     assert [ended.status for ended in endings] == [0] * 3, endings
     (framework_id,) = {ended.out.strip() for ended in endings}

@@ -8,13 +8,14 @@ import signal
 import subprocess
 import sys
 
-from tests.cluster.real_cluster import Cluster, Process, until
+from mesos_actor.runtime.local_processes import LocalProcess
+from tests.cluster.real_cluster import Cluster, until
 
 
 def test_stop_ends_the_tasks_after_any_end_of_start_and_the_next_start_runs_them_again(bare: Cluster) -> None:
     work = str(bare.directory / "work")
 
-    def start() -> Process:
+    def start() -> LocalProcess:
         bare.masters = ""
         process = bare.start("both", "--port", "0", "--work-dir", work, "--resources", "cpus:2;mem:512")
         bare.masters = bare.ready("both")["address"]
@@ -25,7 +26,7 @@ def test_stop_ends_the_tasks_after_any_end_of_start_and_the_next_start_runs_them
 
     def stop() -> str:
         said = bare.ok("stop", "--work-dir", work)
-        until(lambda: not bare.living(), "no process is left, not even the launcher")
+        until(lambda: not bare.all_processes.living(), "no process is left, not even the launcher")
         return said
 
     both = start()
@@ -54,7 +55,7 @@ def test_stop_on_one_host_leaves_the_others(cluster: Cluster) -> None:
     assert said.startswith(f"stopped an agent (process {cluster.agent.pid})\nother hosts keep running")
     assert cluster.master.is_alive()
 
-    config = cluster.file("master.toml", f'work_dir = "{cluster.directory / "master"}"')
+    config = cluster.write_file("master.toml", f'work_dir = "{cluster.directory / "master"}"')
     assert cluster.ok("stop", "--config", config).startswith(f"stopped a master (process {cluster.master.pid})")
 
 

@@ -29,7 +29,7 @@ env = { DIR = "@" }
 
 
 def test_a_batch_in_two_stages_finishes_and_wait_says_so(shared: Cluster, tmp_path: Path) -> None:
-    framework_id = shared.ok("submit", shared.file("two.toml", TWO_STAGES.replace("@", str(tmp_path)))).strip()
+    framework_id = shared.ok("submit", shared.write_file("two.toml", TWO_STAGES.replace("@", str(tmp_path)))).strip()
     ended = shared.cli("wait", framework_id)
 
     assert (ended.status, ended.out) == (0, f"{framework_id} finished\n"), ended
@@ -79,7 +79,7 @@ def test_an_instance_is_ended_for_good(shared: Cluster, tmp_path: Path) -> None:
 
 def test_wait_works_from_another_home_with_the_same_keys(shared: Cluster, tmp_path: Path) -> None:
     framework_id = shared.batch("elsewhere", shell=gate(tmp_path / "go"))
-    waiting = shared.spawn("wait", framework_id, env={"HOME": str(tmp_path)})
+    waiting = shared.spawn_cli("wait", framework_id, env={"HOME": str(tmp_path)})
     impatient = shared.cli("wait", "--for", "0.1", framework_id)
     (tmp_path / "go").touch()
 

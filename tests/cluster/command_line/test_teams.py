@@ -65,11 +65,11 @@ def teams(tmp_path: Path) -> Iterator[Cluster]:
         make_certificate(cluster.key_dir)
         options += ["--http-tls", "on"]
     try:
-        cluster.master = cluster.start("host", *options)
+        cluster.start("host", *options)
         cluster.masters = cluster.ready("host")["address"]
         yield cluster
     finally:
-        cluster.end()
+        cluster.close()
         shutil.rmtree((tmp_path / "work" / "secrets").resolve(), ignore_errors=True)
 
 
@@ -96,7 +96,9 @@ def check_what_a_task_reaches(cluster: Cluster) -> None:
     for name, role, named in (("alice", "ads", ["db"]), ("lars", "lab", [])):
         spec = f'name = "{role}"\nrole = "{role}"\ncpus = 0.1\nsecrets = {named}\n'
         spec += f'shell = "echo of-{role} > notes; exec sleep 99"'
-        cluster.ok("service", "apply", cluster.file(f"{role}.toml", spec), "--key-dir", str(cluster.key_dir / name))
+        cluster.ok(
+            "service", "apply", cluster.write_file(f"{role}.toml", spec), "--key-dir", str(cluster.key_dir / name)
+        )
     task = cluster.until_task("lab.0.1", "RUNNING")["task_id"]
     cluster.until_task("ads.0.1", "RUNNING")
     secrets_directory, agent = (work / "secrets").resolve(), cluster.master.pid

@@ -44,7 +44,7 @@ def once_reported(cluster: Cluster, arguments: list[str], shown: str) -> str:
 
 def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
     for name, text in re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL, re.DOTALL):
-        bare.file(name, text)
+        bare.write_file(name, text)
     ports = ",".join(f"{port}-{port}" for port in free_ports(2))
     work_dir = ("--work-dir", str(bare.directory / "work"))
     steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", TUTORIAL, re.MULTILINE)
@@ -64,7 +64,7 @@ def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
             until(lambda: "stop" in started.out(), "start has greeted")  # noqa: B023
             printed = started.out()
         elif command == "page":
-            printed = until(bare.spawn("page", "--port", "0").out, "page prints its link")
+            printed = until(bare.spawn_cli("page", "--port", "0").out, "page prints its link")
             assert "/page/?token=" in printed
         elif command in ("show", "status", "jobs"):
             printed = once_reported(bare, [command, *arguments], shown)

@@ -26,7 +26,7 @@ def test_an_agent_that_was_killed_comes_back_with_the_truth_and_the_output(clust
     ending, going = pid_of(cluster, "ends.0"), pid_of(cluster, "goes.0")
     (agent_id,) = [row["agent_id"] for row in cluster.rows("agents")]
     line = f"echo before; {gate(tmp_path / 'on')}; echo after; {gate(tmp_path / 'go')}; echo last; exit 9"
-    run = cluster.spawn("run", "--shell", "--", line)
+    run = cluster.spawn_cli("run", "--shell", "--", line)
     until(lambda: run.out() == "before\n", "the first line")
     (followed,) = {row["task_id"] for row in cluster.rows("tasks")} - {"ends.0", "goes.0"}
 
@@ -55,9 +55,9 @@ def test_an_agent_that_was_killed_comes_back_with_the_truth_and_the_output(clust
 def test_a_launcher_that_was_killed_is_replaced_and_its_task_adopted(cluster: Cluster, tmp_path: Path) -> None:
     framework_id = cluster.batch("kept", shell=f"echo $$; {gate(tmp_path / 'go')}; exit 5", group="kept")
     cluster.until_task("kept.0", "RUNNING")
-    pid, before = pid_of(cluster, "kept.0"), cluster.launcher_pid("h1")
+    pid, before = pid_of(cluster, "kept.0"), cluster.all_processes.launcher_pid("h1")
     os.kill(before, signal.SIGKILL)
-    until(lambda: cluster.launcher_pid("h1") not in (0, before), "another launcher")
+    until(lambda: cluster.all_processes.launcher_pid("h1") not in (0, before), "another launcher")
 
     ended = cluster.cli("run", "--cpus", "0.1", "--", "echo", "the agent launches again")
     assert (ended.status, ended.out) == (0, "the agent launches again\n"), ended
@@ -80,7 +80,7 @@ def test_agent_and_launcher_killed_at_once(cluster: Cluster, tmp_path: Path) -> 
     for task_id in ("ends.0", "goes.0"):
         cluster.until_task(task_id, "RUNNING")
     ending, going = pid_of(cluster, "ends.0"), pid_of(cluster, "goes.0")
-    launcher = cluster.launcher_pid("h1")
+    launcher = cluster.all_processes.launcher_pid("h1")
     cluster.agent.kill()  # first, or it could start a new launcher, which would see the exit
     os.kill(launcher, signal.SIGKILL)
     until(lambda: not is_alive(launcher), "the launcher has ended")
@@ -116,7 +116,7 @@ def test_tasks_outlive_an_agent_that_is_stopped_in_order_and_an_idle_launcher_do
     (tmp_path / "go").touch()
     assert cluster.cli("wait", framework_id).status == 0
 
-    launcher = until(lambda: cluster.launcher_pid("h1"), "there is a launcher")
+    launcher = until(lambda: cluster.all_processes.launcher_pid("h1"), "there is a launcher")
     agent.signal(signal.SIGTERM)
     assert agent.ended(10).status == 0
     until(lambda: not is_alive(launcher), "nothing runs, so the launcher ends", 5)
@@ -145,7 +145,7 @@ def test_nothing_runs_twice_when_the_agent_is_killed_in_the_middle_of_a_large_ru
 ) -> None:
     instances = 400
     line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran"
-    run = cluster.spawn("run", "--cpus", "0.05", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
+    run = cluster.spawn_cli("run", "--cpus", "0.05", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
     until(lambda: (tmp_path / "ran").exists() and (tmp_path / "ran").stat().st_size > 200, "some have run")
     cluster.agent.kill()
     cluster.start_agent()
@@ -165,10 +165,10 @@ def test_no_task_is_told_finished_that_never_ran_when_launchers_are_killed_in_th
 ) -> None:
     instances = 200
     line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran"
-    run = cluster.spawn("run", "--cpus", "0.05", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
+    run = cluster.spawn_cli("run", "--cpus", "0.05", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
     for share in (0.1, 0.3, 0.6):
         until(partial(_have_run, tmp_path / "ran", int(share * instances)), "some have run")
-        os.kill(until(lambda: cluster.launcher_pid("h1"), "there is a launcher"), signal.SIGKILL)
+        os.kill(until(lambda: cluster.all_processes.launcher_pid("h1"), "there is a launcher"), signal.SIGKILL)
     ended = run.ended(60)
 
     assert ended.status == 0, ended

@@ -17,7 +17,7 @@ __all__ = ["small_disk"]
 
 
 def test_two_masters_on_one_work_directory(shared: Cluster) -> None:
-    second = shared.spawn(
+    second = shared.spawn_cli(
         "start", "--as", "master", "--port", "0", "--work-dir", str(shared.directory / "master")
     ).ended()
 
@@ -29,7 +29,7 @@ def test_two_masters_on_one_work_directory(shared: Cluster) -> None:
 
 @pytest.mark.thorough
 def test_two_agents_on_one_work_directory(cluster: Cluster) -> None:
-    second = cluster.spawn("start", "--as", "agent", "--work-dir", str(cluster.directory / "h1")).ended()
+    second = cluster.spawn_cli("start", "--as", "agent", "--work-dir", str(cluster.directory / "h1")).ended()
 
     assert second.status == 1, second
     assert f"in use by process {cluster.agent.pid}" in second.err, second
@@ -42,7 +42,7 @@ def test_a_port_that_is_taken(cluster: Cluster) -> None:
     port = cluster.masters.rpartition(":")[2]
     for role in ("master", "both", "agent"):
         work_dir = str(cluster.directory / f"taken-{role}")
-        second = cluster.spawn("start", "--as", role, "--port", port, "--work-dir", work_dir).ended()
+        second = cluster.spawn_cli("start", "--as", role, "--port", port, "--work-dir", work_dir).ended()
 
         assert (second.status, second.out) == (2, ""), second
         assert f":{port} is taken" in second.err, second
@@ -50,8 +50,8 @@ def test_a_port_that_is_taken(cluster: Cluster) -> None:
 
 
 def test_a_work_directory_that_is_a_file(bare: Cluster) -> None:
-    path = bare.file("plain", "no directory\n")
-    ended = bare.spawn("start", "--as", "master", "--initialize", "--port", "0", "--work-dir", path).ended()
+    path = bare.write_file("plain", "no directory\n")
+    ended = bare.spawn_cli("start", "--as", "master", "--initialize", "--port", "0", "--work-dir", path).ended()
 
     assert ended.status == 2, ended
     assert len(ended.err.splitlines()) == 1
@@ -62,7 +62,7 @@ def test_state_that_is_damaged_is_not_taken_for_an_empty_one(bare: Cluster) -> N
     work_dir = bare.directory / "damaged"
     (work_dir / "master" / "registry").mkdir(parents=True)
     (work_dir / "master" / "registry" / "identity").write_bytes(b"not an identity" * 1000)
-    ended = bare.spawn("start", "--as", "master", "--port", "0", "--work-dir", str(work_dir)).ended()
+    ended = bare.spawn_cli("start", "--as", "master", "--port", "0", "--work-dir", str(work_dir)).ended()
 
     assert ended.status == 1, ended
     assert "is damaged" in ended.err
@@ -124,7 +124,7 @@ def test_a_master_with_a_full_disk_leads_on_and_takes_nothing_new(bare: Cluster,
     assert (refused.status, "takes nothing new: the disk of" in refused.err) == (69, True), refused
     refused = bare.cli("run", *UNTIL_REFUSED, "--", "true")
     assert (refused.status, "takes nothing new: the disk of" in refused.err) == (69, True), refused
-    run = bare.spawn("run", "--", "echo", "in the end")
+    run = bare.spawn_cli("run", "--", "echo", "in the end")
     agent.kill()
     bare.start_agent()  # one that is known returns
     fill.unlink()
@@ -178,6 +178,6 @@ def test_a_file_system_that_turns_read_only_ends_nobody(
     assert master.is_alive() and agent.is_alive()
 
     agent.kill()
-    agent = bare.spawn_start("h1", "--as", "agent", "--work-dir", str(place / "a"), "--hostname", "h1")
+    agent = bare.start("h1", "--as", "agent", "--work-dir", str(place / "a"), "--hostname", "h1", wait=False)
     until(lambda: "start_waits_for_disk" in agent.err(), "one that is started there waits")
     assert agent.is_alive()

@@ -17,7 +17,7 @@ def test_an_agent_with_damaged_records_refuses_and_begins_anew_on_request(cluste
     log.write_bytes(log.read_bytes()[: log.stat().st_size // 2])
 
     options = ("--as", "agent", "--work-dir", str(cluster.directory / "h1"), "--hostname", "h1")
-    refused = cluster.spawn_start("refused", *options).ended()
+    refused = cluster.start("refused", *options, wait=False).ended()
     assert refused.status == 1
     assert f"{log}, byte " in refused.err + refused.out, refused
     assert "transactions are missing" in refused.err + refused.out

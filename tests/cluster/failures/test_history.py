@@ -42,7 +42,7 @@ def test_output_is_followed_across_files_and_history_outlives_everybody(make_clu
 
     for process in (agent, master):
         process.kill()
-    cluster.start_master(cluster.masters.rpartition(":")[2])
+    cluster.start_master()
     cluster.start_agent(env=bounds)
 
     until(lambda: cluster.rows("tasks"), "the new leader was told")

@@ -8,12 +8,13 @@ from tests.cluster.real_cluster import Cluster, until
 
 
 def test_a_batch_is_in_the_history_after_its_master_was_killed(bare: Cluster) -> None:
-    bare.master, agent = bare.start_master(), bare.start_agent("h1", "--log-level", "debug")
+    bare.start_master()
+    agent = bare.start_agent("h1", "--log-level", "debug")
     framework_id = bare.batch("nightly", shell="exit $MESOS_ACTOR_INDEX", instances=2)
     until(lambda: bare.json("history", "--state", "failed"), "the failed task is in the history")
     until(lambda: bare.json("history", "usage")[0]["tasks"] == 2, "both tasks are counted")
     bare.master.kill()
-    bare.master = bare.start_master(bare.masters.rpartition(":")[2])
+    bare.start_master()
 
     rows = csv.DictReader(bare.ok("history", "--framework", framework_id, "--export", "-").splitlines())
     assert {(row["task_id"], row["exit_status"], row["hostname"]) for row in rows} == {

@@ -22,7 +22,7 @@ def three(tmp_path: Path, cluster_keys: Path) -> Iterator[Masters]:
     shutil.copy(cluster.key_dir / "cluster.pub", tmp_path / "ann")
     shutil.copy(tmp_path / "ann/client.pub", cluster.key_dir / "authorized/ann.pub")
     yield cluster
-    cluster.end()
+    cluster.close()
 
 
 def oom_score_adj(pid: int) -> str:
@@ -38,7 +38,7 @@ def test_a_cron_run_outlives_its_client_and_the_leader(three: Masters, tmp_path:
     line = f"wc -c < data >> {tmp_path}/ran; {gate(tmp_path / 'go')}"
     task = {"name": "t", "shell": line, "files": [{"name": "data", "data": "AAAA" * 150_000}]}  # two chunks
     spec = {"name": "leap", "schedule": "0 0 29 2 *", "time_zone": "Asia/Tokyo", "task": [task]}
-    three.ok("cron", "apply", "--key-dir", str(tmp_path / "ann"), three.file("leap.json", json.dumps(spec)))
+    three.ok("cron", "apply", "--key-dir", str(tmp_path / "ann"), three.write_file("leap.json", json.dumps(spec)))
     assert "job leap (" in three.ok("why", "--timeout", "60", "leap")
     assert three.ok("cron", "trigger", "--timeout", "60", "leap") == "leap: run 1 triggered\n"
     batch = three.until_task("t.0", "RUNNING")["framework_id"]

@@ -20,14 +20,14 @@ from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, until
 @pytest.fixture
 def own(tmp_path: Path) -> Iterator[Cluster]:
     cluster = Cluster(tmp_path, tmp_path / "home" / ".config" / "mesos-actor" / "keys")
-    cluster.make_keys()
+    cluster.all_processes.make_keys()
     shutil.copytree(cluster.key_dir, tmp_path / "agent-keys")
     try:
-        cluster.master = cluster.start_master()
-        cluster.agent = cluster.start_agent("h1", "--key-dir", str(tmp_path / "agent-keys"))
+        cluster.start_master()
+        cluster.start_agent("h1", "--key-dir", str(tmp_path / "agent-keys"))
         yield cluster
     finally:
-        cluster.end()
+        cluster.close()
         shutil.rmtree((tmp_path / "h1" / "agent" / "secrets").resolve(), ignore_errors=True)
 
 
@@ -37,7 +37,7 @@ def test_frameworks_executors_and_secrets_outlive_a_rotation(own: Cluster, tmp_p
 
     secret = PutSecret(client.new_id(), Role("*"), SecretValue("db", b"swordfish"))
     Connection(own.masters, str(own.key_dir), timeout_s=LIMIT_S).order(secret)
-    waiting = own.spawn("run", "--cpus", "0.1", "--shell", "--", f"{gate(tmp_path / 'go')}; echo done")
+    waiting = own.spawn_cli("run", "--cpus", "0.1", "--shell", "--", f"{gate(tmp_path / 'go')}; echo done")
     with mesos_actor.ClusterExecutor(masters=own.masters, key_dir=own.key_dir, max_workers=1, lane=False) as pool:
         worker = pool.submit(os.getpid).result(LIMIT_S)
         until(lambda: any(row["state"] == "RUNNING" for row in own.rows("tasks")), "the command runs")

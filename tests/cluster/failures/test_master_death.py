@@ -12,21 +12,17 @@ from mesos_actor.apps.cli.exit_status import Exit
 from tests.cluster.real_cluster import Cluster, gate, until
 
 
-def restart_master(cluster: Cluster) -> None:
-    cluster.master = cluster.start_master(port=cluster.masters.rpartition(":")[2])
-
-
 @pytest.mark.thorough
 def test_a_master_that_was_killed_knows_its_cluster_again(cluster: Cluster, tmp_path: Path) -> None:
     framework_id = cluster.batch("long", shell=f"echo $$; {gate(tmp_path / 'go')}; exit 0", group="long")
-    run = cluster.spawn("run", "--cpus", "0.1", "--shell", "--", f"echo before; {gate(tmp_path / 'go')}; exit 6")
+    run = cluster.spawn_cli("run", "--cpus", "0.1", "--shell", "--", f"echo before; {gate(tmp_path / 'go')}; exit 6")
     cluster.until_task("long.0", "RUNNING")
     until(lambda: run.out() == "before\n", "the first line of run")
     (before,) = cluster.rows("status")
     agents = [row["agent_id"] for row in cluster.rows("agents")]
 
     cluster.master.kill()
-    restart_master(cluster)
+    cluster.start_master()
 
     until(lambda: [row["state"] for row in cluster.rows("agents")] == ["active"], "the agent is back")
     until(lambda: cluster.framework(framework_id).get("state") == "active", "the framework is back")
@@ -45,7 +41,7 @@ def test_a_master_that_was_killed_knows_its_cluster_again(cluster: Cluster, tmp_
 
 @pytest.mark.thorough
 def test_one_interrupt_ends_a_run_that_has_lost_its_master_and_says_what_is_known_of_the_task(cluster: Cluster) -> None:
-    run = cluster.spawn("run", "--", "sh", "-c", "echo up; exec sleep 86403")
+    run = cluster.spawn_cli("run", "--", "sh", "-c", "echo up; exec sleep 86403")
     until(run.out, "the task runs")
     cluster.master.kill()
     run.signal(signal.SIGINT)
@@ -55,7 +51,7 @@ def test_one_interrupt_ends_a_run_that_has_lost_its_master_and_says_what_is_know
     assert re.search(r"no master answers: sh-\w+\.0 on h1 may run on; the cluster ends it within 11 min", ended.err), (
         ended
     )
-    restart_master(cluster)
+    cluster.start_master()
     cluster.cli("cancel", ended.err.split()[-1])  # unless its watchdog was quicker
     until(lambda: not cluster.pids_with("sleep 86403"), "the next master has it ended")
 
@@ -67,7 +63,7 @@ def test_a_task_that_ended_without_a_master_is_told_to_the_next(cluster: Cluster
     cluster.master.kill()
     (tmp_path / "go").touch()
     until((tmp_path / "gone").exists, "the task ends while there is no master")
-    restart_master(cluster)
+    cluster.start_master()
     until(lambda: cluster.framework(framework_id), "the framework is known")
 
     words = "failed: t[0] FAILED: Command exited with status 4"
@@ -82,7 +78,7 @@ def test_a_failover_deadline_survives_the_master(cluster: Cluster) -> None:
     until(lambda: cluster.framework(framework_id)["state"] == "disconnected", "the master has noticed")
     deadline_us = cluster.framework(framework_id)["deadline_us"]
     cluster.master.kill()
-    restart_master(cluster)
+    cluster.start_master()
 
     row = cluster.framework(framework_id)
     assert row["state"] in ("disconnected", "removed")
@@ -103,7 +99,7 @@ def test_a_master_ends_at_once_when_asked_and_tasks_run_on(cluster: Cluster, tmp
     assert ended.status == 0, ended
     assert (nobody.status, len(nobody.err.splitlines())) == (Exit.AWAY, 1), nobody
     assert "no leading master answered within 0.3 s" in nobody.err
-    restart_master(cluster)
+    cluster.start_master()
     until(lambda: [row["state"] for row in cluster.rows("agents")] == ["active"], "the agent is back")
     (tmp_path / "go").touch()
     until(lambda: cluster.framework(framework_id), "the framework is known")
@@ -115,10 +111,10 @@ def test_nothing_is_lost_when_the_master_is_killed_in_the_middle_of_a_large_run(
 ) -> None:
     instances = 400
     line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran"
-    run = cluster.spawn("run", "--cpus", "0.05", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
+    run = cluster.spawn_cli("run", "--cpus", "0.05", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
     until(lambda: (tmp_path / "ran").exists() and (tmp_path / "ran").stat().st_size > 200, "some have run")
     cluster.master.kill()
-    restart_master(cluster)
+    cluster.start_master()
     ended = run.ended(60)
 
     assert ended.status == 0, ended

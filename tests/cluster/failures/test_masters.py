@@ -17,8 +17,9 @@ from mesos_actor.protocol.messages.scheduler import OperationResult
 from mesos_actor.raft.membership import removal_text
 from mesos_actor.runtime.client import Client, new_id
 from mesos_actor.runtime.credentials import credentials
+from mesos_actor.runtime.local_processes import LocalProcess
 from tests.cluster.failures.small_disks import fill_up, small_disk
-from tests.cluster.real_cluster import LIMIT_S, Process, gate, is_alive, until
+from tests.cluster.real_cluster import LIMIT_S, gate, is_alive, until
 from tests.cluster.real_masters import Masters, flip
 from tests.patience import UNTIL_REFUSED
 
@@ -30,7 +31,7 @@ def bare_masters(tmp_path: Path, cluster_keys: Path) -> Iterator[Masters]:
     """Three masters, none of them started."""
     made = Masters(tmp_path / "masters", cluster_keys)
     yield made
-    made.end()
+    made.close()
 
 
 @pytest.fixture
@@ -180,7 +181,7 @@ def test_a_rolling_restart_while_tasks_are_launched(masters: Masters, tmp_path: 
     instances = 400
     held = f"until [ $MESOS_ACTOR_INDEX -lt 300 -o -e {tmp_path}/restarted ]; do sleep 0.1; done"  # on a slow host
     line = f"echo $MESOS_ACTOR_INDEX >> {tmp_path}/ran; sleep 0.1; {held}"
-    run = masters.spawn("run", "--cpus", "0.2", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
+    run = masters.spawn_cli("run", "--cpus", "0.2", "--mem", "1", "--instances", str(instances), "--shell", "--", line)
     until(lambda: (tmp_path / "ran").exists(), "some have run")
     during = []
     for n in masters.numbers:
@@ -374,11 +375,11 @@ def test_a_master_with_the_keys_of_another_cluster_takes_no_part(masters: Master
 def test_lists_and_directories_that_do_not_fit(bare_masters: Masters) -> None:
     """No cluster is needed to see these."""
     masters = bare_masters
-    first: Process = masters.spawn_one(1, "--initialize")
+    first: LocalProcess = masters.spawn_one(1, "--initialize")
     until(lambda: masters.state(1) == "founding", "it waits for the others")
     work_dir = str(masters.work_dirs[1])
     port = masters.names[1].rpartition(":")[2]
-    second = masters.spawn("start", "--as", "master", "--port", port, "--work-dir", work_dir).ended()
+    second = masters.spawn_cli("start", "--as", "master", "--port", port, "--work-dir", work_dir).ended()
     assert second.status == 1, second
     assert f"in use by process {first.pid}" in second.err
     masters.kill(1)
@@ -445,4 +446,4 @@ def test_the_only_master_is_replaced_and_its_old_address_still_leads_there(tmp_p
         listed = masters.cli("masters").out
         assert new in listed and old not in listed
     finally:
-        masters.end()
+        masters.close()

@@ -15,8 +15,8 @@ from tests.cluster.real_cluster import LIMIT_S, Cluster, gate, is_alive, until
 @pytest.fixture
 def sharing(bare: Cluster) -> Cluster:
     """A master whose port is shared, and an agent."""
-    bare.master = bare.start_master(env={"MESOS_ACTOR_HTTP": "on"})
-    bare.agent = bare.start_agent()
+    bare.start_master(env={"MESOS_ACTOR_HTTP": "on"})
+    bare.start_agent()
     return bare
 
 
@@ -36,7 +36,7 @@ def get(cluster: Cluster, path: str) -> tuple[int, str]:
 
 
 def kill_the_gateway_and_stop_the_master(sharing: Cluster, go: Path) -> None:
-    run = sharing.spawn("run", "--cpus", "0.1", "--shell", "--", f"echo before; {gate(go)}; echo after")
+    run = sharing.spawn_cli("run", "--cpus", "0.1", "--shell", "--", f"echo before; {gate(go)}; echo after")
     until(lambda: run.out() == "before\n", "the first line of run")
     assert get(sharing, "/state") == (401, "401 Unauthorized.")
 
@@ -82,7 +82,7 @@ def test_a_master_that_is_killed_takes_the_process_along_and_gets_its_port_again
     killed = [sharing_process(sharing), *sharing.pids_with("apps.gateway")]
 
     sharing.master.kill()
-    sharing.start_master(port=sharing.masters.rpartition(":")[2], env={"MESOS_ACTOR_HTTP": "on"})
+    sharing.start_master(env={"MESOS_ACTOR_HTTP": "on"})
 
     until(lambda: [row["state"] for row in sharing.rows("agents")] == ["active"], "the agent is back")
     until(lambda: not any(map(is_alive, killed)), "the killed master's processes have ended")

@@ -147,10 +147,11 @@ def test_a_client_with_another_clusters_key_is_told_what_to_check(shared: Cluste
 
 def test_an_agent_with_another_clusters_key_keeps_out_and_says_so(shared: Cluster, tmp_path: Path) -> None:
     create_cluster_key(tmp_path / "other")
-    agent = shared.spawn_start(
+    agent = shared.start(
         "intruder",
         *("--as", "agent", "--work-dir", str(tmp_path / "work"), "--hostname", "intruder"),
         *("--key-dir", str(tmp_path / "other"), "--resources", "cpus:1;mem:64"),
+        wait=False,
     )
     until(lambda: " not_admitted " in agent.err(), "the agent says that it is not admitted")
 
@@ -201,7 +202,7 @@ def test_keys_open_to_others_are_refused(bare: Cluster, tmp_path: Path) -> None:
     create_cluster_key(tmp_path / "open")
     (tmp_path / "open" / "cluster.key").chmod(0o644)
     for arguments in (("status", "--masters", "127.0.0.1:1"), ("start", "--port", "0", "--work-dir", str(tmp_path))):
-        ended = bare.spawn(*arguments, "--key-dir", str(tmp_path / "open")).ended()
+        ended = bare.spawn_cli(*arguments, "--key-dir", str(tmp_path / "open")).ended()
         assert ended.status in (1, 2), ended
         assert "chmod 0600" in ended.err, ended
         assert len(ended.err.splitlines()) == 1, ended

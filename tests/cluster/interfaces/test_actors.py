@@ -51,7 +51,7 @@ def test_actors_survive_their_process_program_and_master(cluster: Cluster) -> No
         assert [answer.result(LIMIT_S) for answer in answers] == list(range(2, 300))
 
     cluster.master.kill()
-    cluster.master = cluster.start_master(cluster.masters.rpartition(":")[2])
+    cluster.start_master()
     with mesos_actor.Cluster(cluster.masters, key_dir=cluster.key_dir, timeout_s=LIMIT_S) as second:
         assert second.lookup("kept").ask("append", 300).result(LIMIT_S) == 300
         assert [one.name for one in second.actors() if one.state == "running"] == ["kept"]
@@ -103,7 +103,7 @@ with Cluster(**given) as actors, ClusterExecutor(1, cpus=0.1, **given) as pool:
 
 @pytest.mark.thorough
 def test_a_call_tells_a_child_whose_files_are_flushed_at_its_end(cluster: Cluster) -> None:
-    assert python(cluster, cluster.file("composed.py", COMPOSED), cluster.key_dir) == "told end /end \n"
+    assert python(cluster, cluster.write_file("composed.py", COMPOSED), cluster.key_dir) == "told end /end \n"
 
 
 @pytest.mark.thorough

@@ -91,7 +91,7 @@ def records_of(response: HTTPResponse) -> Iterator[Any]:
 def host(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterator[Host]:
     with contextlib.ExitStack() as stack:
         cluster = Cluster(tmp_path_factory.mktemp("http") / "cluster", cluster_keys)
-        stack.callback(cluster.end)
+        stack.callback(cluster.close)
         yield Host(cluster, stack)
 
 
@@ -207,7 +207,7 @@ def test_the_exec_command_copies_streams_and_status_and_runs_in_the_tasks_cgroup
 
 
 def test_the_exec_command_gives_a_terminal_and_forwards_signals(host: Host) -> None:
-    process = host.cluster.spawn("exec", "-t", "t", "--", "sh", "-c", "tty; exec sleep 1000")
+    process = host.cluster.spawn_cli("exec", "-t", "t", "--", "sh", "-c", "tty; exec sleep 1000")
     until(lambda: "/dev/pts/" in process.out(), "the command has a terminal")
     assert process.popen is not None
 

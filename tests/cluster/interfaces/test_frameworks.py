@@ -33,8 +33,8 @@ PATH = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
 
 @pytest.fixture
 def started(bare: Cluster) -> Cluster:
-    bare.master = bare.start_master()
-    bare.agent = bare.start_agent(env=PATH)
+    bare.start_master()
+    bare.start_agent(env=PATH)
     return bare
 
 
@@ -47,7 +47,7 @@ def unharmed(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> It
         cluster.start_agent(env=PATH)
         yield cluster
     finally:
-        cluster.end()
+        cluster.close()
 
 
 def pool_of(cluster: Cluster) -> ClusterExecutor:
@@ -156,14 +156,14 @@ def test_a_framework_outlives_its_master(started: Cluster) -> None:
     thread.start()
     assert registered.wait(LIMIT_S)
     started.master.kill()
-    started.start_master(port=started.masters.rpartition(":")[2])
+    started.start_master()
     thread.join(LIMIT_S)
 
     assert framework.times == 2
 
 
 def test_ctrl_c_ends_a_framework_and_its_tasks(unharmed: Cluster) -> None:
-    program = unharmed.file(
+    program = unharmed.write_file(
         "endless.py",
         "import mesos_actor\n"
         "from mesos_actor import Resources, command_task\n"
@@ -240,7 +240,7 @@ def test_calls_outlive_the_agent_and_the_master(started: Cluster) -> None:
         port = started.ready("h1")["address"].rpartition(":")[2]
         started.agent.kill()
         started.master.kill()
-        started.start_master(port=started.masters.rpartition(":")[2])
+        started.start_master()
         started.start_agent("h1", "--port", port, env=PATH)
         Path(path).touch()
 
@@ -271,7 +271,7 @@ def test_workers_can_be_ended_with_their_calls(pool: ClusterExecutor, method: st
 @pytest.mark.thorough
 @pytest.mark.parametrize("block", ["with pool: call.result()", *thorough(["call.result()", "pool.shutdown()"])])
 def test_ctrl_c_ends_a_script_with_its_calls(unharmed: Cluster, block: str) -> None:
-    program = unharmed.file(
+    program = unharmed.write_file(
         "sleeper.py",
         "import os\n"
         "from mesos_actor import ClusterExecutor\n"

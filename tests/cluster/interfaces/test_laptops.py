@@ -28,7 +28,7 @@ def test_the_client_needs_nothing_that_only_linux_has_and_prints_no_warning(shar
 
 
 def test_the_work_of_a_killed_program_ends_long_before_its_failover_timeout(shared: Cluster) -> None:
-    run = shared.spawn("run", "--name", "killed", "--cpus", "0.1", "--shell", "--", "echo up; exec sleep 86439")
+    run = shared.spawn_cli("run", "--name", "killed", "--cpus", "0.1", "--shell", "--", "echo up; exec sleep 86439")
     until(run.out, "the task runs")
     run.signal(9)
     assert python(shared, "-c", KILLED).returncode == -9

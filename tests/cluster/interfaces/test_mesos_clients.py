@@ -37,7 +37,7 @@ def master(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iter
         until(lambda: cluster.registrations("h1"), "the agent is registered")
         yield process.address()
     finally:
-        cluster.end()
+        cluster.close()
 
 
 @contextlib.contextmanager
@@ -99,8 +99,8 @@ def test_a_pymesos_scheduler_with_a_secret_outlives_the_leader(clients: str, bar
     ports = {f"127.0.0.1:{port}": str(port) for port in free_ports(3)}
     bare.masters = ",".join(ports)
     masters = {
-        where: bare.spawn_start(
-            port, "--port", port, "--work-dir", str(tmp_path / port), "--initialize", "--http", "on"
+        where: bare.start(
+            port, "--port", port, "--work-dir", str(tmp_path / port), "--initialize", "--http", "on", wait=False
         )
         for where, port in ports.items()
     }
@@ -126,7 +126,7 @@ def test_a_pymesos_executor_exchanges_messages_and_survives_its_agent(clients: s
     agent = bare.start_agent("h1", "--http", "on", "--agent-http-port", "0")
     port = bare.ready("h1")["agent_http"].rpartition(":")[2]
     command = [sys.executable, str(ROOT / "examples" / "mesos" / "pymesos_executor.py"), bare.masters]
-    scheduler = bare._begin("scheduler", command, {"PYTHONPATH": clients, **credentials})
+    scheduler = bare.spawn_program("scheduler", command, {"PYTHONPATH": clients, **credentials})
     until(lambda: "HELLO" in scheduler.out(), "the executor has replied")
     (sandbox,) = bare.directory.glob("h1/agent/sandboxes/*/greeter.*")
 

@@ -31,7 +31,7 @@ def master(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iter
         until(lambda: is_healthy(address), "the gateway answers")
         yield address
     finally:
-        cluster.end()
+        cluster.close()
 
 
 def is_healthy(address: str) -> bool:

@@ -19,10 +19,10 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
     chromium = shutil.which("chromium") or pytest.skip("needs chromium, which scripts/test installs on Debian")
     bare.start_master(env={"MESOS_ACTOR_HTTP": "on"})
     bare.start_agent()
-    own = bare.spawn("page", "--port", "0")
+    own = bare.spawn_cli("page", "--port", "0")
     shell = f"echo '{MARKUP}'; {gate(tmp_path / 'go')}; echo später >&2; exit 3"
     spec = {"name": "web", "instances": 1, "shell": shell, "cpus": 0.5, "backoff": "100ms"}
-    bare.ok("service", "apply", bare.file("web.json", json.dumps(spec)))
+    bare.ok("service", "apply", bare.write_file("web.json", json.dumps(spec)))
     credentials = {"username": "cluster", "password": create_secret(cluster_keys / "authorized", "cluster")}
 
     with api.sync_playwright() as playwright, playwright.chromium.launch(executable_path=chromium) as browser:
@@ -75,7 +75,7 @@ def test_a_browser_follows_a_problem_to_a_log_and_acts(bare: Cluster, cluster_ke
         page.get_by_role("button", name="Uncordon").wait_for()
         assert [url for url in urls if not url.startswith(f"http://{bare.masters}/")] == []
 
-        audit = bare.spawn("audit").ended().out  # Playwright runs an event loop in this thread
+        audit = bare.spawn_cli("audit").ended().out  # Playwright runs an event loop in this thread
         assert "(HTTP)" in audit and "new memory" in audit and "Scale job=web instances=0" in audit
         assert errors == []
         page.goto(f"{address}x")

@@ -77,7 +77,7 @@ def test_a_follower_leads_to_the_leader_and_to_its_agents(
     tmp_path: Path, cluster_keys: Path, request: pytest.FixtureRequest
 ) -> None:
     masters = Masters(tmp_path / "cluster", cluster_keys)
-    request.addfinalizer(masters.end)
+    request.addfinalizer(masters.close)
     masters.form()
     masters.start_agent(env=HIDDEN)
     word, agent = relay_pass(load_keys(masters.key_dir)), masters.rows("agents")[0]["address"].removesuffix("/agent")

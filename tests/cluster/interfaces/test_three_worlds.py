@@ -19,4 +19,4 @@ def test_on_a_cluster_that_runs_already(bare: Cluster) -> None:
     bare.start_agent("h1")
 
     assert "1 passed" in bare.pytest(SUITE, "-k", "real", "--cluster-masters", bare.masters.removeprefix("tcp://"))
-    assert bare.rows("frameworks") and bare.living()
+    assert bare.rows("frameworks") and bare.all_processes.living()

@@ -12,8 +12,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from pathlib import Path
 
-from real_slurm import ACCOUNTING_PACKAGES, PACKAGES, real_slurm, unpack
-
+from benchmarks.peers.real_slurm import ACCOUNTING_PACKAGES, PACKAGES, real_slurm, unpack
 from tests.cluster.real_cluster import ROOT, Cluster
 from tests.cluster.slurm.table import CPUS, FIRST_ID, Case, cancel_all, read_table, run_case, start_ours, write_table
 
@@ -24,8 +23,8 @@ def start(side: str, directory: Path, packages: Path, stack: ExitStack) -> dict[
     """Start one side's cluster, which ends with `stack`, and return the environment for its commands."""
     if side == OURS:
         cluster = Cluster(directory, directory / "keys")
-        stack.callback(cluster.end)
-        cluster.make_keys()
+        stack.callback(cluster.close)
+        cluster.all_processes.make_keys()
         return start_ours(cluster)
     if not (packages / "usr/sbin/slurmdbd").exists():
         unpack(packages, [*PACKAGES, *ACCOUNTING_PACKAGES])

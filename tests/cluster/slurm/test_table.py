@@ -19,7 +19,7 @@ def env(tmp_path_factory: pytest.TempPathFactory, cluster_keys: Path) -> Iterato
     try:
         yield start_ours(cluster)
     finally:
-        cluster.end()
+        cluster.close()
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,1 @@
+"""Benchmarks of real masters, with real or emulated agents."""

@@ -1,0 +1,1 @@
+"""What isolation does for a task beside greedy neighbours."""

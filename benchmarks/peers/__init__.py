@@ -1,0 +1,1 @@
+"""mesos-actor against other systems."""

@@ -1,6 +1,11 @@
-"""The pure core of `mesos_actor.Commands`: a framework that runs single commands as they are submitted.
+"""The pure core of `mesos_actor.Commands` and `mesos-actor run`. Both observe the engine of features/jobs/batch.
 
-`scheduler` takes the requests and the status updates. `runs` is the state of one job, `queues` places the waiting jobs,
-`reads` reads their sandboxes, and `results` has the public values.
-`instances` is the scheduler of `mesos-actor run` on top of these, and `input` feeds its standard input.
+attended   follows the engine's instances as commands, with their states, output and results
+scheduler  `Commands`: adds a group for each command, and takes the program's requests
+instances  `run`: the instances of one group
+runs       one command and its attempts
+streams    brings a command's output to its listener, by `reads`
+input      feeds a command's standard input
+waits      tells why commands do not start
+results    the public values
 """

@@ -1,4 +1,4 @@
-"""Feeds a job's standard input; implements `echo x | mesos-actor run -- cat`.
+"""Feeds a command's standard input; implements `echo x | mesos-actor run -- cat`.
 
 The agent accepts the input in chunks as the task consumes it, and we read no faster than that. Chunks carry their byte
 offset, so a duplicate is delivered once, and a restarted agent resumes at the task's position. A retried task needs its
@@ -84,11 +84,11 @@ class Window:
 
 
 class Feeder:
-    """Sends one input to each attempt of a job.
+    """Sends one input to each attempt of a command.
 
     `read` is called with an offset, one call at a time, and has its InputRead passed to `on_read`. If the input is
     `typed`, a task that cannot get it continues, because the keystroke may be accidental. `on_lost` is called with the
-    attempt, the reason, and whether the attempt has failed by itself, when a part of the input is unavailable.
+    attempt and the reason when a part of the input is unavailable.
     """
 
     def __init__(
@@ -98,7 +98,7 @@ class Feeder:
         repeatable: bool,
         typed: bool,
         tell: Callable[[str], None],
-        on_lost: Callable[[Attempt, str, bool], None],
+        on_lost: Callable[[Attempt, str], None],
     ) -> None:
         self._framework = framework
         self._read = read
@@ -111,7 +111,8 @@ class Feeder:
         self.taken_bytes = 0
         self._is_reading = False
         #: Number and length of the latest chunk sent; only its reply counts.
-        self._sent = self._piece_bytes = 0
+        self._sent = 0
+        self._piece_bytes = 0
         #: The estimated free space in the pipe, and the retry delay if there was less.
         self._room_bytes = PIECE_BYTES
         self._room_waits_s = Backoff(ROOM_LEAST_S, MAX_POLL_S)
@@ -123,30 +124,33 @@ class Feeder:
         self.taken_bytes = 0
         self.send()
 
-    def stop(self, again: bool = False, is_failed: bool = False) -> bool:
-        """Feed no more. With `again`, returns whether another attempt can get the whole input."""
-        attempt = self.attempt
+    def stop(self) -> None:
+        """Feed no more."""
         self.attempt = None
         self.taken_bytes = 0  # so that a pending read is appended
         self._framework.cancel_timer(FEED)
-        if again and attempt is not None and not self.window.has(0):
-            why = (
-                f"{self.window.end_bytes} bytes of its standard input were read and cannot be read again for another "
-                "run; give long input as a file: mesos-actor run ... < FILE"
-            )
-            self._on_lost(attempt, why, is_failed)
-            return False
-        return True
+
+    def obstacle_to_retry(self) -> str:
+        """Why another attempt cannot get the whole input; empty if it can."""
+        if self.window.has(0):
+            return ""
+        return (
+            f"{self.window.end_bytes} bytes of its standard input were read and cannot be read again for another "
+            "run; give long input as a file: mesos-actor run ... < FILE"
+        )
 
     def send(self) -> None:
         """Send the next chunk, once it has been read. Also the handler of the timer FEED."""
         if self.attempt is None or self.attempt.status is None:
             return
-        if (piece := self.window.piece(self.taken_bytes, self._room_bytes)) is not None:
-            self._sent = self._sent + 1
-            self._piece_bytes = len(piece[0])
+
+        piece = self.window.piece(self.taken_bytes, self._room_bytes)
+        if piece is not None:
+            data, is_last = piece
+            self._sent += 1
+            self._piece_bytes = len(data)
             name = f"{FEED}/{self._sent}"
-            self._framework.write_file(self.attempt.status, STDIN, piece[0], self.taken_bytes, piece[1], name)
+            self._framework.write_file(self.attempt.status, STDIN, data, self.taken_bytes, is_last, name)
             self._framework.set_timer(FEED, GIVE_UP_S)
         elif not self._is_reading:
             self._is_reading = True
@@ -163,7 +167,8 @@ class Feeder:
 
     def on_file(self, file: FileData) -> None:
         """Record how much the task's pipe has accepted."""
-        if (attempt := self.attempt) is None or file.operation_id != f"{FEED}/{self._sent}":
+        attempt = self.attempt
+        if attempt is None or file.operation_id != f"{FEED}/{self._sent}":
             return
         location = attempt.location
         refusal = f"{location.task_id} does not get its standard input: {file.error}"
@@ -174,14 +179,15 @@ class Feeder:
             elif file.error and self.window.end_bytes:
                 self._fail(attempt, file.error)
         elif file.error:
-            self._refusals += self._framework.connected
+            if self._framework.connected:  # otherwise the fault may be in our own network
+                self._refusals += 1
             if self._refusals == TELL_AFTER:
                 self._tell(refusal)
             self._framework.reconcile({location.task_id: location.agent_id})
             self._framework.set_timer(FEED, MAX_POLL_S)
         else:
             taken = min(file.size_bytes - self.taken_bytes, self._piece_bytes)
-            self.taken_bytes = self.taken_bytes + taken
+            self.taken_bytes += taken
             self._refusals = 0
             if self.window.has(self.taken_bytes):
                 self._continue(taken)
@@ -201,4 +207,4 @@ class Feeder:
 
     def _fail(self, attempt: Attempt, why: str) -> None:
         self.stop()
-        self._on_lost(attempt, why, False)
+        self._on_lost(attempt, why)

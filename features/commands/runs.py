@@ -1,17 +1,15 @@
-"""The state of one job and of its attempts, and the rules for what follows the end of an attempt."""
+"""The state of one command and of its attempts, and the rules for what follows the end of an attempt."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol
 
-from msgspec.structs import replace
-
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.attempts import is_lost
-from ..jobs.batch.group import Group
+from ..jobs.batch.attempts import End, is_lost
+from ..jobs.batch.records import Instance
 from ..jobs.specs.jobs import TaskSpec
 from .results import CommandLocation, CommandResult, CommandState
 
@@ -38,21 +36,21 @@ class Chunk(NamedTuple):
 
 
 class CommandListener(Protocol):
-    """Receives the news of one job, inside the scheduler's callbacks. Its methods must not raise."""
+    """Receives the news of one command, inside the scheduler's callbacks. Its methods must not raise."""
 
     def on_state(self, state: CommandState, location: CommandLocation | None) -> None:
-        """The job is PENDING, STARTING or RUNNING. `location` is its latest attempt's."""
+        """The command is PENDING, STARTING or RUNNING. `location` is its latest attempt's."""
 
     def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         """New bytes of one of `CommandRun.streams`, or the error that a part of them cannot be read."""
 
     def on_done(self, result: CommandResult) -> None:
-        """The job has ended. Called once, and last."""
+        """The command has ended. Called once, and last."""
 
 
 @dataclass(slots=True, eq=False)
 class Attempt:
-    """One launch of a job."""
+    """One launch of a command."""
 
     location: CommandLocation
     session: int | None
@@ -61,37 +59,35 @@ class Attempt:
     """The newest update that names the container."""
     started: bool = False
     """Whether the command is known to have started."""
+    never_started: bool = False
+    """Whether it has ended, and is known not to have started."""
     end: CommandResult | None = None
+    end_state: TaskState | None = None
+    """The state of its task that `end` was made from."""
     next: Attempt | None = None
 
 
 @dataclass(slots=True, eq=False)
 class CommandRun:
-    """One job. After its submission only the scheduler reads and changes it."""
+    """One command. After its submission only the scheduler reads and changes it."""
 
-    job_id: str
-    group: Group
-    """Builds its tasks. The spec is valid, and its `retries` is how often the command may run again."""
+    command_id: str
+    spec: TaskSpec
+    """It is valid, and its `retries` is how often the command may run again."""
     listener: CommandListener
     streams: tuple[str, ...] = ()
     """The files whose content the listener gets."""
     is_live: bool = True
     """Whether those are read while the command runs, or only after each attempt."""
-    index: int | None = None
-    """Its index, if it is one instance of its group."""
-    name: str = ""
-    """The name of its tasks; empty: that of the spec."""
     gang: tuple[CommandRun, ...] = field(default=(), repr=False)
-    """All jobs of its gang, itself included, with equal resources and rules; empty for a single job."""
-    number: int = 0
-    """Its place in the order of submission."""
+    """All commands of its gang, itself included, with equal resources and rules; empty for a single command."""
+    instance: Instance = ("", 0)
+    """What it is in the engine, from its submission on."""
     attempt: Attempt | None = None
     """The latest."""
     launches: int = 0
     attempts: int = 0
     """Ended launches in which the command may have run."""
-    drops: int = 0
-    """Consecutive launches in which it did not."""
     killed: bool = False
     grace_s: float | None = None
     """Of the latest kill."""
@@ -100,8 +96,11 @@ class CommandRun:
     open_streams: list[str] = field(default_factory=list)
 
     @property
-    def spec(self) -> TaskSpec:
-        return self.group.spec
+    def live_attempt(self) -> Attempt | None:
+        """The latest attempt, unless it has ended."""
+        if self.attempt is None or self.attempt.end is not None:
+            return None
+        return self.attempt
 
 
 def may_have_written(state: str, reason: str) -> bool:
@@ -131,20 +130,30 @@ def result_of(status: Status, hostname: str) -> CommandResult:
     """The result of an attempt that ended, or was lost, with `status`."""
     reason = Reason.NONE if status.reason is Reason.RECONCILIATION else status.reason
     message = status.message or status.reason or status.state
-    result = CommandResult(
-        CommandState.FAILED, message, status.exit_status, status.signal, reason, 0, status.statistics
-    )
+    exit_status = status.exit_status
+
+    state = CommandState.FAILED
     if status.state is TaskState.FINISHED:
-        return replace(result, state=CommandState.FINISHED, exit_status=0)
-    if is_lost(status) and reason is Reason.FRAMEWORK_REMOVED:
-        return replace(result, state=CommandState.LOST)
-    if is_lost(status):
-        return replace(result, state=CommandState.LOST, message=f"{status.state} on {hostname}: {message}")
-    return replace(result, state=CommandState.KILLED) if status.state is TaskState.KILLED else result
+        state = CommandState.FINISHED
+        exit_status = 0
+    elif is_lost(status):
+        state = CommandState.LOST
+        if reason is not Reason.FRAMEWORK_REMOVED:
+            message = f"{status.state} on {hostname}: {message}"
+    elif status.state is TaskState.KILLED:
+        state = CommandState.KILLED
+    return CommandResult(state, message, exit_status, status.signal, reason, statistics=status.statistics)
 
 
-def may_retry(run: CommandRun, status: Status) -> bool:
-    """Whether the command may run again after an attempt that ended with `status`, and that is already counted."""
-    if run.killed or run.attempts > run.spec.retries or status.state in (TaskState.FINISHED, TaskState.ERROR):
-        return False
-    return status.state is not TaskState.KILLED or status.killed_by in EVICTORS
+def end_of_command(attempt: Attempt, status: Status) -> End:
+    """What an end counts as for `Commands`. Unlike in a batch, each attempt that may have run uses a retry."""
+    if attempt.never_started:
+        # Losses are limited, and drops are not. A principal at its limit gets no offers, so that cannot spin.
+        return End.DROPPED if status.reason is Reason.TASK_UNAUTHORIZED else End.LOST
+    if status.state is TaskState.FINISHED:
+        return End.FINISHED
+
+    is_killed_on_purpose = status.state is TaskState.KILLED and status.killed_by not in EVICTORS
+    if is_killed_on_purpose or status.state is TaskState.ERROR:
+        return End.INVALID  # never retried
+    return End.FAILED

@@ -382,3 +382,14 @@ def _read_at(
         if start <= begin < end:
             return os.pread(descriptor, min(length_bytes, end - begin), begin - start)
     return b""
+
+
+def is_empty(sandbox: str, name: str) -> bool:
+    """Whether a stream is known to have no bytes, neither in its live file nor in rotated pieces."""
+    try:
+        found = os.lstat(f"{sandbox}/{name}")
+    except OSError:
+        return False
+    if found.st_size or not stat.S_ISREG(found.st_mode):
+        return False
+    return not os.access(f"{sandbox}/.{name}.layout", os.F_OK, follow_symlinks=False)

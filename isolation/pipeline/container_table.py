@@ -22,9 +22,10 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.ports import Outlet
 from ..launcher.client import LauncherClient
+from ..output.files import is_empty
 from .exit_reports import NOT_KNOWN, RECORD_LOST, ExitReporter, exit_of, recovered_of, with_cause
 from .isolator import Isolation, Limitation
-from .paths import LONG_NAME, directory_name
+from .paths import LONG_NAME, directory_name, sandbox_of
 from .threads import Threads
 
 MAX_STUCK = 10_000
@@ -98,11 +99,12 @@ class Container(msgspec.Struct, eq=False):
 
 
 class ContainerTable:
-    """The containers and the client of their launcher, which works in `directory`. Reports starts and exits."""
+    """The containers and the client of their launcher, which works below `work_dir`. Reports starts and exits."""
 
-    def __init__(self, directory: Path, isolation: Isolation, launcher_idle_s: float) -> None:
+    def __init__(self, work_dir: Path, isolation: Isolation, launcher_idle_s: float) -> None:
+        self._work_dir = work_dir
         self._isolation = isolation
-        self.client = LauncherClient(directory, self._on_event, self._on_listed, launcher_idle_s)
+        self.client = LauncherClient(work_dir / "launcher", self._on_event, self._on_listed, launcher_idle_s)
         #: Containers by id, in order of launch or discovery. The pipeline adds at most MAX_CONTAINERS.
         self.containers: dict[ContainerId, Container] = {}
         #: Whether the launcher has listed its containers since we started.
@@ -191,6 +193,7 @@ class ContainerTable:
             self._forget_soon(exited.container_id)
             return
         exited = self._with_cause(container, exited)
+        exited = self._with_empty_streams(container.launch, exited)
         container.exit = exited
         container.launch = None
         self._reporter.report_exit(exited)
@@ -199,6 +202,14 @@ class ContainerTable:
         if exited.killed and not container.asked and container.limitation is not None:
             exited = replace(exited, killed=False)
         return with_cause(exited, self._isolation.ended(exited.container_id), container.limitation)
+
+    def _with_empty_streams(self, launch: LaunchContainer | None, exited: ContainerExited) -> ContainerExited:
+        """A look here saves `run` two requests for each silent task. A terminal's output may still be on its way."""
+        if launch is None or launch.command.terminal or exited.statistics is None:
+            return exited
+        sandbox = sandbox_of(self._work_dir, launch.framework_id, launch.container_id)
+        empty_streams = tuple(name for name in ("stdout", "stderr") if is_empty(sandbox, name))
+        return replace(exited, statistics=replace(exited.statistics, empty_streams=empty_streams))
 
     def exits(self) -> Iterable[ContainerExited]:
         """The exits that the agent has not forgotten yet."""

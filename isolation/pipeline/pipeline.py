@@ -77,7 +77,7 @@ class ProcessContainerizer:
         self._isolation = Isolation(isolators, self._work_dir)
         self._preparation = Preparation(self._work_dir, self._isolation, executor_environment, sources)
         self._exit_repeat_us = exit_repeat_us
-        self._table = ContainerTable(self._work_dir / "launcher", self._isolation, launcher_idle_s)
+        self._table = ContainerTable(self._work_dir, self._isolation, launcher_idle_s)
         self._client = self._table.client
         self._containers = self._table.containers
         self._preparing: dict[Container, str] = {}

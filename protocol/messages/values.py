@@ -597,6 +597,8 @@ class Statistics(Value, frozen=True):
     """How often its limit on processes was reached."""
     read_bytes: int = 0
     write_bytes: int = 0
+    empty_streams: Few[Id[str]] = ()
+    """Those of the sandbox's files `stdout` and `stderr` that are known to be empty, so nobody need read them."""
 
 
 class ArrayName(Value, frozen=True):

@@ -48,17 +48,17 @@ class NoCommandTwice(ClusterInvariant):
     def look(self, event: Event) -> None:
         launch = event.message
         assert isinstance(launch, LaunchContainer)
-        if (job_id := launch.command.env.get(JOB)) is None or event.sender != AGENT:
+        if (command_id := launch.command.env.get(JOB)) is None or event.sender != AGENT:
             return
         agent = self.agent_on(event.host)
         if agent is None or launch.container_id not in agent.survivors.containers:
             return  # the launch has failed
-        started = self._started.setdefault(job_id, set())
+        started = self._started.setdefault(command_id, set())
         started.add(launch.container_id)
         for mine in self.sim.frameworks:
             for run in mine.framework.records if isinstance(mine.framework, CommandUser) else ():
-                if run.job_id == job_id and len(started) > 1 + run.spec.retries:
-                    self.fail(f"{job_id} was started {len(started)} times, and has {run.spec.retries} retries")
+                if run.command_id == command_id and len(started) > 1 + run.spec.retries:
+                    self.fail(f"{command_id} was started {len(started)} times, and has {run.spec.retries} retries")
 
 
 class JobsOfAGangGoTogether(ClusterInvariant):
@@ -76,7 +76,7 @@ class JobsOfAGangGoTogether(ClusterInvariant):
         launched = {task.command.env.get(JOB) for task in tasks_of(message) if task.command is not None} - {None}
         for mine in self.sim.frameworks if launched else ():
             for run in mine.framework.records if isinstance(mine.framework, CommandUser) else ():
-                gang = {member.job_id for member in run.gang}
+                gang = {member.command_id for member in run.gang}
                 if gang & launched and not (isinstance(message, AcceptGang) and gang == launched):
                     self.fail_later(f"the gang {sorted(gang)} was launched as {sorted(map(str, launched))}")
 
@@ -129,13 +129,13 @@ class EveryJobEnds(ClusterInvariant):
     def _judge(self, run: CommandRun, record: CommandRecord, has_ended: bool) -> None:
         if not record.results:
             if has_ended:
-                self.fail(f"{run.job_id} has no result, and its scheduler has stopped")
+                self.fail(f"{run.command_id} has no result, and its scheduler has stopped")
         elif len(record.results) > 1 or not record.states[-1].is_terminal:
-            self.fail(f"{run.job_id} had news after its result: {', '.join(record.states)}")
+            self.fail(f"{run.command_id} had news after its result: {', '.join(record.states)}")
         elif record.results[0].ok and run.streams and run.spec.command[0] == "echo" and not record.output_lost:
             written = " ".join(run.spec.command[1:]).encode() + b"\n"
             if not record.output["stdout"].endswith(written):
-                self.fail(f"{run.job_id} wrote {written!r}, and was done after {record.output['stdout']!r}")
+                self.fail(f"{run.command_id} wrote {written!r}, and was done after {record.output['stdout']!r}")
 
 
 class SignalledAfterTheDelay(ClusterInvariant):

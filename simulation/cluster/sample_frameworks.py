@@ -15,7 +15,6 @@ from ...features.commands.reads import STREAMS
 from ...features.commands.results import CommandLocation, CommandResult, CommandState
 from ...features.commands.runs import Attempt, Chunk, CommandRun
 from ...features.commands.scheduler import Close, CommandScheduler, Kill, Signal
-from ...features.jobs.batch.group import Group
 from ...features.jobs.specs.jobs import TaskSpec
 from ...protocol.ids import AgentId, ExecutorId, FrameworkId, OfferId, Role
 from ...protocol.messages.containers import FileData
@@ -96,10 +95,10 @@ class CommandUser(CommandScheduler):
         return gang
 
     def _job(self, command: tuple[str, ...], streams_output: bool, fields: dict[str, Any]) -> CommandRun:
-        job_id = f"job-{self._token}.{len(self.records)}"
+        command_id = f"job-{self._token}.{len(self.records)}"
         record = CommandRecord()
-        spec = TaskSpec(name="job", command=command, env={JOB: job_id}, **{"mem": 32, **fields})
-        run = CommandRun(job_id, Group(spec), record, STREAMS if streams_output else ())
+        spec = TaskSpec(name="job", command=command, env={JOB: command_id}, **{"mem": 32, **fields})
+        run = CommandRun(command_id, spec, record, STREAMS if streams_output else ())
         self.records[run] = record
         return run
 

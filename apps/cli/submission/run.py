@@ -6,6 +6,7 @@ import contextlib
 import os
 import signal
 import time
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from types import FrameType
@@ -14,11 +15,13 @@ from typing import TYPE_CHECKING, Annotated
 from msgspec.structs import asdict, replace
 
 from ....actors.framework_parts.absence import expiry_text, leaving_text
-from ....features.commands.instances import INTERRUPT, MAX_FOLLOWED, InstanceScheduler
+from ....features.commands.instances import INTERRUPT, Failure, InstanceScheduler
 from ....features.commands.reads import STREAMS
-from ....features.commands.results import CommandResult, CommandState
-from ....features.commands.runs import Attempt, Chunk, CommandRun
+from ....features.commands.results import CommandLocation, CommandState
+from ....features.commands.runs import Attempt, Chunk
+from ....features.jobs.batch.attempts import InstanceRecord
 from ....features.jobs.batch.output_names import DISCARD, file_name
+from ....features.jobs.batch.records import Instance
 from ....features.jobs.shell.watchdog import Watchdog
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
@@ -68,6 +71,18 @@ def _tell(text: str) -> None:
     note(f"mesos-actor: {text}")
 
 
+class _SavedFile:
+    """A file of --stdout or --stderr. An instance's attempts continue it until one of them fails."""
+
+    def __init__(self, name: str, failures: int) -> None:
+        self.name = name
+        #: The instance's failures when the file was begun.
+        self.failures = failures
+        #: The attempts whose output belongs in it.
+        self.writers: set[TaskId] = set()
+        self.is_broken = False
+
+
 class Foreground(InstanceScheduler):
     """Shows the instances' output or saves it to files, and reports their progress to the user."""
 
@@ -86,14 +101,13 @@ class Foreground(InstanceScheduler):
         self._activity = Activity("")
         self._has_launched = False
         self._told_s = 0.0
-        #: Output file -> the attempts that write it; empty after a write has failed.
-        self._writers: dict[str, set[str]] = {}
-        #: Output file -> its instance's failures when it was begun. Only a further failure begins it anew.
-        self._begun: dict[str, int] = {}
+        #: For each instance whose output is not complete: its files by name, and its tasks whose output was shown.
+        self._files: dict[int, dict[str, _SavedFile]] = {}
+        self._shown_tasks: dict[int, list[TaskId]] = {}
         #: The files of --output-file that finished tasks have left.
         self.declared: list[Part] = []
         self._first_launch_s = 0.0
-        if self.spec.stdout == self.spec.stderr not in ("", DISCARD):
+        if self.task_spec.stdout == self.task_spec.stderr not in ("", DISCARD):
             joined = OutputFile(("stdout", "stderr"), "/", name="", marker="", receipt="")
             self.group.command = replace(self.group.command, output_files=(joined,))
 
@@ -138,90 +152,151 @@ class Foreground(InstanceScheduler):
             _tell(f"waiting for a host with room; see: mesos-actor why {self.framework_id}")
 
     def on_disconnected(self) -> None:
-        told = "none of its tasks runs now" if self._has_launched else "nothing of this run was launched yet"
-        if running := len(self._launched):
-            told = "the task runs on" if running == 1 else f"{running} tasks run on"
-        _tell(f"no contact with the cluster; {told}; trying for {rounded_up(self.failover_timeout_s)}")
+        running = len(self.state.running)
+        if running > 1:
+            situation = f"{running} tasks run on"
+        elif running:
+            situation = "the task runs on"
+        elif self._has_launched:
+            situation = "none of its tasks runs now"
+        else:
+            situation = "nothing of this run was launched yet"
+        _tell(f"no contact with the cluster; {situation}; trying for {rounded_up(self.failover_timeout_s)}")
 
-    def on_state(self, index: int, state: CommandState, attempt: Attempt) -> None:
-        super().on_state(index, state, attempt)
-        task_id = attempt.location.task_id
+    # -- progress ---------------------------------------------------------------------------------------------------
+
+    def state_changed(self, index: int, state: CommandState, location: CommandLocation) -> None:
+        super().state_changed(index, state, location)
         if state is CommandState.STARTING:
-            if not self._has_launched:
-                self._has_launched = True
-                self._first_launch_s = self.now_s
+            self._announce_launch(location)
+        elif state is CommandState.RUNNING:
+            self._begin_files(index, location.task_id)
+
+    def _announce_launch(self, location: CommandLocation) -> None:
+        if not self._has_launched:
+            self._has_launched = True
+            self._first_launch_s = self.now_s
             if self.count == 1 or not self.follows:
                 self.progress_line.close()
-            if self.follows:
-                _tell(f"{task_id} on {attempt.location.hostname}")
-        elif state is CommandState.RUNNING:
-            for name in {self._file(index, task_id, stream) for stream in STREAMS} - {"", DISCARD}:
-                if self._begun.get(name) != (failures := self._active[index].record.failures):
-                    self._begun[name] = failures
-                    self._writers[name] = {task_id}
-                    self._save(name, b"", "wb")
-                elif self._writers[name]:
-                    self._writers[name].add(task_id)
+        if self.follows:
+            _tell(f"{location.task_id} on {location.hostname}")
 
-    def _conclude(self, run: CommandRun, result: CommandResult) -> None:
-        super()._conclude(run, result)
-        if not self.follows and not self.abort and self.now_s - self._told_s >= PROGRESS_S:
+    def instance_ended(self, instance: Instance, record: InstanceRecord, why: str) -> None:
+        if record.state == "done":
+            _, index = instance
+            self._expect_output(index, self._attempt_of(instance))
+        super().instance_ended(instance, record, why)
+
+        if not self.follows and not self.group.given_up and self.now_s - self._told_s >= PROGRESS_S:
             self._told_s = self.now_s
-            _tell(self._progress()[0])
-        if self.spec.output_files and result.ok and run.index is not None and run.attempt and run.attempt.status:
-            from .output_files import declared_parts
-
-            task = asdict(run.attempt.status) | {
-                "framework_id": self.framework_id,
-                "hostname": run.attempt.location.hostname,
-                "updated_us": time.time() * 1e6,
-            }
-            values = self.spec.name_values(run.index, self.framework_id, task["task_id"])
-            self.declared += declared_parts(task, self.spec.fetched_files(), values)
+            text, _ = self._progress()
+            _tell(text)
 
     def _progress(self) -> tuple[str, float]:
         """Return the counts with the time left at the speed so far, and the fraction that is done."""
-        done = self.count - len(self.unfinished) + len(self.failed)
-        queues = self.group.sizer
-        text = f"{done} of {self.count} done, {len(self._launched) - (len(queues.queued) if queues else 0)} running"
+        done = self.count - self.group.remaining
+        running = self.state.started().total()
+        text = f"{done} of {self.count} done, {running} running"
         if 0 < done < self.count:
             # Tasks that run are taken for half done, or the first end of a wave would predict far too much.
-            work = done + min(len(self._launched), self.count - done) / 2
-            text += f", about {duration((self.now_s - self._first_launch_s) * (self.count - work) / work + 1)} left"
+            work = done + running / 2
+            left_s = (self.now_s - self._first_launch_s) * (self.count - work) / work
+            text += f", about {duration(left_s + 1)} left"
         return text, done / self.count
 
-    def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
-        task_id = attempt.location.task_id
-        if chunk.error and not (attempt.end is not None and attempt.end.state is CommandState.LOST):
+    # -- output -----------------------------------------------------------------------------------------------------
+
+    def _expect_output(self, index: int, attempt: Attempt) -> None:
+        """Note what a finished attempt has left in its sandbox."""
+        location = attempt.location
+        if attempt.status is None:
             self.output_lost = True
-            _tell(f"the rest of {task_id}'s {stream} cannot be read from its host: {chunk.error.partition(': ')[2]}")
+            _tell(f"{location.task_id} has finished, but its sandbox is not known; see: mesos-actor logs")
+        elif self.task_spec.output_files:
+            from .output_files import declared_parts
+
+            task = asdict(attempt.status) | {
+                "framework_id": self.framework_id,
+                "hostname": location.hostname,
+                "updated_us": time.time() * 1e6,
+            }
+            values = self.task_spec.name_values(index, self.framework_id, location.task_id)
+            self.declared += declared_parts(task, self.task_spec.fetched_files(), values)
+
+    def output_arrived(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        self._report_gaps(attempt, stream, chunk)
+
+        task_id = attempt.location.task_id
+        name = self._file_name(index, task_id, stream)
+        if not name:
+            self._show(index, task_id, stream, chunk.data)
+        elif task_id in self._files[index][name].writers:
+            self._save(self._files[index][name], chunk.data, "ab")
+
+    def _report_gaps(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+        task_id = attempt.location.task_id
+        is_lost = attempt.end is not None and attempt.end.state is CommandState.LOST
+        if chunk.error and not is_lost:  # the next attempt writes the output of a lost one again
+            self.output_lost = True
+            _, _, cause = chunk.error.partition(": ")
+            _tell(f"the rest of {task_id}'s {stream} cannot be read from its host: {cause}")
         if chunk.skipped_bytes:
-            self.output_lost = self.output_lost or not self.spec.output
+            if not self.task_spec.output:
+                self.output_lost = True
             note(dropped_text(task_id, stream, chunk.skipped_bytes))
         if chunk.was_truncated:
             note(truncated_text(task_id, stream))
-        if not (name := self._file(index, task_id, stream)):
-            self.output.write(task_id, stream, chunk.data)
-            if self.output.unread and not self.abort:
-                self.post(INTERRUPT)
-                self.abort = "cancelled: interrupted"
-        elif task_id in self._writers.get(name, ()):
-            self._save(name, chunk.data, "ab")
 
-    def _file(self, index: int, task_id: TaskId, stream: str) -> str:
+    def _show(self, index: int, task_id: TaskId, stream: str, data: bytes) -> None:
+        shown = self._shown_tasks.setdefault(index, [])
+        if task_id not in shown:
+            shown.append(task_id)
+
+        self.output.write(task_id, stream, data)
+        if self.output.unread and not self.abort:
+            self.post(INTERRUPT)
+            self.abort = "cancelled: interrupted"
+
+    def output_ended(self, index: int) -> None:
+        self._files.pop(index, None)
+        for task_id in self._shown_tasks.pop(index, ()):
+            self.output.end_task(task_id)
+
+    def _file_name(self, index: int, task_id: TaskId, stream: str) -> str:
         """The file for a stream of a task; empty if the stream is shown."""
-        return file_name(getattr(self.spec, stream), self.spec.name_values(index, self.framework_id, task_id))
+        pattern = getattr(self.task_spec, stream)
+        if not pattern:
+            return ""
+        return file_name(pattern, self.task_spec.name_values(index, self.framework_id, task_id))
 
-    def _save(self, name: str, data: bytes, mode: str) -> None:
+    def _begin_files(self, index: int, task_id: TaskId) -> None:
+        for stream in STREAMS:
+            name = self._file_name(index, task_id, stream)
+            if name in ("", DISCARD):
+                continue
+
+            files = self._files.setdefault(index, {})
+            failures = self.state.instances[self.task_spec.name, index].failures
+            if name not in files or files[name].failures != failures:
+                files[name] = _SavedFile(name, failures)
+                self._save(files[name], b"", "wb")
+            files[name].writers.add(task_id)
+
+    def _save(self, file: _SavedFile, data: bytes, mode: str) -> None:
         """Write to an output file. An error is reported once, and the task continues."""
+        if file.is_broken:
+            return
+        path = Path(file.name)
         try:
-            Path(name).parent.mkdir(parents=True, exist_ok=True)
-            with Path(name).open(mode) as file:
-                file.write(data)
+            path.parent.mkdir(parents=True, exist_ok=True)
+            with path.open(mode) as opened:
+                opened.write(data)
         except OSError as error:
-            self._writers[name] = set()
+            file.is_broken = True
             self.output_lost = True
-            _tell(f"{name}: {error.strerror}; the task's output is not saved there: mesos-actor logs")
+            _tell(f"{file.name}: {error.strerror}; the task's output is not saved there: mesos-actor logs")
+
+    # -- the end ----------------------------------------------------------------------------------------------------
 
     def exit_status(self) -> int:
         """Return the exit status of the ended run, and print one line if it ended abnormally."""
@@ -229,38 +304,50 @@ class Foreground(InstanceScheduler):
             _tell(expiry_text(self.failover_timeout_s, "--failover-timeout"))
             return Exit.AWAY
         if self.left:
-            ran = ", ".join(f"{task.task_id} on {task.hostname}" for task in self.left[:MAX_NAMED])
-            more = f" and {len(self.left) - MAX_NAMED} more" if len(self.left) > MAX_NAMED else ""
-            _tell(
-                f"interrupted while no master answers: {ran}{more} may run on; {leaving_text(self.left_for_s or 0)}; "
-                f"to end it sooner: mesos-actor cancel {self.framework_id}"
-            )
+            self._tell_of_left_tasks(self.left)
             return Exit.INTERRUPTED
         if self.interrupted:
             self._print_rerun_hint()
             _tell("interrupted; the tasks were ended")
             return Exit.INTERRUPTED
         if self.outcome == "finished":
-            return Exit.OUTPUT_LOST if self.output_lost else Exit.DONE
-        if not self.failed:
+            return Exit.OUTPUT_LOST if self.output_lost or self.output.is_incomplete else Exit.DONE
+        if self.first_failure is None:
             _tell(self.outcome)
             return Exit.NO_STATUS
-        index, task_id, result = self.failed[0]
-        words = result.message
-        if result.signal is not None and signal_name(result.signal) not in words:
-            words += f" ({signal_name(result.signal)})"
-        if self.spec.instances > 1 or result.reason is not Reason.COMMAND_FAILED or not result.exit_status:
-            self._print_rerun_hint()
-            _tell(f"{task_id}{self.spec.which(index)} {result.state}: {words}")
+
+        result = self.first_failure.result
+        self._tell_of_failure(self.first_failure)
         if result.reason is Reason.MAX_COMPLETION_TIME_REACHED:
             return Exit.OUT_OF_TIME
         return exit_of_task(result.exit_status, result.signal)
 
+    def _tell_of_left_tasks(self, left: list[CommandLocation]) -> None:
+        tasks = ", ".join(f"{location.task_id} on {location.hostname}" for location in left[:MAX_NAMED])
+        if len(left) > MAX_NAMED:
+            tasks += f" and {len(left) - MAX_NAMED} more"
+        _tell(
+            f"interrupted while no master answers: {tasks} may run on; {leaving_text(self.left_for_s or 0)}; "
+            f"to end it sooner: mesos-actor cancel {self.framework_id}"
+        )
+
+    def _tell_of_failure(self, failure: Failure) -> None:
+        result = failure.result
+        if self.task_spec.instances == 1 and result.reason is Reason.COMMAND_FAILED and result.exit_status:
+            return  # our exit status says it all, as with a local command
+
+        message = result.message
+        if result.signal is not None and signal_name(result.signal) not in message:
+            message += f" ({signal_name(result.signal)})"
+        self._print_rerun_hint()
+        _tell(f"{failure.name} {result.state}: {message}")
+
     def _print_rerun_hint(self) -> None:
         """If only some instances finished, print how to run the rest."""
-        ranges = index_texts(self.unfinished)
-        if 0 < len(self.unfinished) < self.count and len(ranges) <= MAX_RANGES:
-            left = f"{len(self.unfinished)} of {self.count} instances have not finished"
+        unfinished = self.unfinished
+        ranges = index_texts(unfinished)
+        if 0 < len(unfinished) < self.count and len(ranges) <= MAX_RANGES:
+            left = f"{len(unfinished)} of {self.count} instances have not finished"
             _tell(f"{left}; to run only these, add: --indexes {','.join(ranges)}")
 
 
@@ -269,28 +356,28 @@ class Interactive(Foreground):
 
     def __init__(self, spec: BatchSpec, cluster: Connection) -> None:
         super().__init__(spec, cluster.timeout_s)
-        if self.count > 1 or self.spec.stdout:
+        if self.count > 1 or self.task_spec.stdout:
             raise InvalidInput("-it connects this terminal to one task; leave out --instances, --each and --stdout")
         if not os.isatty(0):
             raise InvalidInput("-it: the standard input is not a terminal; leave out -t to pass it on")
         self._cluster = cluster
         self._terminals: dict[TaskId, TaskTerminal] = {}
 
-    def on_state(self, index: int, state: CommandState, attempt: Attempt) -> None:
-        super().on_state(index, state, attempt)
+    def state_changed(self, index: int, state: CommandState, location: CommandLocation) -> None:
+        super().state_changed(index, state, location)
         if state is CommandState.RUNNING:
-            self._terminal_of(attempt).attach(self._cluster, attempt.location)
+            self._terminal_of(location.task_id).attach(self._cluster, location)
 
-    def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+    def output_arrived(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         if stream == "stdout":
-            self._terminal_of(attempt).on_chunk(chunk)
+            self._terminal_of(attempt.location.task_id).on_chunk(chunk)
             chunk = chunk._replace(data=b"")
-        super().on_output(index, attempt, stream, chunk)
+        super().output_arrived(index, attempt, stream, chunk)
 
-    def _terminal_of(self, attempt: Attempt) -> TaskTerminal:
+    def _terminal_of(self, task_id: TaskId) -> TaskTerminal:
         from .task_terminal import TaskTerminal
 
-        if (task_id := attempt.location.task_id) not in self._terminals:
+        if task_id not in self._terminals:
             for earlier in self._terminals.values():
                 earlier.detach()
             self._terminals[task_id] = TaskTerminal(partial(self.output.write, task_id, "stdout"))
@@ -302,61 +389,87 @@ def run_in_foreground(
 ) -> int:
     """Run the batch, return the exit status: the task's own, or that of the first of several that failed."""
     batch = Interactive(spec, cluster) if is_typed else Foreground(spec, cluster.timeout_s)
-    own_input = TaskInput()
     batch.labels = {**batch.labels, **labels}
+    batch.failover_timeout_s = failover_timeout_s
+    own_input = TaskInput()
+
     # Warnings about links and late replies are for operators; this user gets notes instead.
     log = Log(level="error")
     watchdog = Watchdog(cluster, log)
-    batch.failover_timeout_s = failover_timeout_s
     batch.tell_id = watchdog.guard_framework
-    if text := advice.obstacle(
-        cluster, spec.role, [replace(batch.spec, secrets=(), secret_env={})]
-    ):  # a launch names a missing one
-        batch.wait_because(text)
+
+    without_secrets = replace(batch.task_spec, secrets=(), secret_env={})  # a launch names a missing one
+    obstacle = advice.obstacle(cluster, spec.role, [without_secrets])
+    if obstacle:
+        batch.wait_because(obstacle)
+    if not is_typed:
+        _connect_input(batch, own_input)
+
+    started_s = time.monotonic()
+    with _posting_interrupts(batch):
+        try:
+            run(batch, cluster.masters, key_dir=cluster.key_dir, insecure=cluster.insecure, log=log)
+        finally:
+            watchdog.close(is_work_left=batch.left_for_s is not None)
+            batch.progress_line.close()
+            batch.output.finish()
+
+    _check_answered(batch)
+    _fetch_declared_files(batch, cluster)
+    if batch.first_failure and (text := advice.unsent_file(batch.task_spec, by_options=True)):
+        _tell(text)
+    if not batch.follows and not batch.has_expired:
+        _tell(f"{batch.count} tasks in {time.monotonic() - started_s:.2f} s, {batch.outcome}")
+
+    if batch.output.unread:
+        return Exit.SIGNAL + signal.SIGPIPE
+    return batch.exit_status()
+
+
+def _connect_input(batch: Foreground, own_input: TaskInput) -> None:
     if batch.count > 1:
         if own_input.waits():
             _tell("the standard input is not read: with several instances that of each is empty")
-    elif own_input.here and batch.spec.terminal:
-        if not is_typed:
-            _tell("the standard input is not read: give -i, or type with `mesos-actor attach -i TASK`")
+    elif own_input.here and batch.task_spec.terminal:
+        _tell("the standard input is not read: give -i, or type with `mesos-actor attach -i TASK`")
     elif own_input.here:
         batch.feed(own_input.read, own_input.repeatable, own_input.typed)
         own_input.begin(batch.post)
-    if not batch.follows and not (batch.spec.stdout and batch.spec.stderr):
-        _tell(f"the output of more than {MAX_FOLLOWED} tasks stays with them: mesos-actor logs TASK")
 
+
+@contextlib.contextmanager
+def _posting_interrupts(batch: Foreground) -> Iterator[None]:
     def interrupt(_number: int, _frame: FrameType | None) -> None:
         try:
             batch.post(INTERRUPT)
-        except LocalError:
+        except LocalError:  # the run is over
             raise KeyboardInterrupt from None
 
-    before = {number: signal.signal(number, interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
-    started = time.monotonic()
+    previous = {number: signal.signal(number, interrupt) for number in (signal.SIGINT, signal.SIGTERM)}
     try:
-        run(batch, cluster.masters, key_dir=cluster.key_dir, insecure=cluster.insecure, log=log)
+        yield
     finally:
-        watchdog.close(is_work_left=batch.left_for_s is not None)
-        for number, handler in before.items():
+        for number, handler in previous.items():
             signal.signal(number, handler)
-        batch.progress_line.close()
-        batch.output.finish()
-    within = f"within {cluster.timeout_s:g} s"
-    if batch.unanswered and batch.refusal:
-        raise Unavailable(f"not taken {within}: {batch.refusal}")
-    if batch.unanswered:
-        raise Unavailable(f"no master answered {within}; see: mesos-actor status")
-    if batch.declared and not batch.left:
-        from .output_files import fetch_declared
 
-        if batch.interrupted:  # the hint on how to run the rest leaves these instances out
-            _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
-        batch.output_lost |= not cluster.call(lambda client: fetch_declared(client, batch.declared))
-    if batch.failed and (text := advice.unsent_file(batch.spec, by_options=True)):
-        _tell(text)
-    if not batch.follows and not batch.has_expired:
-        _tell(f"{batch.count} tasks in {time.monotonic() - started:.2f} s, {batch.outcome}")
-    return Exit.SIGNAL + signal.SIGPIPE if batch.output.unread else batch.exit_status()
+
+def _check_answered(batch: Foreground) -> None:
+    if not batch.unanswered:
+        return
+    if batch.refusal:
+        raise Unavailable(f"not taken within {batch.timeout_s:g} s: {batch.refusal}")
+    raise Unavailable(f"no master answered within {batch.timeout_s:g} s; see: mesos-actor status")
+
+
+def _fetch_declared_files(batch: Foreground, cluster: Connection) -> None:
+    if not batch.declared or batch.left:
+        return
+    from .output_files import fetch_declared
+
+    if batch.interrupted:  # the hint on how to run the rest leaves these instances out
+        _tell("fetching the files of the finished instances; Ctrl-C leaves at once")
+    if not cluster.call(lambda client: fetch_declared(client, batch.declared)):
+        batch.output_lost = True
 
 
 @with_task_options

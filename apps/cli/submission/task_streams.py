@@ -111,12 +111,12 @@ SHOW_AGAIN_S = 1.0
 class Lines:
     """Splits one stream of a task into lines. As on a terminal, a rewritten line shows only its last state."""
 
-    __slots__ = ("_cut", "_rest", "_rewritten", "_told")
+    __slots__ = ("_cut", "_rest", "_told", "is_rewritten")
 
     def __init__(self) -> None:
         self._rest = b""
         #: Whether the current line contains a carriage return.
-        self._rewritten = False
+        self.is_rewritten = False
         #: The state of the current line that `progress` last returned.
         self._told = b""
         #: Whether the start of the current line was already returned as a piece.
@@ -130,10 +130,10 @@ class Lines:
             state = _state(line)
             if state != self._told or not (state or self._cut):
                 lines.append(state)
-            self._rewritten = self._cut = False
+            self.is_rewritten = self._cut = False
             self._told = b""
         if b"\r" in rest:
-            self._rewritten = True
+            self.is_rewritten = True
             rest = _state(rest) + (b"\r" if rest.endswith(b"\r") else b"")
         if len(rest) > MAX_LINE_BYTES:
             lines.append(_state(rest))
@@ -144,7 +144,7 @@ class Lines:
 
     def progress(self) -> bytes:
         """Return the state of a line that is being rewritten; empty if there is none or it is unchanged."""
-        state = _state(self._rest) if self._rewritten else b""
+        state = _state(self._rest) if self.is_rewritten else b""
         if state == self._told:
             return b""
         self._told = state
@@ -170,6 +170,8 @@ class TaskOutput:
         self._shown_s: dict[tuple[TaskId, str], float] = {}
         #: Whether the reader has closed the pipe (`| head`). Further output is discarded.
         self.unread = False
+        #: Whether a write has failed, as on a full disk.
+        self.is_incomplete = False
 
     def write(self, task_id: TaskId, path: str, data: bytes) -> None:
         """Forward a task's output; `path` is "stdout" or "stderr". If the reader has closed the pipe, set `unread` and
@@ -186,6 +188,14 @@ class TaskOutput:
         for (task_id, path), lines in self._streams.items():
             self._show_progress(task_id, path, lines)
 
+    def end_task(self, task_id: TaskId) -> None:
+        """Print a task's unterminated lines, and forget the task."""
+        for path in ("stdout", "stderr"):
+            self._shown_s.pop((task_id, path), None)
+            lines = self._streams.pop((task_id, path), None)
+            if lines is not None:
+                self._put_lines(task_id, path, lines.end())
+
     def finish(self) -> None:
         """Print the remaining unterminated lines."""
         for (task_id, path), lines in self._streams.items():
@@ -193,8 +203,14 @@ class TaskOutput:
         self._streams.clear()
 
     def _show_progress(self, task_id: TaskId, path: str, lines: Lines) -> None:
+        if not lines.is_rewritten:
+            return
         now_s = time.monotonic()
-        if now_s - self._shown_s.get((task_id, path), -SHOW_AGAIN_S) >= SHOW_AGAIN_S and (state := lines.progress()):
+        if now_s - self._shown_s.get((task_id, path), -SHOW_AGAIN_S) < SHOW_AGAIN_S:
+            return
+
+        state = lines.progress()
+        if state:
             self._shown_s[task_id, path] = now_s
             self._put_lines(task_id, path, [state])
 
@@ -211,9 +227,11 @@ class TaskOutput:
             out.buffer.write(data)
             out.buffer.flush()
         except OutputLost as lost:
-            # The task continues and determines our exit status, even if its output is lost.
+            # The task continues, and its failure would determine our exit status.
+            self.is_incomplete = True
             lost.tell()
             self.unread = lost.is_unread
         except OSError as error:
+            self.is_incomplete = True
             silence(out)
             self.unread = isinstance(error, BrokenPipeError)

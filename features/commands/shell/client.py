@@ -27,13 +27,14 @@ from ....runtime.credentials import Masters, credentials
 from ....runtime.logs import Log, ProgramLog
 from ....runtime.session import run
 from ...jobs.specs.jobs import TaskSpec
+from ..runs import CommandRun
 from ..scheduler import CommandScheduler
 from . import nat
 from .handle import CommandHandle, Listener, OnOutput
 from .scheduler_thread import SchedulerThread
 
 MAX_NAME_CHARS = 64
-"""A job's name is cut to this length."""
+"""A command's name is cut to this length."""
 MAX_GANG_BYTES = MAX_TASKS_BYTES // 2
 """Limit on the commands and files of a gang, which is launched by one message."""
 
@@ -128,7 +129,7 @@ class Commands:
         kill_grace_s: float = 3,
         retries: int = 0,
         on_output: OnOutput | None = None,
-        _hold: bool = False,
+        _gang: list[CommandRun] | None = None,
     ) -> CommandHandle:
         """Queue a command, and return at once.
 
@@ -168,7 +169,13 @@ class Commands:
             InvalidInput: An argument is invalid.
             LocalError: This `Commands` is closed or has failed, or 100,000 commands are unfinished.
         """
-        shell, argv = (command, ()) if isinstance(command, str) else ("", tuple(map(os.fspath, command)))
+        shell = ""
+        argv: tuple[str, ...] = ()
+        if isinstance(command, str):
+            shell = command
+        else:
+            argv = tuple(map(os.fspath, command))
+
         name = name or Path(next(iter(argv or shell.split()), "")).name
         fields = {
             "name": plain_name(name, "job")[:MAX_NAME_CHARS],
@@ -195,10 +202,13 @@ class Commands:
             "retries": retries,
         }
         spec = _checked(fields)
-        job = CommandHandle(f"{spec.name}-{self._token}.{next(self._numbers)}", spec, self._thread, on_output)
-        if not _hold:
-            self._thread.submit(job._run)
-        return job
+
+        listener = Listener(f"{spec.name}-{self._token}.{next(self._numbers)}", spec, self._thread, on_output)
+        if _gang is None:
+            self._thread.submit(listener.run)
+        else:
+            _gang.append(listener.run)  # `start_gang` submits all together
+        return listener.handle
 
     def start_gang(self, commands: Sequence[str | Sequence[str]], **options: Any) -> list[CommandHandle]:
         """Queue commands that start together or not at all, and return at once.
@@ -224,15 +234,17 @@ class Commands:
             raise InvalidInput(f"commands: {commands!r} is not a list of commands; give at least one, in a list")
         if options.get("retries"):
             raise InvalidInput("retries: a gang is not retried; leave it out, and start a new gang after a failure")
-        jobs = [self.start(command, _hold=True, **options) for command in commands]
-        gang = tuple(job._run for job in jobs)
+
+        members: list[CommandRun] = []
+        handles = [self.start(command, _gang=members, **options) for command in commands]
+        gang = tuple(members)
         msgspec.structs.replace(gang[0].spec, gang=True, instances=len(gang)).check("start_gang")
         if sum(task_bytes(_sample_task(run.spec)) for run in gang) > MAX_GANG_BYTES:
-            raise InvalidInput(f"start_gang: the jobs exceed {MAX_GANG_BYTES} bytes; give their files as uris")
+            raise InvalidInput(f"start_gang: the commands exceed {MAX_GANG_BYTES} bytes; give their files as uris")
         for member in gang:
             member.gang = gang
         self._thread.submit(gang[0])
-        return jobs
+        return handles
 
     @property
     def framework_id(self) -> Future[FrameworkId]:
@@ -249,7 +261,7 @@ class Commands:
     @property
     def unfinished(self) -> list[CommandHandle]:
         """The commands that have not ended, oldest first."""
-        return [cast(Listener, run.listener).job for run in self._thread.jobs()]
+        return [cast(Listener, run.listener).handle for run in self._thread.jobs()]
 
     @property
     def closed(self) -> bool:

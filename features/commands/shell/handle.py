@@ -9,10 +9,10 @@ from concurrent.futures import Future
 from functools import partial
 from typing import Any
 
+from ....actors.file_cursor import FileCursor
 from ....protocol.errors import InvalidInput, Unavailable
 from ....runtime.agent_client import check_path
 from ....runtime.client_thread import promise
-from ...jobs.batch.group import Group
 from ...jobs.specs.fields import check_text
 from ...jobs.specs.jobs import TaskSpec
 from ..reads import STREAMS, Cursor
@@ -39,10 +39,10 @@ class CommandHandle:
         result = handle.done.result()  # or: await handle
     """
 
-    def __init__(self, job_id: str, spec: TaskSpec, thread: SchedulerThread, on_output: OnOutput | None) -> None:
-        self.id = job_id
+    def __init__(self, run: CommandRun, thread: SchedulerThread) -> None:
+        self.id = run.command_id
         """Unique in the cluster, and the id of the first attempt's task."""
-        self.name = spec.name
+        self.name = run.spec.name
         """The name of its tasks."""
         self.state = CommandState.PENDING
         """The latest state that is known here."""
@@ -53,7 +53,7 @@ class CommandHandle:
         self.done: Future[CommandResult] = promise()
         """The result, whatever happens. It is never an exception."""
         self._thread = thread
-        self._run = CommandRun(job_id, Group(spec), Listener(self, thread, on_output), STREAMS if on_output else ())
+        self._run = run
 
     def __repr__(self) -> str:
         return f"<CommandHandle {self.id} {self.state}>"
@@ -129,15 +129,15 @@ class CommandOutput:
     empty files. Raises Unavailable if the file cannot be read: it or its agent is gone, or `Commands` is closed.
     """
 
-    def __init__(self, thread: SchedulerThread, cursor: Callable[[int], Cursor]) -> None:
+    def __init__(self, thread: SchedulerThread, cursor: Callable[[FileCursor], Cursor]) -> None:
         self._thread = thread
         self._cursor = cursor
 
     def __iter__(self) -> Iterator[bytes]:
-        return self._chunks(self._cursor(0))
+        return self._chunks(self._cursor(FileCursor()))
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
-        cursor = self._cursor(0)
+        cursor = self._cursor(FileCursor())
         while data := _data_of(await asyncio.wrap_future(self._next(cursor))):
             yield data
 
@@ -150,7 +150,7 @@ class CommandOutput:
         if size_bytes < 1:
             raise InvalidInput(f"size_bytes: {size_bytes} is too small; give at least 1")
         last = b""
-        for data in self._chunks(self._cursor(-size_bytes)):
+        for data in self._chunks(self._cursor(FileCursor(-size_bytes))):
             last = (last + data)[-size_bytes:]
         return last
 
@@ -170,33 +170,34 @@ def _data_of(chunk: Chunk) -> bytes:
 
 
 class Listener:
-    """Copies the scheduler's news to a `CommandHandle`; see `CommandListener`."""
+    """Makes a command, and copies the scheduler's news of it to its `CommandHandle`; see `CommandListener`."""
 
-    def __init__(self, job: CommandHandle, thread: SchedulerThread, on_output: OnOutput | None) -> None:
-        self.job = job
+    def __init__(self, command_id: str, spec: TaskSpec, thread: SchedulerThread, on_output: OnOutput | None) -> None:
+        self.run = CommandRun(command_id, spec, self, STREAMS if on_output else ())
+        self.handle = CommandHandle(self.run, thread)
         self._thread = thread
         self._on_output = on_output
 
     def on_state(self, state: CommandState, location: CommandLocation | None) -> None:
-        self.job.location = location
-        self.job.state = state
-        if state is CommandState.RUNNING and location is not None and not self.job.started.done():
+        self.handle.location = location
+        self.handle.state = state
+        if state is CommandState.RUNNING and location is not None and not self.handle.started.done():
             with self._thread.calling_user():
-                self.job.started.set_result(location)
+                self.handle.started.set_result(location)
 
     def on_output(self, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         if chunk.error or chunk.skipped_bytes:
             why = chunk.error or f"rotation deleted {chunk.skipped_bytes} bytes"
-            self._thread.log.event("warning", "job_output_lost", {"job": self.job.id, "stream": stream, "text": why})
+            self._thread.log.event("warning", "job_output_lost", {"job": self.handle.id, "stream": stream, "text": why})
         if chunk.data and self._on_output is not None:
             with self._thread.calling_user():
                 self._on_output(stream, chunk.data)
 
     def on_done(self, result: CommandResult) -> None:
-        self.job.state = result.state
-        self._thread.forget(self.job._run)
-        if not self.job.started.done():
+        self.handle.state = result.state
+        self._thread.forget(self.run)
+        if not self.handle.started.done():
             with self._thread.calling_user():
-                self.job.started.set_exception(CommandFailed(result))
+                self.handle.started.set_exception(CommandFailed(result))
         with self._thread.calling_user():
-            self.job.done.set_result(result)
+            self.handle.done.set_result(result)

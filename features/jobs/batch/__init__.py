@@ -1,12 +1,14 @@
-"""Batches, and the engine that runs commands.
+"""Batches, and the engine that runs their commands and those of `run` and `Commands`.
 
 scheduler     a submitted batch: its restart, holds, changes, and the batches that it waits for
 engine        the framework: offers, launches, updates, kills and the declared demand
+observer      how a program follows the instances, and has its say in retries
 state         places instances on offers, and applies the ends of their attempts
 order         dependencies among groups, cancellations, and the outcome
 group         one group's tasks and their placement
 pending       the queues of groups that could be launched
 attempts      the rules of retries
+requeues      which ends ask to run again
 records       the instances' records, as ranges
 queue_sizer   how many short tasks wait at an agent
 output_names  the patterns of output files

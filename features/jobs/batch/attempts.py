@@ -1,4 +1,4 @@
-"""What follows the end of an attempt: the instance is done, runs again, or has failed. `submit` and `run` share this.
+"""What follows the end of an attempt: the instance is done, runs again, or has failed.
 
 A gang has one fate. It is decided when all ranks have ended, because a rank that loses its peer often exits before the
 peer does, with any status.
@@ -30,8 +30,6 @@ LOST = frozenset(
 MAX_LOSSES = 50
 """Limit on consecutive losses of one instance; more fail the batch. Retrying does not fix such a problem, and a batch
 that never ends would hide it."""
-DETAILS_WAIT_S = 30.0
-"""How long to wait for the agent's update, which has the exit status, after the master has reported a task's end."""
 
 
 class End(enum.StrEnum):
@@ -79,11 +77,6 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
 def is_lost(status: Status) -> bool:
     """Whether a task has ended or is unreachable, with no evidence that it was at fault."""
     return status.state in LOST or status.reason is Reason.EXIT_STATUS_UNKNOWN
-
-
-def lacks_details(status: Status) -> bool:
-    """Whether this end is known only from the master, which has neither its exit status nor its reason."""
-    return status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED)
 
 
 def end_of(status: Status, spec: TaskSpec, was_queued: bool = False) -> End:

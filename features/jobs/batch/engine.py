@@ -1,4 +1,10 @@
-"""The framework that runs the instances of a `BatchState`: it answers offers, applies updates and declares demand."""
+"""The one framework that runs commands: it answers offers, applies updates and declares the demand of a `BatchState`.
+
+user        its groups                  log   observer
+a batch     those of its spec           yes   none
+`run`       the one of its spec         no    shows the output, and feeds the input
+`Commands`  one for each `start`        no    completes futures, and lets no command run twice unasked
+"""
 
 from __future__ import annotations
 
@@ -7,8 +13,9 @@ import re
 from collections import deque
 from collections.abc import Mapping, Sequence
 from functools import cached_property
-from typing import Any
+from typing import Any, ClassVar
 
+from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
 from ....actors.constraints import with_constraints
 from ....actors.framework import DEFAULT_REFUSE_S, Framework
 from ....protocol.errors import InvalidInput
@@ -16,22 +23,29 @@ from ....protocol.ids import FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.message_sizes import MAX_TASKS_BYTES, task_bytes
 from ....protocol.messages.scheduler import Instruction
 from ....protocol.messages.values import Demand, Launch, Offer, Status
-from ....protocol.task_state import must_be_killed
+from ....protocol.task_state import Reason, TaskState, must_be_killed
 from ..placement import HostPorts
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
-from .attempts import DETAILS_WAIT_S, lacks_details
 from .group import Group
 from .pending import PendingQueue
 from .records import Instance
 from .state import BatchState
 
 DECLARE = "declare"
-DETAILS = "details/"
+"""The timer that declares the demand."""
+RECONCILE = "reconcile/"
+"""Followed by a task's id: the timer that asks about it again, after an answer that decided nothing."""
+RECONCILE_AGAIN_S = 10.0
 
 
 class Engine(Framework):
     """Runs the instances of `spec`. `state.outcome` is empty until the end, then `finished` or `failed: …`."""
+
+    has_log: ClassVar[bool] = True
+    """Whether the instances' records are persisted, each before its launch is sent."""
+    max_gang_bytes: ClassVar[int] = MAX_TASKS_BYTES // 2
+    """Limit on a gang's tasks. They share one message with what `_prepare_launches` adds."""
 
     def __init__(self, spec: BatchSpec) -> None:
         self.spec = spec
@@ -48,7 +62,6 @@ class Engine(Framework):
         self._needs_revive = False
         self._host_ports = HostPorts()
         self._has_fixed_ports = any(group.fixed_ports() for group in spec.task)
-        self._undetailed: dict[str, Status] = {}
 
     @cached_property
     def state(self) -> BatchState:
@@ -66,8 +79,11 @@ class Engine(Framework):
     def on_timer(self, name: str) -> None:
         if name == DECLARE:
             self._declare_demand()
-        elif (status := self._undetailed.pop(name.removeprefix(DETAILS), None)) is not None:
-            self._apply_status(status)
+            return
+
+        task_id = TaskId(name.removeprefix(RECONCILE))
+        if task_id in self.state.running:
+            self._reconcile_again(task_id)
 
     # -- offers -----------------------------------------------------------------------------------------------------
 
@@ -79,7 +95,7 @@ class Engine(Framework):
         else:
             self._launch_instances(offers)
 
-        self.state.sites.save(self.persist, self.state.launched)
+        self.state.sites.save(self._log_record, self.state.launched)
         self._proceed()
 
     def _launch_instances(self, offers: Sequence[Offer]) -> None:
@@ -93,6 +109,7 @@ class Engine(Framework):
             self.state.time_launch(tasks)
             ((_, operations),) = self._prepare_launches([(offer, self.state.operations(tasks))])
             self.accept(offer, operations=operations, refuse_s=0 if self.state.cut_short else DEFAULT_REFUSE_S)
+            self.state.observer.tasks_launched(tasks, offer)
 
     def _launch_gang(self, group: Group, offers: Sequence[Offer]) -> None:
         shares = self.state.gang_shares(offers)
@@ -107,7 +124,7 @@ class Engine(Framework):
         self.decline(offer for offer, tasks in placed if not tasks)
 
         size_bytes = sum(task_bytes(task) for _, tasks in placed for task in tasks)
-        if group.ready or size_bytes > MAX_TASKS_BYTES // 2:
+        if group.ready or size_bytes > self.max_gang_bytes:
             self.state.abandon(f"failed: the gang {group.spec.name} is too large for one message; shorten its command")
         if self.state.outcome:
             return
@@ -115,6 +132,8 @@ class Engine(Framework):
         self._persist_changes()
         parts = self._prepare_launches([(offer, launches(tasks)) for offer, tasks in placed if tasks])
         self.accept_gang(parts, start_timeout_s=group.start_timeout_s)
+        for offer, tasks in placed:
+            self.state.observer.tasks_launched(tasks, offer)
 
     def _prepare_launches(self, parts: Sequence[tuple[Offer, list[Launch]]]) -> Sequence[tuple[Offer, list[Launch]]]:
         """Return what to launch on each offer, of a gang or else of one. A subclass may add variables."""
@@ -141,6 +160,9 @@ class Engine(Framework):
             self._needs_revive = False
 
     def _demands_of(self, waiting: Sequence[PendingQueue]) -> list[Demand]:
+        if len(waiting) > MAX_SHAPES_PER_ROLE:
+            return []  # more than the master considers; no demand asks for all offers
+
         role = Role(self.roles[0])
         return with_constraints((queue.head.demand(role, queue.count), queue.head.constraints) for queue in waiting)
 
@@ -150,22 +172,27 @@ class Engine(Framework):
         self._host_ports.note(status, self.now_s)
         if is_sidecar(status.task_id):
             return
-        if lacks_details(status) and status.task_id in self.state.running:  # a lost host looks like a failure so far
-            self._undetailed[status.task_id] = status
-            self.set_timer(DETAILS + status.task_id, DETAILS_WAIT_S)
-        else:
-            self._apply_status(status)
+        if status.task_id in self.state.running and self._is_inconclusive(status):
+            self.set_timer(RECONCILE + status.task_id, RECONCILE_AGAIN_S)
+            return
 
-    def _apply_status(self, status: Status) -> None:
         is_current = self.state.apply_status(status)
         self._persist_changes()
         if not is_current and status.agent_id and must_be_killed(status.state):  # its agent was lost, and has returned
             self.kill(status.task_id, status.agent_id)
         self._proceed()
 
+    def _is_inconclusive(self, status: Status) -> bool:
+        """Whether to disregard an end. If the master or the agent is of 0.2.0, a reconciliation tells no cause, so a
+        lost host looks like a failure. The agent's own update follows, or else the agent is given up."""
+        return status.reason is Reason.RECONCILIATION and status.state in (TaskState.FAILED, TaskState.KILLED)
+
+    def _reconcile_again(self, task_id: TaskId) -> None:
+        self.reconcile({task_id: self.state.agent_of(task_id)})
+
     def _proceed(self) -> None:
         """Act on what an event has changed in the state."""
-        if self.state.outcome:
+        if self._is_done():
             self._finish()
             return
 
@@ -177,11 +204,20 @@ class Engine(Framework):
             self._will_declare = True
             self.set_timer(DECLARE, 0)
 
+    def _is_done(self) -> bool:
+        return bool(self.state.outcome)
+
     def _finish(self) -> None:
         self.stop(outcome=self.state.outcome)
 
     def _persist_changes(self) -> None:
+        if not self.has_log:
+            self.state.instances.discard_changes()  # saves encoding them
         for key, data in self.state.take_changes():
+            self._log_record(key, data)
+
+    def _log_record(self, key: str, data: bytes | None) -> None:
+        if self.has_log:
             self.persist(key, data)
 
     # -- operators --------------------------------------------------------------------------------------------------

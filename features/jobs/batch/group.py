@@ -42,6 +42,8 @@ class Group:
         #: The groups that wait for its end, and those that wait for its instances one by one.
         self.dependents: list[Group] = []
         self.followers: list[Group] = []
+        #: Whether an instance that runs again goes before those that have not run.
+        self.retries_go_first = False
         #: Whether it may run. Only then are there indexes in `ready`.
         self.opened = False
         #: Whether the batch has failed: running tasks are killed, and none are launched.
@@ -142,9 +144,8 @@ class Group:
             return "it needs the whole host"
         return self.placement.refusal(offer)
 
-    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int = 0) -> list[int]:
+    def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int) -> list[int]:
         """How many of `waiting` instances to launch on each offer, of which `free` is left."""
-        waiting = waiting or self.launchable()
         room = [self._count_fitting(resources, waiting) for resources in free]
         if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
             return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
@@ -184,9 +185,8 @@ class Group:
             return "an instance does not fit"
         return ""
 
-    def demand(self, role: Role, waiting: int = 0) -> Demand:
+    def demand(self, role: Role, waiting: int) -> Demand:
         """The demand of `waiting` instances."""
-        waiting = waiting or self.launchable()
         if self.spec.exclusive:
             return Demand(role, self.resources, waiting, spread=True, gang=self.spec.gang, exclusive=True)
         if self.spec.gang:

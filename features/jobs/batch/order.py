@@ -14,12 +14,14 @@ from itertools import chain
 
 from msgspec.structs import replace
 
+from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
 from ....protocol.ids import FrameworkId, TaskId
 from ..specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, SKIPPED, Dependency, verdict
 from ..specs.jobs import BatchSpec
 from ..summary import CANCELLED, state_of_outcome
 from .attempts import InstanceRecord
 from .group import Group
+from .observer import Observer
 from .pending import PendingQueues
 from .records import END, Instance, Records
 
@@ -31,10 +33,16 @@ FAILURE = "failure"
 
 
 class BatchOrder:
-    """The groups and instances of one batch. An event visits only the groups that it affects."""
+    """The groups and instances of one batch. An event visits only the groups that it affects.
+
+    A batch whose spec has no groups is *open*: it takes groups while it runs, forgets each at its end, and never has
+    an outcome.
+    """
 
     def __init__(self, spec: BatchSpec, kept: Mapping[str, bytes]) -> None:
         self.spec = spec
+        self.is_open = not spec.task
+        self.observer = Observer()
         self.instances = Records(spec.row(), kept)
 
         named = {group.name: group for group in spec.task}
@@ -51,7 +59,8 @@ class BatchOrder:
             for name in dict.fromkeys(group.same_index):
                 self.groups[name].followers.append(group)
 
-        self.pending = PendingQueues()
+        # The groups of an open batch are unrelated, so those that never fit must not hold back the rest.
+        self.pending = PendingQueues(max_served=None if self.is_open else MAX_SHAPES_PER_ROLE)
         #: The task that is the instance's present attempt -> the instance.
         self.running: dict[TaskId, Instance] = {}
         #: Tasks that the batch no longer needs. The caller kills them and clears the list.
@@ -79,6 +88,20 @@ class BatchOrder:
 
     # -- groups -----------------------------------------------------------------------------------------------------
 
+    def add_group(self, group: Group) -> None:
+        """Queue a group in an open batch. It has no dependencies, and its `max_failures` lets all instances fail."""
+        assert self.is_open and not group.dependencies and group.spec.max_failures >= group.spec.instances
+        group.rank = self.opened
+        self._ranked[group.rank] = group
+        self.groups[group.spec.name] = group
+        self.instances.add_group(group.spec.name, group.spec.instances)
+        self._open(group)
+
+    def _remove_group(self, group: Group) -> None:
+        del self._ranked[group.rank]
+        del self.groups[group.spec.name]
+        self.instances.remove_group(group.spec.name)
+
     def settle(self) -> None:
         """Decide from the results so far which groups start, which never will, and whether the batch has ended."""
         if self.others and self.must_wait():
@@ -86,7 +109,7 @@ class BatchOrder:
 
         while self.unsettled:
             self._settle_group(self._ranked[heappop(self.unsettled)])
-        if not self.outcome and self._closed == len(self.groups):
+        if not self.outcome and not self.is_open and self._closed == len(self.groups):
             self.outcome = self._final_outcome()
 
     def _settle_group(self, group: Group) -> None:
@@ -140,6 +163,8 @@ class BatchOrder:
         group.result = result
         group.forget("ready", "command", "placement")
         self._closed += 1
+        if self.is_open:
+            self._remove_group(group)
 
         for dependent in group.dependents:
             dependent.open_dependencies -= 1
@@ -258,7 +283,10 @@ class BatchOrder:
     # -- instances --------------------------------------------------------------------------------------------------
 
     def _make_ready(self, group: Group, index: int) -> None:
-        group.ready.append(index)
+        if group.retries_go_first:
+            group.ready.appendleft(index)
+        else:
+            group.ready.append(index)
         self.returned += 1
         self.pending.update(group)
 
@@ -312,6 +340,7 @@ class BatchOrder:
             self.give_up(group)
         if group.followers:
             self._notify_followers(group, index)
+        self.observer.instance_ended(instance, record, why)
 
     def _count_ended(self, group: Group, state: str, count: int = 1) -> None:
         self.ended[state] += count

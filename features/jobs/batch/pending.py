@@ -8,7 +8,6 @@ from collections.abc import Hashable
 from itertools import islice
 from operator import attrgetter
 
-from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
 from .group import Group
 from .queue_sizer import QueueSizer
 
@@ -35,7 +34,9 @@ class PendingQueues:
     """The groups with instances that could be launched now. Groups of one instance share a queue if they can. Any other
     has its own, because its instances are placed in relation to one another."""
 
-    def __init__(self) -> None:
+    def __init__(self, max_served: int | None) -> None:
+        #: How many queues are served at a time; None: all.
+        self._max_served = max_served
         self._queues: OrderedDict[Hashable, PendingQueue] = OrderedDict()
         #: The gangs and the groups that need whole hosts, in dependency order.
         self._alone: list[Group] = []
@@ -44,18 +45,19 @@ class PendingQueues:
         #: What the groups of a shared queue have learned about the time of their tasks. It outlasts the queue.
         self._sizers: dict[Hashable, QueueSizer] = {}
 
-    def __len__(self) -> int:
-        return len(self._queues)
+    def has_unserved(self) -> bool:
+        """Whether there are more queues than are served at a time."""
+        return self._max_served is not None and len(self._queues) > self._max_served
 
     def first(self) -> tuple[PendingQueue, ...]:
         """The queues to serve now, in dependency order. A gang waits alone and goes first, and so does a group that
-        needs whole hosts. Of more queues than the allocator considers, the oldest are served."""
+        needs whole hosts. Of more queues than `max_served`, the oldest are served."""
         if self._alone:
             return (self._queues[self._alone[0]],)
         if len(self._queues) < 2:
             return tuple(self._queues.values())
 
-        oldest = islice(self._queues.values(), MAX_SHAPES_PER_ROLE)
+        oldest = islice(self._queues.values(), self._max_served)
         return tuple(sorted(oldest, key=lambda queue: queue.head.rank))
 
     def update(self, group: Group) -> None:

@@ -21,6 +21,7 @@ CHANGES = "changes"
 """Record key of what operators have changed in the spec."""
 END = "end"
 """Key prefix of the records that hold other batches' outcomes."""
+_BEHIND_ROW = 1 << 62
 _PREFIX = "instance/"
 _ENCODER = msgspec.msgpack.Encoder()
 _DECODER = msgspec.msgpack.Decoder(InstanceRecord | dict[int, InstanceRecord])
@@ -47,8 +48,9 @@ class Records:
         """The groups, in the order in which they stand in the row."""
         self._offsets = [0, *accumulate(len(indexes[name]) for name in self.names)]
         self._groups = {name: (offset, indexes[name]) for name, offset in zip(self.names, self._offsets, strict=False)}
-        #: Where each range begins in the row, and its record. The last is empty and stands behind the row.
-        self._starts = [0, self._offsets[-1]]
+        self._length = self._offsets[-1]
+        #: Where each range begins in the row, and its record. The last stands behind any row.
+        self._starts = [0, _BEHIND_ROW]
         self._records: list[InstanceRecord | None] = [None, None]
         #: The starts of changed ranges -> whether the log has a record there.
         self._changed: dict[int, bool] = {}
@@ -68,6 +70,21 @@ class Records:
             self._records[at] = record
         self._changed.clear()
 
+    def add_group(self, name: str, count: int) -> None:
+        """Append a group to the row. Only without a log: the row of a restarted scheduler would lack it."""
+        self._groups[name] = (self._length, range(count))
+        self._length += count
+
+    def remove_group(self, name: str) -> None:
+        """Forget an added group. Its part of the row stays, and merges with other parts without a record."""
+        for indexes, _ in list(self.ranges(name)):
+            self.put((name, indexes[0]), None, len(indexes))
+        del self._groups[name]
+
+    def discard_changes(self) -> None:
+        """Takes the place of `take_changes` if there is no log."""
+        self._changed.clear()
+
     def get(self, instance: Instance) -> InstanceRecord | None:
         """Return the instance's record, if it has one."""
         return self._records[bisect_right(self._starts, self._position(instance)) - 1]
@@ -78,7 +95,7 @@ class Records:
             raise KeyError(instance)
         return record
 
-    def put(self, first: Instance, record: InstanceRecord, count: int = 1) -> None:
+    def put(self, first: Instance, record: InstanceRecord | None, count: int = 1) -> None:
         """Give the record to `count` neighbours, which must all have the same one now, or none."""
         start = self._position(first)
         records = self._records

@@ -17,8 +17,7 @@ from typing import NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from ....actors.allocator.demand import MAX_SHAPES_PER_ROLE
-from ....actors.constraints import Site
+from ....actors.constraints import Site, site_of
 from ....protocol import arrays
 from ....protocol.ids import AgentId, TaskId
 from ....protocol.message_sizes import MAX_TASKS_BYTES, MAX_TASKS_PER_ACCEPT, task_bytes, too_long
@@ -26,7 +25,7 @@ from ....protocol.messages.values import Launch, Offer, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import TaskState, is_terminal
 from ....protocol.validation.task_queue import MAX_SLOTS, is_queue_drop
-from ..scoring import Sites, has_zone
+from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
 from .attempts import End, InstanceRecord, after_end, end_of, end_of_gang, failure_text, is_lost
@@ -59,6 +58,24 @@ class GroupProgress(NamedTuple):
     ended: int
     running: int
     instances: int
+
+
+class _PlannedTasks:
+    """Counts tasks in their placements before they exist. Groups of different sizes may share a placement, and a
+    constraint such as `hostname:UNIQUE` must then hold among all that one round of offers launches."""
+
+    def __init__(self) -> None:
+        self._placements: dict[str, Placement] = {}
+
+    def add(self, placement: Placement, offer: Offer, count: int) -> None:
+        for _ in range(count):
+            name = f"planned/{len(self._placements)}"  # no task's id has a slash
+            placement.add(name, site_of(offer))
+            self._placements[name] = placement
+
+    def withdraw(self) -> None:
+        for name, placement in self._placements.items():
+            placement.remove(name)
 
 
 class BatchState(BatchOrder):
@@ -141,12 +158,17 @@ class BatchState(BatchOrder):
 
         shares: list[dict[PendingQueue, int]] = [{} for _ in offers]
         free = [offer.resources for offer in offers]
+        planned = _PlannedTasks()
         for queue in queues:
             if queue.head.spec.gang:
                 continue
             for at, count in enumerate(queue.head.distribute(offers, free, queue.count)):
                 shares[at][queue] = count
                 _, free[at] = queue.head.fill(free[at], count)
+                if queue is not queues[-1]:
+                    planned.add(queue.head.placement, offers[at], count)
+
+        planned.withdraw()
         return shares
 
     def gang_shares(self, offers: Sequence[Offer]) -> list[dict[PendingQueue, int]]:
@@ -169,7 +191,7 @@ class BatchState(BatchOrder):
         `shares`, as much as fits. All tasks fit in one message."""
         self._arrays = []
         self._room_bytes = MAX_TASKS_BYTES
-        self.cut_short = len(self.pending) > MAX_SHAPES_PER_ROLE
+        self.cut_short = self.pending.has_unserved()
 
         tasks: list[Task] = []
         available = offer.resources
@@ -320,7 +342,8 @@ class BatchState(BatchOrder):
             group.sizer.apply_status(status)
 
         if is_terminal(status.state) or is_lost(status):
-            self.end_attempt(status, instance, end_of(status, group.spec, was_queued))
+            end = self.observer.attempt_ended(instance, status, end_of(status, group.spec, was_queued))
+            self.end_attempt(status, instance, end)
         if self.unsettled:
             self.settle()
         return True
@@ -342,7 +365,14 @@ class BatchState(BatchOrder):
         elif group.spec.gang:
             self._end_rank(group, index, end, self.describe(status))
         else:
-            self.conclude(instance, after_end(record, end, group.spec), self.describe(status))
+            self.conclude(instance, self._record_after(group, index, end), self.describe(status))
+
+    def _record_after(self, group: Group, index: int, end: End) -> InstanceRecord:
+        instance = (group.spec.name, index)
+        record = after_end(self.instances[instance], end, group.spec)
+        if record.awaits_retry and not group.given_up and not self.observer.may_run_again(instance, end):
+            return replace(record, state="failed", awaits_retry=False)
+        return record
 
     def _release(self, group: Group, task_id: TaskId) -> None:
         del self.running[task_id]
@@ -379,7 +409,7 @@ class BatchState(BatchOrder):
 
         first = next(index for index, record in records.items() if record.end is end and record.why)
         decisive = records.pop(first)
-        fate = after_end(decisive, end, group.spec)
+        fate = self._record_after(group, first, end)
         for index in (first, *records):
             self.conclude((name, index), fate, decisive.why)
 
@@ -397,6 +427,7 @@ class BatchState(BatchOrder):
         else:
             self.instances.put(instance, record)
             self._make_ready(group, index)
+            self.observer.instance_requeued(instance)
 
     def _forgive_agent_loss(self, status: Status) -> None:
         """A lost agent reports an earlier attempt, or that it never had it. So that attempt did not crash the agent."""
@@ -404,6 +435,8 @@ class BatchState(BatchOrder):
             return
 
         name, returned_index = self.away.pop(status.task_id)
+        if name not in self.groups:  # an open batch has forgotten it
+            return
         for index in self.groups[name].indexes_sharing_fate(returned_index):
             record = self.instances[name, index]
             if record.agent_losses:

@@ -114,6 +114,35 @@ def test_output_that_went_with_its_agent_is_no_success(capfd: Capture) -> None:
     assert "the rest of t.0's stdout cannot be read from its host" in capfd.readouterr().err
 
 
+@pytest.mark.parametrize("count", [MAX_FOLLOWED, MAX_FOLLOWED + 1, 200])
+def test_any_number_of_instances_deliver_their_output_and_are_then_forgotten(count: int, capfd: Capture) -> None:
+    bench = Bench(lambda launch: Run(duration_us=1_000, stdout=b"%d" % index_of(launch)), instances=count)
+    bench.sim.until(lambda: bench.host.ended)
+
+    assert sorted(capfd.readouterr().out.splitlines()) == sorted(f"[t.{index}] {index}" for index in range(count))
+    assert not (bench.run.runs or bench.run.output._streams or bench.run._shown_tasks)
+    assert bench.status() == 0
+
+
+@pytest.mark.parametrize(("cut_s", "status"), [(8, Exit.DONE), (800, Exit.OUTPUT_LOST)])
+def test_launches_wait_for_unread_output_and_its_loss_is_no_success(
+    cut_s: int, status: Exit, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(instances, "MAX_UNREAD", 20)
+    bench = Bench(lambda _: Run(duration_us=200_000, stdout=b"x"), instances=MAX_FOLLOWED + 1)
+    bench.sim.faults.cut(bench.host.name, "agent0", at_s=bench.sim.now_s, for_s=cut_s)
+    bench.sim.run(7)
+
+    assert 20 <= bench.launches() <= 24
+    assert (bench.status(), bench.run.outcome) == (status, "finished")
+
+
+def test_a_full_standard_output_is_no_success(monkeypatch: pytest.MonkeyPatch) -> None:
+    with open("/dev/full", "w") as full, monkeypatch.context() as patch:
+        patch.setattr("sys.stdout", full)
+        assert Bench(lambda _: Run(stdout=b"all")).status() == Exit.OUTPUT_LOST
+
+
 def test_the_output_of_a_task_that_never_ran_is_not_missed(capfd: Capture) -> None:
     bench = Bench(lambda _: LONG)
     bench.sim.faults.launch("agent0", nth=0, fate="fail")
@@ -206,13 +235,12 @@ def test_max_running_holds_and_one_failure_too_many_ends_the_rest() -> None:
 
 
 @pytest.mark.slow
-def test_short_instances_are_queued_on_the_agent_and_each_runs_once(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(instances, "MAX_SUBMITTED", 100)
+def test_short_instances_are_queued_on_the_agent_and_each_runs_once() -> None:
     bench, accepts = Bench(lambda _: Run(duration_us=1_000), instances=300), list[Any]()
     bench.sim.world.listen(Accept, lambda _host, message: accepts.append(message))
 
     assert (bench.status(), bench.launches(), bench.run.unfinished) == (0, 300, set())
-    assert any(task.queued for accept in accepts for launch in accept.operations for task in launch.tasks)
+    assert any(launch.queued_indexes for accept in accepts for launch in accept.operations)
 
 
 @pytest.mark.parametrize(("retries", "status", "launches"), [(0, 3, 3), (1, 0, 6)])

@@ -77,6 +77,16 @@ def test_a_lost_output_changes_no_exit_status(shared: Cluster) -> None:
     assert ended.stderr.endswith("mesos-actor: standard output: No space left on device; it was to say: x\n")
 
 
+def test_many_instances_deliver_output_and_errors_among_silent_ones(shared: Cluster) -> None:
+    line = "i=$MESOS_ACTOR_INDEX; case $((i % 3)) in 0) echo $i;; 1) echo $i >&2;; esac"
+    ended = shared.cli("run", "--cpus", "0.1", "--mem", "16", "--instances", "90", "--shell", "--", line)
+
+    assert ended.status == 0, ended
+    for first, text in enumerate((ended.out, ended.err)):
+        numbers = [int(line.split()[1]) for line in text.splitlines() if line.startswith("[")]
+        assert sorted(numbers) == list(range(first, 90, 3))
+
+
 def test_a_time_limit_ends_the_task(shared: Cluster) -> None:
     ended = shared.cli("run", "--time-limit", "300ms", "--", "sleep", "600")
 

@@ -45,7 +45,7 @@ class Source:
 class _Fed(InstanceScheduler):
     output: dict[TaskId, bytes]
 
-    def on_output(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
+    def output_arrived(self, index: int, attempt: Attempt, stream: str, chunk: Chunk) -> None:
         task_id = attempt.location.task_id
         if chunk.data:
             self.output[task_id] = self.output.get(task_id, b"") + chunk.data

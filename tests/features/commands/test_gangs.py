@@ -6,7 +6,6 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.features.commands.queues import Queues
 from mesos_actor.features.commands.results import CommandState
 from mesos_actor.features.commands.runs import CommandRun
 from mesos_actor.features.commands.scheduler import Detach, Kill
@@ -61,7 +60,7 @@ def test_killing_a_job_of_a_waiting_gang_ends_the_gang_and_lets_others_start() -
     bench.post(Kill(cause))
 
     assert (bench.result(other).state, bench.result(other).attempts) == (KILLED, 0)
-    assert cause.job_id in bench.result(other).message
+    assert cause.command_id in bench.result(other).message
     assert bench.result(single, 3).ok
 
 
@@ -69,10 +68,10 @@ def test_a_gang_whose_launch_was_lost_is_launched_again_as_a_whole(monkeypatch: 
     bench = Bench()
     accept_gang = bench.user.accept_gang
 
-    def into_a_cut(parts: Any) -> None:
+    def into_a_cut(parts: Any, **options: Any) -> None:
         monkeypatch.undo()
         bench.sim.faults.cut(bench.host.name, "master", at_s=bench.sim.now_s, for_s=0.5)
-        accept_gang(parts)
+        accept_gang(parts, **options)
 
     monkeypatch.setattr(bench.user, "accept_gang", into_a_cut)
     gang = gang_of(bench, SHORT, SHORT)
@@ -81,8 +80,13 @@ def test_a_gang_whose_launch_was_lost_is_launched_again_as_a_whole(monkeypatch: 
 
 
 def test_a_gang_that_is_launched_like_single_jobs_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Queues, "has_gang", lambda _self: False)
     bench = Bench()
+
+    def one_by_one(parts: Any, **_options: Any) -> None:
+        for offer, launches in parts:
+            bench.user.accept(offer, operations=launches)
+
+    monkeypatch.setattr(bench.user, "accept_gang", one_by_one)
 
     with pytest.raises(InvariantViolation, match="jobs-of-a-gang-go-together"):
         bench.result(gang_of(bench, SHORT, SHORT)[0])

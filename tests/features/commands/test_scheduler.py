@@ -13,6 +13,7 @@ from mesos_actor.features.commands.reads import Cursor
 from mesos_actor.features.commands.results import CommandResult, CommandState
 from mesos_actor.features.commands.runs import Chunk, CommandRun
 from mesos_actor.features.commands.scheduler import Close, CommandScheduler, Kill, Signal
+from mesos_actor.features.jobs.batch.attempts import End
 from mesos_actor.features.jobs.specs.task_shape import CarriedFile
 from mesos_actor.protocol.ids import TaskId
 from mesos_actor.protocol.messages.clients import KillByOperator
@@ -76,6 +77,26 @@ def test_jobs_are_spread_keep_their_constraints_and_wait_in_order() -> None:
     assert all(run.attempt for run in queue[:3]) and queue[4].attempt is None
 
 
+def test_a_relation_holds_among_commands_of_different_sizes_that_arrive_together() -> None:
+    bench = Bench()
+    commands = [bench.submit("sleep", "99", mem=mem, constraints=("hostname:UNIQUE",)) for mem in (8, 9, 10)]
+    bench.sim.run(10)
+
+    assert host_of(commands[0]) != host_of(commands[1]) and commands[2].attempt is None
+
+
+def test_ended_commands_leave_nothing_in_the_engine_and_nothing_is_logged() -> None:
+    bench = Bench()
+    gang = bench.user.submit_gang(("true",), ("false",))
+    singles = [bench.submit(program, retries=1) for program in ("true", "false", "true", "no-such-program")]
+    for run in (*gang, *singles):
+        bench.result(run)
+
+    state = bench.user.state
+    assert not (state.groups or state.running or bench.user.runs or bench.user._placements or bench.user.kept)
+    assert state.instances._records == [None, None]
+
+
 def test_more_kinds_than_a_demand_holds_and_more_bytes_than_an_accept_holds() -> None:
     bench = Bench(1, resources="cpus:20;mem:9000")
     for size in range(101):
@@ -110,7 +131,7 @@ def test_a_kill_is_final_in_every_state() -> None:
     bench.sim.until(lambda: starting.attempt is not None)
     for run in (running, pending, starting):
         bench.post(Kill(run))
-    bench.sim.clients.ask(lambda operation_id: KillByOperator(operation_id, TaskId(by_operator.job_id)))
+    bench.sim.clients.ask(lambda operation_id: KillByOperator(operation_id, TaskId(by_operator.command_id)))
 
     assert {bench.result(run).state for run in (running, by_operator, pending, starting)} == {KILLED}
     assert [run.launches for run in (running, by_operator, pending, starting)] == [1, 1, 0, 1]
@@ -174,7 +195,7 @@ def test_the_job_of_a_lost_agent_is_lost_and_is_killed_when_the_agent_returns() 
     bench.sim.until(lambda: not any(agent.running() for agent in bench.sim.agents), 200)
     bench.sim.run(1)
 
-    assert bench.host.states(run.job_id)[-1] == "KILLED"
+    assert bench.host.states(run.command_id)[-1] == "KILLED"
 
 
 def test_with_retries_it_runs_again_elsewhere() -> None:
@@ -265,7 +286,7 @@ def every_dropped_task_counts_as_never_started(patch: pytest.MonkeyPatch) -> Non
 
 
 def lost_jobs_run_again(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(runs, "may_retry", lambda _run, status: status.state == "UNREACHABLE")
+    patch.setattr(runs, "end_of_command", lambda _attempt, _status: End.LOST)
 
 
 def the_result_does_not_wait_for_the_output(patch: pytest.MonkeyPatch) -> None:

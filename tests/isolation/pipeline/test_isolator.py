@@ -192,7 +192,8 @@ def test_container_lives_with_its_isolators(made: Made) -> None:
     bench.send(ForgetContainer(A))
     bench.until(lambda: len(diary) == 8, f"cleaned up; {diary}")
 
-    assert exited == ContainerExited(A, signal=15, killed=True, text="a remark", statistics=statistics)
+    measured = Statistics(cpu_time_ms=9, empty_streams=("stderr",))
+    assert exited == ContainerExited(A, signal=15, killed=True, text="a remark", statistics=measured)
     steps = ["prepare", "started", "update cpus:2"]
     cleaned = [f"2 cleanup {A}", f"1 cleanup {A}"]
     assert diary == [*(f"{n} {step}" for step in steps for n in (1, 2)), *cleaned]

@@ -189,8 +189,13 @@ def test_an_id_names_its_own_instance_whatever_the_group_is_called(name: str, in
 
 
 @pytest.mark.parametrize("nth", range(2, 8))
-def test_a_power_cut_uses_no_retry_whichever_message_of_the_agent_is_lost(nth: int) -> None:
-    """The master may tell that the task has FAILED before the agent tells why."""
+@pytest.mark.parametrize("has_older_peers", [False, True])
+def test_a_power_cut_uses_no_retry_whichever_message_of_the_agent_is_lost(
+    nth: int, has_older_peers: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A master of 0.2.0 may tell that the task has FAILED before the agent tells why."""
+    if has_older_peers:
+        monkeypatch.setattr("mesos_actor.protocol.messages.values.EndCause.of", lambda _status: None)
     bench = Bench()
     job = bench.submit(group("minute"))
     assert bench.launched_after(1) == 1

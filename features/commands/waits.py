@@ -1,0 +1,56 @@
+"""Advice on commands that will not start by themselves: no master answers, or no agent suits them."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Iterable
+
+from ..jobs.batch.engine import Engine
+
+WAITS = "waits"
+"""Name of the timer and of the query."""
+FIRST_LOOK_S = 5.0
+NEXT_LOOK_S = 30.0
+MAX_ASKED = 10
+"""Queues that are asked about, and reasons that are told."""
+
+
+class Waits:
+    """Calls `tell` with each reason once."""
+
+    def __init__(self, engine: Engine, tell: Callable[[str], None]) -> None:
+        self._engine = engine
+        self._tell = tell
+        self._looking = False
+        self.told: set[str] = set()
+
+    def watch(self) -> None:
+        """Begin to look at the queues, until they are empty."""
+        if not self._looking:
+            self._looking = True
+            self._engine.set_timer(WAITS, FIRST_LOOK_S)
+
+    def on_timer(self) -> None:
+        """Ask the leader about the oldest command of each queue, if commands still wait."""
+        waiting = self._engine.state.waiting()
+        self._looking = bool(waiting)
+        if not self._looking:
+            self.told.clear()
+            return
+        self._engine.set_timer(WAITS, NEXT_LOOK_S)
+        if not self._engine.connected:
+            self.say("no master answers; see: mesos-actor status")
+            return
+        for queue in waiting[:MAX_ASKED]:
+            self._engine.query("fit", queue.head.spec.needs(self._engine.roles[0]).match(), WAITS)
+
+    def on_rows(self, rows: Iterable[str]) -> None:
+        """Report the leader's answer."""
+        for row in rows:
+            self.say(json.loads(row)["text"])
+
+    def say(self, why: str) -> None:
+        """Tell a reason, unless it was told since commands began to wait."""
+        if why not in self.told and len(self.told) < MAX_ASKED:
+            self.told.add(why)
+            self._tell(why)

@@ -1,0 +1,30 @@
+"""How a program follows the instances of an engine, and has its say in their retries."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from ....protocol.messages.values import Offer, Status, Task
+from .attempts import End, InstanceRecord
+from .records import Instance
+
+
+class Observer:
+    """Is called in the midst of the state's changes. These defaults are those of a batch, which nobody follows."""
+
+    def tasks_launched(self, tasks: Sequence[Task], offer: Offer) -> None:
+        """These tasks were sent to the agent of `offer`."""
+
+    def attempt_ended(self, instance: Instance, status: Status, end: End) -> End:
+        """An attempt has ended or is lost. Returns what that counts as; `end` is what it would be in a batch."""
+        return end
+
+    def may_run_again(self, instance: Instance, end: End) -> bool:
+        """Whether to allow a retry that the spec allows. For a gang it is asked once, with the decisive rank."""
+        return True
+
+    def instance_requeued(self, instance: Instance) -> None:
+        """The instance waits for its next attempt."""
+
+    def instance_ended(self, instance: Instance, record: InstanceRecord, why: str) -> None:
+        """No further attempt follows. `why` explains a failure. Not called for what waits when a batch is aborted."""

@@ -13,9 +13,17 @@ from ...protocol.ids import FrameworkId, id_number
 from . import hostlist
 from .request import NO_INDEX, Request
 
-REQUEST, NODES, ARRAY_INDEX, PACKED = (f"MESOS_ACTOR_SLURM_{name}" for name in ("REQUEST", "NODES", "INDEX", "PACKED"))
-"""The task's variables with the request; `[name, cpus]` of each node; the index, if that is not the instance's; and the
-submitter's variables and arguments. They do not begin with SLURM, because Snakemake deletes those."""
+# The variables of a job's task. They do not begin with SLURM, because Snakemake deletes those.
+REQUEST = "MESOS_ACTOR_SLURM_REQUEST"
+NODES = "MESOS_ACTOR_SLURM_NODES"
+"""`[name, cpus]` of each node, as JSON."""
+ARRAY_INDEX = "MESOS_ACTOR_SLURM_INDEX"
+"""The index in the array, if that is not the instance's."""
+PACKED = "MESOS_ACTOR_SLURM_PACKED"
+"""The submitter's variables and arguments."""
+
+MAX_PADDED_DIGITS = 10
+"""Slurm pads a number in a file's name, as in `%4j`, to no more than this."""
 CLUSTER_NAME = "mesos-actor"
 IS_OF_THE_NODE = re.compile(r"MESOS_.*|.*_VISIBLE_DEVICES|ZE_AFFINITY_MASK|GPU_DEVICE_ORDINAL").fullmatch
 """Tests for the variables whose values are wrong on another host."""
@@ -43,13 +51,17 @@ class Allocation(NamedTuple):
     def of(cls, env: Mapping[str, str]) -> Allocation:
         """Read the variables of the job's task."""
         request = Request.decode(env[REQUEST])
+        array_index = NO_INDEX
+        if request.array:
+            array_index = int(env.get(ARRAY_INDEX, env[environment.INDEX]))
+
         return cls(
-            request,
-            FrameworkId(env[environment.FRAMEWORK_ID]),
-            int(env.get(ARRAY_INDEX, env[environment.INDEX])) if request.array else NO_INDEX,
-            [Node(*one) for one in json.loads(env[NODES])],
-            int(env.get(environment.GANG_RANK, 0)),
-            int(env.get("MESOS_ACTOR_RESTART_COUNT", 0)),
+            request=request,
+            framework_id=FrameworkId(env[environment.FRAMEWORK_ID]),
+            array_index=array_index,
+            nodes=[Node(name, cpus) for name, cpus in json.loads(env[NODES])],
+            node=int(env.get(environment.GANG_RANK, 0)),
+            restarts=int(env.get("MESOS_ACTOR_RESTART_COUNT", 0)),
         )
 
     @property
@@ -60,40 +72,96 @@ class Allocation(NamedTuple):
     def variables(self) -> dict[str, str]:
         """Return Slurm's variables for the script. Old and new names are both set, because MPI libraries need both."""
         request = self.request
-        own = self.nodes[self.node]
-        names = hostlist.compress(one.name for one in self.nodes)
-        found: dict[str, object] = {"JOB_ID": self.job_id, "JOBID": self.job_id, "JOB_NAME": request.name}
-        found |= {"JOB_NODELIST": names, "NODELIST": names, "JOB_NUM_NODES": len(self.nodes), "NNODES": len(self.nodes)}
-        found |= {"JOB_CPUS_PER_NODE": counts_text(one.cpus for one in self.nodes), "CPUS_ON_NODE": own.cpus}
-        found |= {"SUBMIT_DIR": request.submit_dir, "SUBMIT_HOST": request.submit_host, "JOB_USER": request.user}
-        found |= {"JOB_PARTITION": request.partition.partition(",")[0], "CLUSTER_NAME": CLUSTER_NAME}
-        found |= {"PROCID": 0, "LOCALID": 0, "NODEID": self.node, "TASKS_PER_NODE": counts_text(request.layout)}
-        if "SLURM_NTASKS" not in request.variables:  # then it says how many would fit, which `mpirun` starts
-            per_task = int(request.variables.get("SLURM_CPUS_PER_TASK", 1))
-            found["TASKS_PER_NODE"] = counts_text(one.cpus // per_task for one in self.nodes)
-        if ranges := request.ranges():
-            found |= {"ARRAY_JOB_ID": id_number(self.framework_id), "ARRAY_TASK_ID": self.array_index}
-            found |= {"ARRAY_TASK_COUNT": sum(map(len, ranges)), "ARRAY_TASK_STEP": ranges[0].step}
-            found |= {"ARRAY_TASK_MIN": ranges[0][0], "ARRAY_TASK_MAX": ranges[-1][-1]}
-        found |= {"RESTART_COUNT": self.restarts} if self.restarts else {}
-        named = {f"SLURM_{name}": str(value) for name, value in found.items()}
-        return named | request.variables | {"SLURMD_NODENAME": own.name}
+        this_node = self.nodes[self.node]
+        node_list = hostlist.compress(node.name for node in self.nodes)
+        values: dict[str, object] = {
+            "SLURM_JOB_ID": self.job_id,
+            "SLURM_JOBID": self.job_id,
+            "SLURM_JOB_NAME": request.name,
+            "SLURM_JOB_NODELIST": node_list,
+            "SLURM_NODELIST": node_list,
+            "SLURM_JOB_NUM_NODES": len(self.nodes),
+            "SLURM_NNODES": len(self.nodes),
+            "SLURM_JOB_CPUS_PER_NODE": counts_text(node.cpus for node in self.nodes),
+            "SLURM_CPUS_ON_NODE": this_node.cpus,
+            "SLURM_SUBMIT_DIR": request.submit_dir,
+            "SLURM_SUBMIT_HOST": request.submit_host,
+            "SLURM_JOB_USER": request.user,
+            "SLURM_JOB_PARTITION": request.partition.partition(",")[0],
+            "SLURM_CLUSTER_NAME": CLUSTER_NAME,
+            "SLURM_PROCID": 0,
+            "SLURM_LOCALID": 0,
+            "SLURM_NODEID": self.node,
+            "SLURM_TASKS_PER_NODE": counts_text(self._tasks_per_node()),
+        }
+        if request.array:
+            values.update(self._array_variables())
+        if self.restarts:
+            values["SLURM_RESTART_COUNT"] = self.restarts
+        values.update(request.variables)
+        values["SLURMD_NODENAME"] = this_node.name
+
+        return {name: str(value) for name, value in values.items()}
+
+    def _tasks_per_node(self) -> list[int]:
+        if "SLURM_NTASKS" in self.request.variables:
+            return self.request.layout
+
+        # Without a number of tasks Slurm reports how many would fit, and `mpirun` starts that many.
+        cpus_per_task = int(self.request.variables.get("SLURM_CPUS_PER_TASK", 1))
+        return [node.cpus // cpus_per_task for node in self.nodes]
+
+    def _array_variables(self) -> dict[str, int]:
+        ranges = self.request.ranges()
+        return {
+            "SLURM_ARRAY_JOB_ID": id_number(self.framework_id),
+            "SLURM_ARRAY_TASK_ID": self.array_index,
+            "SLURM_ARRAY_TASK_COUNT": sum(map(len, ranges)),
+            "SLURM_ARRAY_TASK_STEP": ranges[0].step,
+            "SLURM_ARRAY_TASK_MIN": ranges[0][0],
+            "SLURM_ARRAY_TASK_MAX": ranges[-1][-1],
+        }
 
     def file_name(self, pattern: str, step: int | None = None, rank: int = 0) -> str:
         """Return the file that a pattern names for a task of a step on this node; without `step`, for the script."""
-        values: dict[str, object] = {"j": self.job_id, "A": id_number(self.framework_id), "a": self.array_index}
-        values |= {"J": self.job_id if step is None else f"{self.job_id}.{step}", "t": rank, "n": self.node}
-        values |= {"s": "batch" if step is None else step, "N": self.nodes[self.node].name, "%": "%"}
-        values |= {"x": self.request.name, "u": self.request.user}
+        # In Slurm, a backslash anywhere turns all replacements off.
+        if "\\" in pattern:
+            return pattern.replace("\\", "")
 
-        def value(found: re.Match[str]) -> str:
-            one = values.get(found[2], found[0])
-            return str(one).zfill(min(10, int(found[1] or 0)) if isinstance(one, int) else 0)
+        values: dict[str, int | str] = {
+            "%": "%",
+            "A": id_number(self.framework_id),
+            "a": self.array_index,
+            "J": self.job_id,
+            "j": self.job_id,
+            "N": self.nodes[self.node].name,
+            "n": self.node,
+            "s": "batch",
+            "t": rank,
+            "u": self.request.user,
+            "x": self.request.name,
+        }
+        if step is not None:
+            values["J"] = f"{self.job_id}.{step}"
+            values["s"] = step
 
-        return pattern.replace("\\", "") if "\\" in pattern else re.sub(r"%(\d{0,9})(.)", value, pattern)
+        def substitute(match: re.Match[str]) -> str:
+            width, letter = match.groups()
+            value = values.get(letter, match[0])
+            if isinstance(value, str):
+                return value
+            return str(value).zfill(min(MAX_PADDED_DIGITS, int(width or 0)))
+
+        return re.sub(r"%(\d{0,9})(.)", substitute, pattern)
 
 
 def counts_text(counts: Iterable[int]) -> str:
     """Return a number for each node as Slurm writes it: `2(x3),1`."""
-    runs = ((count, len(list(same))) for count, same in groupby(counts))
-    return ",".join(f"{count}(x{nodes})" if nodes > 1 else str(count) for count, nodes in runs)
+    items = []
+    for count, run in groupby(counts):
+        repeats = len(list(run))
+        if repeats > 1:
+            items.append(f"{count}(x{repeats})")
+        else:
+            items.append(str(count))
+    return ",".join(items)

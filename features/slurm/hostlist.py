@@ -11,51 +11,82 @@ from ...protocol.errors import InvalidInput
 MAX_HOSTS = 65_536
 
 
+def split_items(text: str) -> list[str]:
+    """Split a list at the commas and spaces that are outside brackets."""
+    return re.findall(r"(?:\[[^\]]*\]|[^,\s])+", text)
+
+
 def expand(text: str) -> list[str]:
     """Return the names in a list, in its order. Raises InvalidInput."""
     names: list[str] = []
-    for item in re.findall(r"(?:\[[^\]]*\]|[^,\s])+", text):
-        parts = [_numbers(part) if at % 2 else [part] for at, part in enumerate(re.split(r"\[([^\]]*)\]", item))]
-        for words in product(*parts):
-            names.append("".join(words))
-            if len(names) > MAX_HOSTS or "[" in names[-1] or "]" in names[-1]:
+    for item in split_items(text):
+        for pieces in product(*_alternatives(item)):
+            name = "".join(pieces)
+            if len(names) >= MAX_HOSTS or "[" in name or "]" in name:
                 raise InvalidInput(f"{text!r} is no list of at most {MAX_HOSTS} hosts; write one like n[1-3],gpu1")
+            names.append(name)
     return names
 
 
-def _numbers(ranges: str) -> list[str]:
+def _alternatives(item: str) -> list[list[str]]:
+    """Return what each piece of a name can be: `[["n"], ["1", "2"], ["a"]]` for `n[1-2]a`."""
+    alternatives = []
+    for position, piece in enumerate(re.split(r"\[([^\]]*)\]", item)):
+        is_in_brackets = position % 2 == 1
+        if is_in_brackets:
+            alternatives.append(_expand_ranges(piece))
+        else:
+            alternatives.append([piece])
+    return alternatives
+
+
+def _expand_ranges(ranges: str) -> list[str]:
+    """Return the numbers in `01-03,7`, each as wide as the start of its range."""
+    problem = f"[{ranges}] is no range of hosts; write one like n[1-3,7]"
     numbers: list[str] = []
-    for one in ranges.split(","):
-        found = re.fullmatch(r"(\d{1,9})(?:-(\d{1,9}))?", one)
-        span = range(int(found[1]), int(found[2] or found[1]) + 1) if found else ()
-        if found is None or not 0 < len(span) <= MAX_HOSTS - len(numbers):
-            raise InvalidInput(f"[{ranges}] is no range of hosts; write one like n[1-3,7]")
-        numbers += (str(number).zfill(len(found[1])) for number in span)
+    for item in ranges.split(","):
+        match = re.fullmatch(r"(\d{1,9})(?:-(\d{1,9}))?", item)
+        if match is None:
+            raise InvalidInput(problem)
+
+        first, last = match.groups()
+        span = range(int(first), int(last or first) + 1)
+        if not span or len(numbers) + len(span) > MAX_HOSTS:
+            raise InvalidInput(problem)
+        numbers.extend(str(number).zfill(len(first)) for number in span)
     return numbers
 
 
 def compress(names: Iterable[str]) -> str:
     """Return the list of these names, in their order. IP addresses stay as they are: few programs expand those."""
     items = []
-    for prefix, some in groupby(map(_split, names), lambda pair: pair[0]):
-        numbers = [number for _, number in some]
+    for prefix, neighbours in groupby(names, _prefix):
+        numbers = [name.removeprefix(prefix) for name in neighbours]
         if len(numbers) == 1 or not all(numbers):
             items += [prefix + number for number in numbers]
         else:
-            items.append(f"{prefix}[{','.join(_ranges(numbers))}]")
+            items.append(f"{prefix}[{','.join(_compress_numbers(numbers))}]")
     return ",".join(items)
 
 
-def _split(name: str) -> tuple[str, str]:
-    prefix = name if ":" in name or name.replace(".", "").isdigit() else name.rstrip("0123456789")
-    return prefix, name[len(prefix) :]
+def _prefix(name: str) -> str:
+    """Return a name without the number at its end."""
+    is_address = ":" in name or name.replace(".", "").isdigit()
+    if is_address:
+        return name
+    return name.rstrip("0123456789")
 
 
-def _ranges(numbers: list[str]) -> list[str]:
-    runs: list[list[str]] = []
+def _compress_numbers(numbers: list[str]) -> list[str]:
+    """The reverse of `_expand_ranges`."""
+    ranges: list[str] = []
+    first = ""
+    successor = None
     for number in numbers:
-        if runs and number == str(int(runs[-1][1]) + 1).zfill(len(runs[-1][0])):
-            runs[-1][1] = number
+        if number == successor:
+            ranges[-1] = f"{first}-{number}"
         else:
-            runs.append([number, number])
-    return [first if first == last else f"{first}-{last}" for first, last in runs]
+            first = number
+            ranges.append(number)
+        successor = str(int(number) + 1).zfill(len(first))
+    return ranges

@@ -3,6 +3,7 @@ the type of the GPUs."""
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple
@@ -41,17 +42,38 @@ def natural(name: str) -> str:
 
 
 def _host(row: Mapping[str, Any]) -> Host:
-    def amount(table: str, name: str) -> float:
-        return float(sum(value for key, value in row.get(table, {}).items() if key.partition("(")[0] == name))
+    total = row.get("resources", {})
+    used = row.get("used", {})
+    cpus = int(_sum_over_roles(total, "cpus"))
+    used_cpus = min(cpus, math.ceil(_sum_over_roles(used, "cpus")))  # Slurm knows only whole CPUs
 
-    cpus, mem_mib, gpus = (int(amount("resources", name)) for name in ("cpus", "mem", "gpus"))
-    used_cpus = min(cpus, -int(-amount("used", "cpus") // 1))
-    state = "idle" if not used_cpus else "mixed" if used_cpus < cpus else "allocated"
+    return Host(
+        name=row["hostname"],
+        state=_node_state(row, cpus, used_cpus),
+        cpus=cpus,
+        mem_mib=int(_sum_over_roles(total, "mem")),
+        gpus=int(_sum_over_roles(total, "gpus")),
+        used_cpus=used_cpus,
+        used_mib=int(_sum_over_roles(used, "mem")),
+        attributes=row["attributes"],
+    )
+
+
+def _sum_over_roles(amounts: Mapping[str, Any], resource: str) -> float:
+    """Add up `cpus`, `cpus(eng)` and so on."""
+    return float(sum(amount for key, amount in amounts.items() if key.partition("(")[0] == resource))
+
+
+def _node_state(row: Mapping[str, Any], cpus: int, used_cpus: int) -> str:
     if row["state"] != "active" or row["mode"] == "down":
-        state = "down"
-    elif row["cordon"]:
-        state = "draining" if row["tasks"] else "drained"
-    return Host(row["hostname"], state, cpus, mem_mib, gpus, used_cpus, int(amount("used", "mem")), row["attributes"])
+        return "down"
+    if row["cordon"]:
+        return "draining" if row["tasks"] else "drained"
+    if not used_cpus:
+        return "idle"
+    if used_cpus < cpus:
+        return "mixed"
+    return "allocated"
 
 
 def partitions_of(hosts: Iterable[Host]) -> list[str]:

@@ -22,6 +22,7 @@ from ..jobs.batch.records import CHANGES, END, Records
 from ..jobs.hosting.log import JobLog, chunks_of
 from ..jobs.specs.fields import parse_indexes
 from ..jobs.summary import instance_of
+from .hostlist import split_items
 from .request import MAX_ARRAY_TASKS, NO_INDEX, Request, array_text, runs_of
 
 QUERY = "slurm/jobs"
@@ -31,9 +32,24 @@ COMPLETING = "COMPLETING"
 COMPLETED = "COMPLETED"
 CANCELLED = "CANCELLED"
 LIVE = (PENDING, RUNNING, COMPLETING)
-STATES = {PENDING: "PD", RUNNING: "R", COMPLETING: "CG", COMPLETED: "CD", CANCELLED: "CA", "FAILED": "F"}
-STATES |= {"TIMEOUT": "TO", "OUT_OF_MEMORY": "OOM", "NODE_FAIL": "NF", "PREEMPTED": "PR", "SUSPENDED": "S"}
-STATES |= {"CONFIGURING": "CF", "REQUEUED": "RQ", "BOOT_FAIL": "BF", "DEADLINE": "DL", "STOPPED": "ST"}
+STATES = {
+    PENDING: "PD",
+    RUNNING: "R",
+    COMPLETING: "CG",
+    COMPLETED: "CD",
+    CANCELLED: "CA",
+    "FAILED": "F",
+    "TIMEOUT": "TO",
+    "OUT_OF_MEMORY": "OOM",
+    "NODE_FAIL": "NF",
+    "PREEMPTED": "PR",
+    "SUSPENDED": "S",
+    "CONFIGURING": "CF",
+    "REQUEUED": "RQ",
+    "BOOT_FAIL": "BF",
+    "DEADLINE": "DL",
+    "STOPPED": "ST",
+}
 """With their short forms. From SUSPENDED on they never occur, but filters may name them."""
 _REASONS = {
     "FAILED": "NonZeroExitCode",
@@ -53,6 +69,18 @@ class Run(NamedTuple):
     ended_us: int
     cpu_time_ms: int = 0
     memory_peak_bytes: int = 0
+
+    @property
+    def is_queued(self) -> bool:
+        """Whether it waits at its agent for another task to end."""
+        return not self.cpus_milli and not self.ended_us
+
+    def supersedes(self, other: Run) -> bool:
+        """Whether it is a later attempt of the same instance, or the same attempt with its end."""
+        if self.task_id == other.task_id:
+            return self.ended_us > 0
+        # The ids differ only in the attempt's number, so the longer one is the later one.
+        return (len(self.task_id), self.task_id) > (len(other.task_id), other.task_id)
 
 
 class _Row(msgspec.Struct):
@@ -84,13 +112,17 @@ class Entry(NamedTuple):
         """`7`, `7_3` or `7_[4-9%2]`."""
         if not self.job.request.array:
             return str(self.job.number)
-        return f"{self.job.number}_{f'[{self.index_text}]' if len(self.indexes) > 1 else self.index_text}"
+        if len(self.indexes) > 1:
+            return f"{self.job.number}_[{self.index_text}]"
+        return f"{self.job.number}_{self.index_text}"
 
     @property
     def index_text(self) -> str:
         """`3` or `4-9%2`."""
-        limit = self.job.max_running if len(self.indexes) > 1 else 0
-        return array_text(runs_of(self.indexes)) + f"%{limit}" * bool(limit)
+        text = array_text(runs_of(self.indexes))
+        if len(self.indexes) > 1 and self.job.max_running:
+            text += f"%{self.job.max_running}"
+        return text
 
     @property
     def raw_id(self) -> int:
@@ -106,7 +138,9 @@ class Entry(NamedTuple):
     @property
     def runs(self) -> list[Run]:
         """The latest task on each node, as far as it is known."""
-        return [self.job.runs[one] for one in self.instances if self.has_started and one in self.job.runs]
+        if not self.has_started:
+            return []
+        return [self.job.runs[instance] for instance in self.instances if instance in self.job.runs]
 
     def one_by_one(self) -> Iterator[Entry]:
         """Yield an entry for each of its indexes."""
@@ -117,9 +151,12 @@ class Job:
     """A job or an array. Raises ValueError or InvalidInput for a row that `sbatch` has not caused."""
 
     def __init__(self, data: Mapping[str, Any]) -> None:
-        self._row = row = msgspec.convert(data, _Row)
-        if (request := checked_request(row.request)) is None:
+        row = msgspec.convert(data, _Row)
+        request = checked_request(row.request)
+        if request is None:
             raise ValueError("its label is no request")
+
+        self._row = row
         self.request = request
         self.framework_id = row.framework_id
         self.number = id_number(row.framework_id)
@@ -127,23 +164,28 @@ class Job:
         self.ended_s = row.ended_us // 1_000_000
         #: Whether the log was too long to be sent. Then all tasks seem not to have started.
         self.lacks_log = row.lacks_log
+        #: Instance -> its latest task.
         self.runs: dict[str, Run] = {}
         self.add_runs(row.tasks)
+
+        # A log begins with the submission. The row leaves that out, so an empty one takes its place.
         log = JobLog()
-        log.replay([*chunks_of({}), *row.log])  # in place of the submission
-        self._kept = {key.partition("/")[2]: value for key, value in log.state.items()}
-        changes = json.loads(self._kept.get(CHANGES, b"{}"))
+        log.replay([*chunks_of({}), *row.log])
+        self._stored = {key.partition("/")[2]: value for key, value in log.state.items()}
+
+        # What `scontrol` has changed overrides the request.
+        changes = json.loads(self._stored.get(CHANGES, b"{}"))
         self.is_held = changes.get("hold", request.is_held)
         self.begin_s = changes.get("start_at", request.begin_s)
         self.max_running = changes.get("max_running", request.max_running)
         self.limit_s = duration_ms(changes.get("time_limit", request.limit_s), "time_limit") // 1_000
-        self._records = Records(request.row(), self._kept)
+        self._records = Records(request.row(), self._stored)
 
     def add_runs(self, runs: Iterable[Run]) -> None:
         """Keep the latest attempt of each instance. A later report about it wins, if it has the end."""
         for run in runs:
-            before = self.runs.setdefault(instance := instance_of(run.task_id), run)
-            if (len(run.task_id), run.task_id, run.ended_us > 0) >= (len(before.task_id), before.task_id, True):
+            instance = instance_of(run.task_id)
+            if instance not in self.runs or run.supersedes(self.runs[instance]):
                 self.runs[instance] = run
 
     def _ranges(self) -> Iterator[tuple[Sequence[int], InstanceRecord | None]]:
@@ -154,23 +196,37 @@ class Job:
     @cached_property
     def entries(self) -> list[Entry]:
         """The started and the ended ones by index, and then the waiting ones. Ended ones may have several indexes."""
-        found = list[Entry]()
-        waiting = list[int]()
+        entries: list[Entry] = []
+        waiting: list[int] = []
+        for entry in self._recorded_entries():
+            is_queued = entry.state == RUNNING and any(run.is_queued for run in entry.runs)
+            if is_queued or (entry.state == PENDING and not entry.restarts):
+                waiting += entry.indexes
+            else:
+                entries.append(entry)
+        if waiting:
+            entries.append(Entry(self, waiting, PENDING))
+
+        reason = self._pending_reason(running=sum(entry.state == RUNNING for entry in entries))
+        for position, entry in enumerate(entries):
+            if entry.state == PENDING:
+                entries[position] = entry._replace(reason=reason)
+        return entries
+
+    def _recorded_entries(self) -> Iterator[Entry]:
+        """Yield an entry for each range of equal records. Running tasks get one each: their hosts and times differ."""
         for indexes, record in self._ranges():
             entry = self._entry(indexes, record)
-            for one in entry.one_by_one() if entry.state == RUNNING else (entry,):
-                is_queued = one.state == RUNNING and any(not (run.cpus_milli or run.ended_us) for run in one.runs)
-                if is_queued or (one.state == PENDING and not one.restarts):
-                    waiting += one.indexes
-                else:
-                    found.append(one)
-        found += [Entry(self, waiting, PENDING)] if waiting else []
-        reason = self._reason(sum(one.state == RUNNING for one in found)) if self._row.outcome is None else ""
-        return [one._replace(reason=reason) if one.state == PENDING else one for one in found]
+            if entry.state == RUNNING:
+                yield from entry.one_by_one()
+            else:
+                yield entry
 
     def _entry(self, indexes: Sequence[int], record: InstanceRecord | None) -> Entry:
         if self._row.outcome == "finished":  # the log is gone
             return Entry(self, indexes, COMPLETED, has_started=True)
+
+        # An instance without a record has not been launched, and is listed like one that awaits a retry.
         record = record or InstanceRecord("launched", 0, 0, awaits_retry=True)
         entry = Entry(self, indexes, RUNNING, restarts=record.restarts, attempt=record.attempt, has_started=True)
         if record.state == "failed":
@@ -178,27 +234,48 @@ class Job:
             reason = _REASONS.get(state, "None")
             restarts = max(0, record.restarts - 1)
             return entry._replace(state=state, reason=reason, exit_code=code, restarts=restarts)
-        if record.state in ("done", "cancelled", "skipped"):
-            return entry._replace(state=COMPLETED if record.state == "done" else CANCELLED)
+        if record.state == "done":
+            return entry._replace(state=COMPLETED)
+        if record.state in ("cancelled", "skipped"):
+            return entry._replace(state=CANCELLED)
+
+        # The record has no end. If the whole job has one, the instance was cancelled with it.
         if record.awaits_retry:
             return entry._replace(state=PENDING if self._row.outcome is None else CANCELLED, has_started=False)
         if self._row.outcome is not None:
             return entry._replace(state=COMPLETING if self._row.is_stopping else CANCELLED)
         if record.state == "requeueing":
             return entry._replace(state=PENDING, restarts=record.restarts + 1, has_started=False)
-        return entry._replace(state=COMPLETING) if record.state == "cancelling" else entry
+        if record.state == "cancelling":
+            return entry._replace(state=COMPLETING)
+        return entry
 
-    def _reason(self, running: int) -> str:
-        ends = {key.removeprefix(f"{END}/"): end for key, end in self._kept.items() if key.startswith(f"{END}/")}
-        text = self.request.dependency_reason({id_number(FrameworkId(one)): end.decode() for one, end in ends.items()})
-        reasons = {
-            "StatesUnknown": self.lacks_log,
-            "JobHeldUser": self.is_held,
-            text: text,
-            "BeginTime": self.begin_s > self.now_s,
-            "JobArrayTaskLimit": 0 < self.max_running <= running,
+    def _pending_reason(self, running: int) -> str:
+        """Return Slurm's word for why the job's waiting tasks do not start."""
+        if self._row.outcome is not None:
+            return ""
+        if self.lacks_log:
+            return "StatesUnknown"
+        if self.is_held:
+            return "JobHeldUser"
+
+        dependency_reason = self.request.dependency_reason(self._dependency_outcomes())
+        if dependency_reason:
+            return dependency_reason
+        if self.begin_s > self.now_s:
+            return "BeginTime"
+        if 0 < self.max_running <= running:
+            return "JobArrayTaskLimit"
+        return "Resources"
+
+    def _dependency_outcomes(self) -> dict[int, str]:
+        """Return the outcomes of the awaited jobs that have ended, by their numbers."""
+        prefix = f"{END}/"
+        return {
+            id_number(FrameworkId(key.removeprefix(prefix))): outcome.decode()
+            for key, outcome in self._stored.items()
+            if key.startswith(prefix)
         }
-        return next((reason for reason, holds in reasons.items() if holds), "Resources")
 
 
 def checked_request(text: str) -> Request | None:
@@ -208,8 +285,11 @@ def checked_request(text: str) -> Request | None:
         count = sum(map(len, request.ranges()))
     except (ValueError, TypeError, AttributeError, OverflowError, RecursionError):
         return None
-    is_sound = request.layout and len(request.files) == 3 and all(request.ranges())
-    return request if is_sound and count <= MAX_ARRAY_TASKS else None
+
+    is_well_formed = request.layout and len(request.files) == 3 and all(request.ranges())
+    if not is_well_formed or count > MAX_ARRAY_TASKS:
+        return None
+    return request
 
 
 def jobs_of(rows: Iterable[Mapping[str, Any]]) -> Iterator[Job]:
@@ -231,22 +311,40 @@ class JobId(NamedTuple):
         """Return the entries of `job` that it names, with only the indexes that it names."""
         if self.indexes is None and self.number == job.number:
             return job.entries
+
+        wanted = self._indexes_in(job)
+        if not wanted:
+            return []
+
+        selected = []
+        for entry in job.entries:
+            indexes = sorted(wanted.intersection(entry.indexes))
+            if indexes:
+                selected.append(entry._replace(indexes=indexes))
+        return selected
+
+    def _indexes_in(self, job: Job) -> frozenset[int]:
         if self.indexes is None:
-            every = job.request.indexes()
-            at = self.number - job.number - 1
-            wanted = frozenset(every[at : at + 1] if 0 <= at < len(every) - 1 else ())
-        else:
-            wanted = self.indexes - {NO_INDEX} if self.number == job.number else frozenset()
-        parts = ((one, sorted(wanted.intersection(one.indexes))) for one in (job.entries if wanted else ()))
-        return [one._replace(indexes=indexes) for one, indexes in parts if indexes]
+            # The reverse of `Request.raw_id`. The last task is left out, because its id is that of the whole array.
+            indexes = job.request.indexes()
+            position = self.number - job.number - 1
+            if 0 <= position < len(indexes) - 1:
+                return frozenset([indexes[position]])
+        elif self.number == job.number:
+            return self.indexes - {NO_INDEX}
+        return frozenset()
 
 
 def parse_ids(text: str) -> list[JobId]:
     """Return the ids in a list such as `7,8_3 9_[1-4]`. Raises InvalidInput."""
     ids = []
-    for word in re.findall(r"(?:\[[^\]]*\]|[^,\s])+", text):
-        if (found := re.fullmatch(r"([0-9]{1,18})(?:_(?:\*|\[?([0-9,:-]+)(?:%\d+)?\]?))?", word)) is None:
+    for word in split_items(text):
+        match = re.fullmatch(r"(?P<number>[0-9]{1,18})(?:_(?:\*|\[?(?P<indexes>[0-9,:-]+)(?:%\d+)?\]?))?", word)
+        if match is None:
             raise InvalidInput(f"Invalid job id {word}; write 7, 7_3 or 7_[1-4]")
-        indexes = frozenset(parse_indexes(tuple(found[2].split(",")), "Invalid job id")) if found[2] else None
-        ids.append(JobId(int(found[1]), indexes))
+
+        indexes = None
+        if match["indexes"]:
+            indexes = frozenset(parse_indexes(tuple(match["indexes"].split(",")), "Invalid job id"))
+        ids.append(JobId(int(match["number"]), indexes))
     return ids

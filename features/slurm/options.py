@@ -6,23 +6,27 @@ or `?` if it may have one. Python's `getopt` lacks the latter before 3.14.
 
 from __future__ import annotations
 
+import math
 import re
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from ...protocol.errors import InvalidInput
 
 Options = dict[str, str]
 """By long name. An option without a value has an empty text."""
 
-OF_JOBS = """account|A= begin|b= chdir|D= clusters|M= comment= constraint|C= cpu-bind= cpu_bind= cpus-per-gpu=
+JOB_OPTIONS = """account|A= begin|b= chdir|D= clusters|M= comment= constraint|C= cpu-bind= cpu_bind= cpus-per-gpu=
     cpus-per-task|c= dependency|d= distribution|m= error|e= exclude|x= exclusive? export= gpus|G= gpus-per-node=
     gpus-per-task= gres= hold|H input|i= job-name|J= mail-type= mail-user= mem= mem-per-cpu= mem-per-gpu= nodelist|w=
     nodes|N= ntasks|n= ntasks-per-node= tasks-per-node= open-mode= output|o= partition|p= qos|q= quiet|Q signal= time|t=
     wckey="""
-SBATCH = f"{OF_JOBS} array|a= get-user-env? ignore-pbs kill-on-invalid-dep= no-requeue parsable requeue wait|W wrap="
-SRUN = f"{OF_JOBS} exact jobid= kill-on-bad-exit|K? label|l mpi= overcommit|O overlap pty unbuffered|u"
-INSTEAD = {
+SBATCH = (
+    f"{JOB_OPTIONS} array|a= get-user-env? ignore-pbs kill-on-invalid-dep= no-requeue parsable requeue wait|W wrap="
+)
+SRUN = f"{JOB_OPTIONS} exact jobid= kill-on-bad-exit|K? label|l mpi= overcommit|O overlap pty unbuffered|u"
+UNSUPPORTED = {
     word: advice
     for words, advice in {
         "nice? priority=": "use `mesos-actor update JOB --priority N` after submitting",
@@ -43,191 +47,349 @@ INSTEAD = {
     for word in words.split()
 }
 """Options of jobs that are not supported, each with the nearest thing that works."""
-_SAME = {"tasks-per-node": "ntasks-per-node", "cpu_bind": "cpu-bind"}
+_ALIASES = {"tasks-per-node": "ntasks-per-node", "cpu_bind": "cpu-bind"}
 _LISTS = ("jobs", "job")
 """Options whose repetitions add up."""
 _EXCLUSIVE = ({"mem", "mem-per-cpu", "mem-per-gpu"}, {"requeue", "no-requeue"})
 _VARIABLES = """ACCOUNT ARRAY_INX:array CONSTRAINT CPUS_PER_GPU DISTRIBUTION ERROR EXCLUSIVE EXPORT GPUS GPUS_PER_NODE
     GPUS_PER_TASK GRES IGNORE_PBS INPUT JOB_NAME MEM_PER_CPU MEM_PER_GPU MEM_PER_NODE:mem NO_REQUEUE OPEN_MODE OUTPUT
     PARTITION REQUEUE RESERVATION SIGNAL TIMELIMIT:time WAIT"""
+"""The `SBATCH_*` variables. After a colon stands the option, where its name is not the variable's."""
+_SWITCHES = ("exclusive", "ignore-pbs", "no-requeue", "requeue", "wait")
+"""Options whose variable says yes or no, instead of giving a value."""
 _FOREIGN = {
-    "#PBS": "N:job-name o:output e:error q:partition J:array t:array A:account m:mail-type M:mail-user walltime:time "
-    "mem:mem nodes:nodes select:nodes ppn:ntasks-per-node ncpus:cpus-per-task",
-    "#BSUB": "J:job-name o:output e:error q:partition n:ntasks P:account M:mem-per-cpu cwd:chdir",
+    "#PBS": {
+        "N": "job-name",
+        "o": "output",
+        "e": "error",
+        "q": "partition",
+        "J": "array",
+        "t": "array",
+        "A": "account",
+        "m": "mail-type",
+        "M": "mail-user",
+        "walltime": "time",
+        "mem": "mem",
+        "nodes": "nodes",
+        "select": "nodes",
+        "ppn": "ntasks-per-node",
+        "ncpus": "cpus-per-task",
+    },
+    "#BSUB": {
+        "J": "job-name",
+        "o": "output",
+        "e": "error",
+        "q": "partition",
+        "n": "ntasks",
+        "P": "account",
+        "M": "mem-per-cpu",
+        "cwd": "chdir",
+    },
 }
 """The directives of other systems that `sbatch` reads, and their meanings."""
+_KIB_PER_UNIT = {"K": 1, "M": 1 << 10, "G": 1 << 20, "T": 1 << 30}
 
 
 class BadOption(InvalidInput):
     """An option or a directive is unknown, not supported, or has an invalid value."""
 
 
+class Gpus(NamedTuple):
+    """What an option such as `--gpus=a100:2` asks for. An empty `kind` is any."""
+
+    kind: str
+    number: int
+
+
+class _Option:
+    """One word of a table. An option that is not supported has `advice`."""
+
+    def __init__(self, word: str, advice: str = "") -> None:
+        self.name, _, self.letter = word.rstrip("=?").partition("|")
+        self.needs_value = word.endswith("=")
+        self.takes_value = word.endswith(("=", "?"))
+        self.advice = advice
+
+
 def parse(table: str, words: Sequence[str], is_for_job: bool = False) -> tuple[Options, list[str]]:
     """Return the options and the other words. For a job, options end at the first other word. Raises BadOption."""
-    longs = dict[str, str]()
-    shorts = dict[str, str]()
-    for word in (*(INSTEAD if is_for_job else ()), "help", "usage", "version|V", *table.split()):
-        name, _, letter = word.rstrip("=?").partition("|")
-        longs[name] = shorts[letter] = word
-    options = Options()
-    others = list[str]()
+    # The command's own options come last, to replace unsupported ones with the same name or letter.
+    known = []
+    if is_for_job:
+        known += [_Option(word, advice) for word, advice in UNSUPPORTED.items()]
+    known += [_Option(word) for word in ("help", "usage", "version|V", *table.split())]
+    by_name = {option.name: option for option in known}
+    by_letter = {option.letter: option for option in known}
+
+    options: Options = {}
+    arguments: list[str] = []
     rest = iter(words)
     for word in rest:
-        if word == "--" or word == "-" or not word.startswith("-"):
-            others += [word] * (word != "--") + (list(rest) if is_for_job or word == "--" else [])
-            continue
-        for entry, value in _long(word, longs) if word.startswith("--") else _short(word, shorts):
-            name = entry.rstrip("=?").partition("|")[0]
-            if entry in INSTEAD and entry not in table.split():
-                raise BadOption(f"--{name} is not supported; {INSTEAD[entry]}")
-            if (given := next(rest, None) if value is None and entry.endswith("=") else value or "") is None:
-                raise BadOption(f"option '--{name}' requires an argument")
-            before = f"{options[name]}," if name in _LISTS and name in options else ""
-            options[_SAME.get(name, name)] = before + given
-    return options, others
+        if word == "--":
+            arguments.extend(rest)
+        elif word.startswith("--"):
+            option, value = _read_long(word, by_name)
+            _store(options, option, value, rest)
+        elif word.startswith("-") and word != "-":
+            for option, value in _read_short(word, by_letter):
+                _store(options, option, value, rest)
+        else:
+            arguments.append(word)
+            if is_for_job:
+                arguments.extend(rest)
+    return options, arguments
 
 
-def _long(word: str, entries: Mapping[str, str]) -> Iterator[tuple[str, str | None]]:
-    name, equals, value = word[2:].partition("=")
-    names = [name] if name in entries else [one for one in entries if one.startswith(name)]
-    if len(names) != 1:
-        import difflib
+def _store(options: Options, option: _Option, value: str | None, rest: Iterator[str]) -> None:
+    """Add an option to `options`. If it needs a value and its own word had none, take the next word of `rest`."""
+    name = option.name
+    if option.advice:
+        raise BadOption(f"--{name} is not supported; {option.advice}")
 
-        near = " or --".join(names or difflib.get_close_matches(name, entries, 1)) or "help"
-        raise BadOption(f"{'ambiguous' if names else 'unrecognized'} option '--{name}'; try --{near}")
-    if equals and entries[names[0]][-1] not in "=?":
-        raise BadOption(f"option '--{names[0]}' doesn't allow an argument")
-    yield entries[names[0]], value if equals else None
+    if value is None and option.needs_value:
+        value = next(rest, None)
+        if value is None:
+            raise BadOption(f"option '--{name}' requires an argument")
+
+    value = value or ""
+    if name in _LISTS and name in options:
+        value = f"{options[name]},{value}"
+    options[_ALIASES.get(name, name)] = value
 
 
-def _short(word: str, entries: Mapping[str, str]) -> Iterator[tuple[str, str | None]]:
-    for at, letter in enumerate(word[1:], 2):
-        if letter not in entries:
+def _read_long(word: str, by_name: Mapping[str, _Option]) -> tuple[_Option, str | None]:
+    """Return the option and the value in `--name` or `--name=value`."""
+    name, equals, value = word.removeprefix("--").partition("=")
+    option = by_name.get(name) or _find_abbreviated(name, by_name)
+    if not equals:
+        return option, None
+    if not option.takes_value:
+        raise BadOption(f"option '--{option.name}' doesn't allow an argument")
+    return option, value
+
+
+def _find_abbreviated(prefix: str, by_name: Mapping[str, _Option]) -> _Option:
+    names = [name for name in by_name if name.startswith(prefix)]
+    if len(names) == 1:
+        return by_name[names[0]]
+    if names:
+        raise BadOption(f"ambiguous option '--{prefix}'; try --{' or --'.join(names)}")
+
+    import difflib
+
+    (nearest,) = difflib.get_close_matches(prefix, by_name, n=1) or ["help"]
+    raise BadOption(f"unrecognized option '--{prefix}'; try --{nearest}")
+
+
+def _read_short(word: str, by_letter: Mapping[str, _Option]) -> Iterator[tuple[_Option, str | None]]:
+    """Yield the options and values in a word such as `-Hn4`. An option that takes a value gets the rest of the word."""
+    for position, letter in enumerate(word[1:], start=1):
+        option = by_letter.get(letter)
+        if option is None:
             raise BadOption(f"invalid option -- '{letter}'; try --help")
-        if entries[letter][-1] in "=?":
-            yield entries[letter], word[at:] or None
+        if option.takes_value:
+            yield option, word[position + 1 :] or None
             return
-        yield entries[letter], None
+        yield option, None
 
 
 def directives(script: str, reads_foreign: bool) -> Options:
     """Return the options in a script's `#SBATCH` lines before its first command, and in `#PBS` and `#BSUB` lines.
     Raises BadOption."""
-    own = Options()
-    foreign = Options()
-    has_begun = False
-    for number, line in enumerate(script.split("\n"), 1):
-        has_begun |= bool(line.strip()) and not line.lstrip().startswith("#")
-        found = re.match(r"(#SBATCH|#PBS|#BSUB)\s(.*)", line)
-        if found is None or (has_begun and found[1] != "#PBS") or not (reads_foreign or found[1] == "#SBATCH"):
+    native: Options = {}
+    foreign: Options = {}
+    has_seen_command = False
+    for number, line in enumerate(script.split("\n"), start=1):
+        if line.strip() and not line.lstrip().startswith("#"):
+            has_seen_command = True
+
+        match = re.match(r"(#SBATCH|#PBS|#BSUB)\s(.*)", line)
+        if match is None:
             continue
+        system, text = match.groups()
+        if has_seen_command and system != "#PBS":
+            continue
+
         try:
-            words = shlex.split(found[2], comments=True)
-            if found[1] != "#SBATCH":
-                foreign |= _translated(found[1], words)
-                continue
-            options, others = parse(SBATCH, words, is_for_job=True)
-            if others:
-                raise BadOption(f"Invalid directive found in batch script: {others[0]}")
-        except (BadOption, ValueError) as error:
+            if system == "#SBATCH":
+                native.update(_parse_directive(text))
+            elif reads_foreign:
+                foreign.update(_translate_directive(system, text))
+        except (BadOption, ValueError) as error:  # the latter is shlex's, for an open quote
             raise BadOption(f"line {number}: {error}") from None
-        own |= options
-    return merged(foreign, own)
+    return merged(foreign, native)
 
 
-def _translated(system: str, words: list[str]) -> Iterator[tuple[str, str]]:
-    meanings = dict(pair.split(":") for pair in _FOREIGN[system].split())
-    rest = iter(words)
-    for word in rest:
-        value = "" if word == "-V" else next(rest, "")
-        pairs = re.findall(r"(\w+)=([\d:]+(?![^,:])|[^,:]*)", value) if word == "-l" else [(word[1:], value)]
-        for key, text in pairs if (word, value) not in (("-V", ""), ("-j", "oe")) else ():  # both are the default
+def _parse_directive(text: str) -> Options:
+    options, arguments = parse(SBATCH, shlex.split(text, comments=True), is_for_job=True)
+    if arguments:
+        raise BadOption(f"Invalid directive found in batch script: {arguments[0]}")
+    return options
+
+
+def _translate_directive(system: str, text: str) -> Options:
+    """Return the options of `sbatch` that mean the same as a `#PBS` or `#BSUB` line."""
+    meanings = _FOREIGN[system]
+    options: Options = {}
+    words = iter(shlex.split(text, comments=True))
+    for flag in words:
+        if flag == "-V":  # exports all variables, which is the default
+            continue
+        value = next(words, "")
+        if flag == "-j" and value == "oe":  # joins output and errors, which is the default too
+            continue
+
+        if flag == "-l":
+            # As in `nodes=2:ppn=4,walltime=1:00:00`, where a colon separates both resources and the parts of a time.
+            settings = re.findall(r"(\w+)=([\d:]+(?![^,:])|[^,:]*)", value)
+        else:
+            settings = [(flag[1:], value)]
+
+        for key, setting in settings:
             if key not in meanings:
-                raise BadOption(f"{system} {word} {value} is not supported; write #SBATCH, or add --ignore-pbs")
-            yield meanings[key], text
+                raise BadOption(f"{system} {flag} {value} is not supported; write #SBATCH, or add --ignore-pbs")
+            options[meanings[key]] = setting
+    return options
 
 
 def from_variables(env: Mapping[str, str]) -> Options:
     """Return the options that `SBATCH_*` variables give. Raises BadOption."""
     words = []
-    for variable, _, name in (word.partition(":") for word in _VARIABLES.split()):
-        name = name or variable.lower().replace("_", "-")
+    for item in _VARIABLES.split():
+        variable, _, name = item.partition(":")
         value = env.get(f"SBATCH_{variable}")
-        if value is not None and name in ("exclusive", "ignore-pbs", "no-requeue", "requeue", "wait"):
-            words += [f"--{name}"] * (value.lower() not in ("0", "no"))
-        elif value is not None:
+        if value is None:
+            continue
+
+        name = name or variable.lower().replace("_", "-")
+        if name not in _SWITCHES:
             words.append(f"--{name}={value}")
-    return parse(SBATCH, words, is_for_job=True)[0]
+        elif value.lower() not in ("0", "no"):
+            words.append(f"--{name}")
+
+    options, _arguments = parse(SBATCH, words, is_for_job=True)
+    return options
 
 
 def merged(*layers: Options) -> Options:
     """Return the options of all layers. A later one wins, also over options that it excludes. Raises BadOption."""
-    options = Options()
+    options: Options = {}
     for layer in layers:
-        for names in _EXCLUSIVE:
-            if len(given := sorted(names & layer.keys())) > 1:
+        for rivals in _EXCLUSIVE:
+            given = sorted(rivals & layer.keys())
+            if len(given) > 1:
                 raise BadOption(f"--{' and --'.join(given)} are mutually exclusive")
-            options = {name: value for name, value in options.items() if not (given and name in names)}
-        options |= layer
+            if given:
+                options = {name: value for name, value in options.items() if name not in rivals}
+        options.update(layer)
     return options
 
 
-def count(options: Options, name: str, least: int = 1) -> int:
+def read_count(options: Options, name: str, least: int = 1) -> int:
     """Return an option's whole number, or 0 without it. Raises BadOption."""
-    if name in options and not (re.fullmatch(r"[0-9]{1,7}", options[name]) and int(options[name]) >= least):
-        raise BadOption(f'Invalid numeric value "{options[name]}" for --{name}; give {least} or more')
-    return int(options.get(name, 0))
+    if name not in options:
+        return 0
+    return parse_count(options[name], name, least)
 
 
-def one_of(options: Options, name: str, *values: str) -> str:
+def parse_count(text: str, option: str, least: int = 1) -> int:
+    """Return the whole number in `text`. Raises BadOption, which names `option`."""
+    if not re.fullmatch(r"[0-9]{1,7}", text) or int(text) < least:
+        raise BadOption(f'Invalid numeric value "{text}" for --{option}; give {least} or more')
+    return int(text)
+
+
+def read_choice(options: Options, name: str, *values: str) -> str:
     """Return an option's value, which must be one of `values`; the first without it. Raises BadOption."""
-    if (value := options.get(name, values[0]).lower()) not in values:
-        raise BadOption(f"--{name}={value} is not supported; give {' or '.join(filter(None, values)) or 'no value'}")
+    value = options.get(name, values[0]).lower()
+    if value not in values:
+        choices = " or ".join(filter(None, values)) or "no value"
+        raise BadOption(f"--{name}={value} is not supported; give {choices}")
     return value
 
 
-def limit_s(text: str) -> int:
-    """Return a time limit, rounded up to minutes; 0: none. Raises BadOption."""
+def parse_time_limit(text: str) -> int:
+    """Return a time limit in seconds, rounded up to whole minutes; 0: none. Raises BadOption."""
     if text.upper() in ("UNLIMITED", "INFINITE", "-1"):
         return 0
-    if (found := re.fullmatch(r"(?:(\d{1,4})-)?(\d{1,7}(?::\d{1,7}){0,2})", text, re.ASCII)) is None:
+
+    match = re.fullmatch(r"(?:(\d{1,4})-)?(\d{1,7}(?::\d{1,7}){0,2})", text, re.ASCII)
+    if match is None:
         raise BadOption(f"Invalid --time specification {text!r}; write MINUTES, HH:MM:SS or DAYS-HH[:MM[:SS]]")
-    numbers = list(map(int, found[2].split(":")))
-    units_s = (3_600, 60, 1) if found[1] or len(numbers) == 3 else (60, 1)
-    total_s = int(found[1] or 0) * 86_400 + sum(number * unit for number, unit in zip(numbers, units_s, strict=False))
-    return -(-total_s // 60) * 60
+    days, clock = match.groups()
+    numbers = [int(part) for part in clock.split(":")]
+
+    # `1:30` is minutes and seconds, but `0-1:30` is hours and minutes.
+    if days or len(numbers) == 3:
+        units_s = [3_600, 60, 1]
+    else:
+        units_s = [60, 1]
+
+    total_s = int(days or 0) * 86_400
+    total_s += sum(number * unit_s for number, unit_s in zip(numbers, units_s, strict=False))
+    return math.ceil(total_s / 60) * 60
 
 
-def mem_mib(options: Options, name: str) -> int:
+def read_mem_mib(options: Options, name: str) -> int:
     """Return an option's size, rounded up, or 0 without it. Raises BadOption."""
-    if (found := re.fullmatch(r"([0-9]{1,12})(?:([KMGT])B?)?", options.get(name, "0").upper())) is None:
+    match = re.fullmatch(r"([0-9]{1,12})(?:([KMGT])B?)?", options.get(name, "0").upper())
+    if match is None:
         raise BadOption(f"Invalid --{name} specification {options[name]!r}; write a whole number, such as 1500M or 2G")
-    return -(-(int(found[1]) << 10 * "KMGT".index(found[2] or "M")) // 1_024)
+
+    number, unit = match.groups()
+    size_kib = int(number) * _KIB_PER_UNIT[unit or "M"]
+    return math.ceil(size_kib / 1_024)
 
 
-def node_counts(options: Options) -> tuple[int, int]:
+def read_node_range(options: Options) -> tuple[int, int]:
     """Return the least and the most of `--nodes`; zeros without it. Raises BadOption."""
-    least, _, most = options.get("nodes", "").partition("-")
-    ends = [count({"nodes": text}, "nodes") if "nodes" in options else 0 for text in (least, most or least)]
-    return min(ends), max(ends)
+    if "nodes" not in options:
+        return 0, 0
+
+    first, _, last = options["nodes"].partition("-")
+    bounds = [parse_count(first, "nodes"), parse_count(last or first, "nodes")]
+    return min(bounds), max(bounds)
 
 
-def gpus(options: Options, name: str) -> tuple[str, int]:
-    """Return the type, or an empty text, and the number of an option such as `--gpus=a100:2`. Raises BadOption."""
+def read_gpus(options: Options, name: str) -> Gpus:
+    """Return the GPUs that an option asks for; none without it. Raises BadOption."""
     text = options.get(name, "none")
-    pattern = (
-        r"(?:gres[:/])?gpu(?::([A-Za-z][\w.-]*))?(?::(\d{1,4}))?" if name == "gres" else r"(?:([\w.-]+):)?(\d{1,4})"
+    if text.lower() == "none":
+        return Gpus("", 0)
+
+    if name == "gres":
+        match = re.fullmatch(r"(?:gres[:/])?gpu(?::([A-Za-z][\w.-]*))?(?::(\d{1,4}))?", text)
+        syntax = "gpu:[TYPE:]NUMBER"
+    else:
+        match = re.fullmatch(r"(?:([\w.-]+):)?(\d{1,4})", text)
+        syntax = "[TYPE:]NUMBER"
+    if match is None:
+        raise BadOption(f"--{name}={text} is not supported; write {syntax}")
+
+    kind, number = match.groups()
+    return Gpus(kind or "", int(number or 1))
+
+
+def read_gpus_per_node(options: Options, nodes: int) -> int:
+    """Return how many GPUs each of `nodes` nodes needs, apart from `--gpus-per-task`. Raises BadOption."""
+    return max(
+        read_gpus(options, "gres").number,
+        read_gpus(options, "gpus-per-node").number,
+        math.ceil(read_gpus(options, "gpus").number / nodes),
     )
-    if (found := re.fullmatch(pattern, text)) is None and text.lower() != "none":
-        raise BadOption(f"--{name}={text} is not supported; write {'gpu:' * (name == 'gres')}[TYPE:]NUMBER")
-    return (found[1] or "", int(found[2] or 1)) if found else ("", 0)
 
 
 def usage(command: str, table: str) -> str:
     """Return the text of `--help`."""
     import textwrap
 
-    names = (word.rstrip("=?").partition("|") for word in sorted(table.split()))
-    listed = ", ".join(f"-{letter}/--{name}" if letter else f"--{name}" for name, _, letter in names)
+    spellings = []
+    for option in map(_Option, sorted(table.split())):
+        if option.letter:
+            spellings.append(f"-{option.letter}/--{option.name}")
+        else:
+            spellings.append(f"--{option.name}")
+
+    listed = ", ".join(spellings)
     text = f"{command} of mesos-actor. Its options mean what they do in Slurm (docs/start/from-slurm.md): {listed}"
     return textwrap.fill(text, 80, break_on_hyphens=False)

@@ -1,7 +1,8 @@
-"""Turns the options of `sbatch` or `srun` into a request and a batch, and those of a step into tasks on nodes."""
+"""Turns the options of `sbatch` or `srun` into a request and a batch."""
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Sequence
 from typing import Any, NamedTuple
@@ -15,7 +16,18 @@ from ..jobs.specs.fields import parse_indexes
 from . import hostlist
 from .allocation import ARRAY_INDEX, REQUEST
 from .hosts import MAIN, Host, partitions_of
-from .options import BadOption, Options, count, gpus, limit_s, mem_mib, node_counts, one_of
+from .options import (
+    BadOption,
+    Options,
+    parse_count,
+    parse_time_limit,
+    read_choice,
+    read_count,
+    read_gpus,
+    read_gpus_per_node,
+    read_mem_mib,
+    read_node_range,
+)
 from .request import MAX_ARRAY_TASKS, Request, array_text, runs_of
 from .steps import spread
 
@@ -30,9 +42,25 @@ MAX_GANG_ARRAY = 1_000
 NODE_MODULE = "mesos_actor.slurm_node"
 MIN_FORKED = 20
 """The tasks of an array of this size are forked from a zygote, whose start costs as much as about ten of theirs."""
-_ASKED = {"cpus-per-task": "CPUS_PER_TASK", "ntasks-per-node": "NTASKS_PER_NODE", "open-mode": "OPEN_MODE"}
-_ASKED |= {name: name.upper().replace("-", "_") for name in ("gpus", "gpus-per-node", "gpus-per-task", "cpus-per-gpu")}
-_ASKED |= {"account": "JOB_ACCOUNT", "qos": "JOB_QOS", "dependency": "JOB_DEPENDENCY"}
+_OPTION_VARIABLES = {
+    "cpus-per-task": "SLURM_CPUS_PER_TASK",
+    "ntasks-per-node": "SLURM_NTASKS_PER_NODE",
+    "open-mode": "SLURM_OPEN_MODE",
+    "gpus": "SLURM_GPUS",
+    "gpus-per-node": "SLURM_GPUS_PER_NODE",
+    "gpus-per-task": "SLURM_GPUS_PER_TASK",
+    "cpus-per-gpu": "SLURM_CPUS_PER_GPU",
+    "account": "SLURM_JOB_ACCOUNT",
+    "qos": "SLURM_JOB_QOS",
+    "dependency": "SLURM_JOB_DEPENDENCY",
+}
+"""Option -> the variable in which the job gets its value."""
+_MEMORY_VARIABLES = {
+    "mem": "SLURM_MEM_PER_NODE",
+    "mem-per-cpu": "SLURM_MEM_PER_CPU",
+    "mem-per-gpu": "SLURM_MEM_PER_GPU",
+}
+"""The same for sizes, which it gets in MiB."""
 
 
 class Origin(NamedTuple):
@@ -55,8 +83,10 @@ class Shape(NamedTuple):
 
     def fits(self, hosts: Sequence[Host]) -> bool:
         """Whether enough of the hosts are large enough."""
-        large = [one.cpus >= self.cpus and one.mem_mib >= self.mem_mib and one.gpus >= self.gpus for one in hosts]
-        return sum(large) >= len(self.layout)
+        is_large = [
+            host.cpus >= self.cpus and host.mem_mib >= self.mem_mib and host.gpus >= self.gpus for host in hosts
+        ]
+        return sum(is_large) >= len(self.layout)
 
 
 class Plan(NamedTuple):
@@ -70,180 +100,317 @@ class Plan(NamedTuple):
 def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0) -> Plan:
     """Return the plan for a job, without its dependencies and its start time. `signal` is the number of the one in
     `--signal`. Raises BadOption, and InvalidInput for what this cluster does not have."""
-    one_of(options, "distribution", "block", "block:block")
-    one_of(options, "exclusive", "")
-    one_of(options, "open-mode", "truncate", "append")
+    read_choice(options, "distribution", "block", "block:block")
+    read_choice(options, "exclusive", "")
+    read_choice(options, "open-mode", "truncate", "append")
+
     partition = options.get("partition", partitions_of(hosts)[0])
-    constraints = _constraints(options, partition, hosts)
-    suited = [one for one in hosts if _meets(one, constraints)]
-    if hosts and not suited:
+    constraints = [
+        *_partition_constraints(partition, hosts),
+        *_feature_constraints(options, hosts),
+        *_gpu_constraints(options),
+        *_hostname_constraints(options, hosts),
+    ]
+    suitable_hosts = [host for host in hosts if _meets(host, constraints)]
+    if hosts and not suitable_hosts:
         raise InvalidInput("Requested node configuration is not available; compare with: sinfo -N -o '%N %P %f %G'")
-    shape = _choose_shape(options, suited)
-    seconds = limit_s(options.get("time", "0"))
-    array, max_running = _array(options.get("array"), len(shape.layout))
-    output = options.get("output") or ("slurm-%A_%a.out" if array else "slurm-%j.out")
-    before_s = signal and seconds and _warning_s(options["signal"], seconds)
+
+    shape = _choose_shape(options, suitable_hosts)
+    time_limit_s = parse_time_limit(options.get("time", "0"))
+    array, max_running = _parse_array(options.get("array"), len(shape.layout))
+    default_output = "slurm-%A_%a.out" if array else "slurm-%j.out"
+    output = options.get("output") or default_output
+
+    group: dict[str, Any] = {
+        "cpus": shape.cpus,
+        "mem": shape.mem_mib,
+        "gpus": shape.gpus,
+        "constraints": constraints,
+        "time_limit": time_limit_s,
+        "kill_grace": KILL_WAIT_S,
+        "credential": True,
+    }
+
+    # The warning is counted back from the time limit, so a job without one gets none.
+    warning = None
+    if signal and time_limit_s:
+        group["warn_before"] = _warn_before_s(options["signal"], time_limit_s)
+        group["warn_signal"] = WARNING_SIGNAL
+        is_for_shell = options["signal"].upper().startswith("B:")
+        warning = (signal, is_for_shell)
+
+    wants_all_memory = "mem" in options and read_mem_mib(options, "mem") == 0
+    if "exclusive" in options or wants_all_memory:
+        group["exclusive"] = True
+
     request = Request(
         **origin._asdict(),
         **shape._asdict(),
         name=options.get("job-name") or origin.command.rpartition("/")[2],
         directory=options.get("chdir", origin.submit_dir),
         partition=partition,
-        limit_s=seconds,
+        limit_s=time_limit_s,
         variables=_variables(options, shape),
         files=[options.get("input", "/dev/null"), output, options.get("error") or output],
         array=array,
         max_running=max_running,
-        ends_if_never=one_of(options, "kill-on-invalid-dep", "no", "yes") == "yes",
-        warning=(signal, options["signal"].upper().startswith("B:")) if before_s else None,
+        ends_if_never=read_choice(options, "kill-on-invalid-dep", "no", "yes") == "yes",
+        warning=warning,
         may_requeue="no-requeue" not in options,
         is_held="hold" in options,
         account=options.get("account", ""),
         comment=options.get("comment", ""),
     )
-    group = {"cpus": shape.cpus, "mem": shape.mem_mib, "gpus": shape.gpus, "constraints": constraints}
-    group |= {"time_limit": seconds, "kill_grace": KILL_WAIT_S, "credential": True}
-    group |= {"warn_before": before_s, "warn_signal": WARNING_SIGNAL} if before_s else {}
-    group |= {"exclusive": True} if "exclusive" in options or ("mem" in options and not mem_mib(options, "mem")) else {}
-    return Plan(request, group, shape.fits(suited))
+    return Plan(request, group, shape.fits(suitable_hosts))
 
 
 def _meets(host: Host, constraints: Sequence[str]) -> bool:
     return all(parse_constraint(text).holds_at({**host.attributes, "hostname": host.name}) for text in constraints)
 
 
-def _has(attribute: str, words: Sequence[str]) -> str:
-    return f"{attribute}=~(.*,)?({'|'.join(map(re.escape, words))})(,.*)?"
+def _contains_any(attribute: str, words: Sequence[str]) -> str:
+    """Return the constraint that an attribute, a list with commas, has one of the words."""
+    alternatives = "|".join(map(re.escape, words))
+    return f"{attribute}=~(.*,)?({alternatives})(,.*)?"
 
 
-def _constraints(options: Options, partition: str, hosts: Sequence[Host]) -> list[str]:
+def _partition_constraints(partition: str, hosts: Sequence[Host]) -> list[str]:
     known = partitions_of(hosts)
     wanted = partition.split(",")
-    if unknown := [name for name in wanted if name not in known]:
-        raise InvalidInput(f"invalid partition specified: {unknown[0]}; the partitions are {', '.join(known)}")
-    named = {one.attributes.get("partition"): one.partitions for one in hosts}
-    outside = [text for text, names in named.items() if set(wanted).isdisjoint(names)]
-    if MAIN not in wanted or (hosts and None not in named):
-        found = [_has("partition", wanted)]
-    else:  # no one constraint says "absent, or one of these"
-        found = ["!exists(partition)"] if len(named) <= len(outside) + 1 else [f"partition!={one}" for one in outside]
+    for name in wanted:
+        if name not in known:
+            raise InvalidInput(f"invalid partition specified: {name}; the partitions are {', '.join(known)}")
+
+    partitions_by_value = {host.attributes.get("partition"): host.partitions for host in hosts}
+    all_have_attribute = bool(hosts) and None not in partitions_by_value
+    if MAIN not in wanted or all_have_attribute:
+        return [_contains_any("partition", wanted)]
+
+    # Hosts without the attribute are wanted, and no one constraint says "absent, or one of these".
+    # So unless only those are wanted, the other values are excluded one by one.
+    unwanted = [value for value, names in partitions_by_value.items() if set(wanted).isdisjoint(names)]
+    if len(partitions_by_value) - len(unwanted) <= 1:
+        return ["!exists(partition)"]
+    return [f"partition!={value}" for value in unwanted]
+
+
+def _feature_constraints(options: Options, hosts: Sequence[Host]) -> list[str]:
+    constraints = []
     for feature in filter(None, re.split("[&,]", options.get("constraint", ""))):
-        found.append(_has("features", feature.strip("()[]").split("|")))
-        if not any(_meets(one, found[-1:]) for one in hosts):
+        constraint = _contains_any("features", feature.strip("()[]").split("|"))
+        if not any(_meets(host, [constraint]) for host in hosts):
             raise InvalidInput(f"Invalid feature specification: no host has {feature!r} in its attribute `features`")
-    kinds = {gpus(options, name)[0] for name in ("gres", "gpus", "gpus-per-node", "gpus-per-task")}
-    found += [f"gpu=={kind}" for kind in sorted(kinds) if kind]
-    chosen, excluded = (hostlist.expand(options.get(name, "")) for name in ("nodelist", "exclude"))
-    if unknown := sorted({*chosen, *excluded} - {one.name for one in hosts}):
-        raise InvalidInput(f"Invalid node name specified: {unknown[0]}; see: sinfo -N")
-    if node_counts(options)[0] > len(chosen) > 0:
+        constraints.append(constraint)
+    return constraints
+
+
+def _gpu_constraints(options: Options) -> list[str]:
+    kinds = {read_gpus(options, name).kind for name in ("gres", "gpus", "gpus-per-node", "gpus-per-task")}
+    return [f"gpu=={kind}" for kind in sorted(kinds) if kind]
+
+
+def _hostname_constraints(options: Options, hosts: Sequence[Host]) -> list[str]:
+    chosen = hostlist.expand(options.get("nodelist", ""))
+    excluded = hostlist.expand(options.get("exclude", ""))
+    unknown = {*chosen, *excluded} - {host.name for host in hosts}
+    if unknown:
+        raise InvalidInput(f"Invalid node name specified: {min(unknown)}; see: sinfo -N")
+
+    min_nodes, _ = read_node_range(options)
+    if chosen and len(chosen) < min_nodes:
         raise BadOption("--nodelist with fewer hosts than --nodes is not supported; name all, or use --exclude")
-    found += [f"hostname=~{'|'.join(map(re.escape, chosen))}"] if chosen else []
-    return found + [f"hostname!={name}" for name in excluded]
+
+    constraints = []
+    if chosen:
+        constraints.append(f"hostname=~{'|'.join(map(re.escape, chosen))}")
+    constraints += [f"hostname!={name}" for name in excluded]
+    return constraints
 
 
 def _choose_shape(options: Options, hosts: Sequence[Host]) -> Shape:
     """Return the shape with the fewest nodes that the hosts can hold or, if there is none, with the fewest of all."""
-    tasks = count(options, "ntasks")
-    per_node = count(options, "ntasks-per-node")
-    least, most = node_counts(options)
-    if not least and "nodelist" in options:
-        least = most = len(set(hostlist.expand(options["nodelist"])))
-    if tasks and per_node:
-        if most and tasks > most * per_node:
-            raise BadOption(f"--ntasks={tasks} do not fit on {most} nodes with --ntasks-per-node={per_node}")
-        least = max(least, -(-tasks // per_node))
-    most = min(most or max(tasks, gpus(options, "gpus")[1], 1), tasks or MAX_GANG_TASKS, MAX_GANG_TASKS)
-    least = min(least, tasks or least) or 1
-    if least > MAX_GANG_TASKS:
-        raise BadOption(f"--nodes={least}: a job has at most {MAX_GANG_TASKS}")
-    shapes = [_shape(options, nodes, hosts) for nodes in range(least, max(least, min(most, len(hosts))) + 1)]
-    shape = next((one for one in shapes if one.fits(hosts)), shapes[0])
-    is_asked = not {"mem", "mem-per-cpu", "mem-per-gpu"}.isdisjoint(options)
-    if hosts and is_asked and shape.mem_mib > (largest := max(one.mem_mib for one in hosts)):
-        raise InvalidInput(f"Memory specification can not be satisfied: the largest host has {largest} MiB")
-    if hosts and shape.gpus > (largest := max(one.gpus for one in hosts)):
-        raise InvalidInput(f"Requested node configuration is not available: no host has more than {largest} GPUs")
+    min_nodes, max_nodes = _node_bounds(options)
+    if not hosts:
+        return _shape(options, min_nodes, hosts)
+
+    max_nodes = max(min_nodes, min(max_nodes, len(hosts)))
+    shapes = [_shape(options, nodes, hosts) for nodes in range(min_nodes, max_nodes + 1)]
+    shape = next((shape for shape in shapes if shape.fits(hosts)), shapes[0])
+
+    largest_mib = max(host.mem_mib for host in hosts)
+    asks_for_memory = any(option in options for option in _MEMORY_VARIABLES)
+    if asks_for_memory and shape.mem_mib > largest_mib:
+        raise InvalidInput(f"Memory specification can not be satisfied: the largest host has {largest_mib} MiB")
+
+    most_gpus = max(host.gpus for host in hosts)
+    if shape.gpus > most_gpus:
+        raise InvalidInput(f"Requested node configuration is not available: no host has more than {most_gpus} GPUs")
     return shape
 
 
+def _node_bounds(options: Options) -> tuple[int, int]:
+    """Return the least and the most nodes that the options allow."""
+    tasks = read_count(options, "ntasks")
+    tasks_per_node = read_count(options, "ntasks-per-node")
+    min_nodes, max_nodes = read_node_range(options)
+    if not min_nodes and "nodelist" in options:
+        min_nodes = max_nodes = len(set(hostlist.expand(options["nodelist"])))
+
+    if tasks and tasks_per_node:
+        if max_nodes and tasks > max_nodes * tasks_per_node:
+            raise BadOption(f"--ntasks={tasks} do not fit on {max_nodes} nodes with --ntasks-per-node={tasks_per_node}")
+        min_nodes = max(min_nodes, math.ceil(tasks / tasks_per_node))
+
+    if not max_nodes:
+        max_nodes = max(tasks, read_gpus(options, "gpus").number, 1)
+
+    # Every node runs at least one task.
+    if tasks:
+        min_nodes = min(min_nodes, tasks)
+        max_nodes = min(max_nodes, tasks)
+
+    if min_nodes > MAX_GANG_TASKS:
+        raise BadOption(f"--nodes={min_nodes}: a job has at most {MAX_GANG_TASKS}")
+    return max(min_nodes, 1), min(max_nodes, MAX_GANG_TASKS)
+
+
 def _shape(options: Options, nodes: int, hosts: Sequence[Host]) -> Shape:
-    layout = spread(count(options, "ntasks") or nodes * (count(options, "ntasks-per-node") or 1), [1 << 30] * nodes)
-    per_node = max(gpus(options, "gres")[1], gpus(options, "gpus-per-node")[1], -(-gpus(options, "gpus")[1] // nodes))
-    per_node = max(per_node, gpus(options, "gpus-per-task")[1] * layout[0])
-    cpus = max(layout[0] * (count(options, "cpus-per-task") or 1), per_node * count(options, "cpus-per-gpu"))
-    cpus = 1 if "overcommit" in options else cpus
-    share = min((one.mem_mib * cpus // one.cpus for one in hosts if one.cpus >= cpus), default=cpus * MEM_PER_CPU_MIB)
-    asked = (
-        mem_mib(options, "mem") + cpus * mem_mib(options, "mem-per-cpu") + per_node * mem_mib(options, "mem-per-gpu")
-    )
-    return Shape(layout, cpus, asked or share, per_node)
+    """Return the job's shape on this many nodes. Each is sized for the node with the most tasks."""
+    tasks_per_node = read_count(options, "ntasks-per-node") or 1
+    tasks = read_count(options, "ntasks") or nodes * tasks_per_node
+    layout = spread(tasks, room=[tasks] * nodes)
+    most_tasks = max(layout)
+
+    gpus = max(read_gpus_per_node(options, nodes), most_tasks * read_gpus(options, "gpus-per-task").number)
+
+    cpus_per_task = read_count(options, "cpus-per-task") or 1
+    cpus = max(most_tasks * cpus_per_task, gpus * read_count(options, "cpus-per-gpu"))
+    if "overcommit" in options:
+        cpus = 1
+
+    mem_mib = read_mem_mib(options, "mem")
+    mem_mib += cpus * read_mem_mib(options, "mem-per-cpu")
+    mem_mib += gpus * read_mem_mib(options, "mem-per-gpu")
+    if not mem_mib:
+        # The default is the CPUs' share of a host's memory. The smallest share fits on any host that has the CPUs.
+        shares_mib = [host.mem_mib * cpus // host.cpus for host in hosts if host.cpus >= cpus]
+        mem_mib = min(shares_mib, default=cpus * MEM_PER_CPU_MIB)
+    return Shape(layout, cpus, mem_mib, gpus)
 
 
-def _array(text: str | None, nodes: int) -> tuple[list[list[int]], int]:
+def _parse_array(text: str | None, nodes: int) -> tuple[list[list[int]], int]:
+    """Return `Request.array` and `Request.max_running` for a value of `--array`, such as `1-9%2`."""
     if text is None:
         return [], 0
-    items, percent, limit = text.partition("%")
+
+    items, percent, throttle = text.partition("%")
     indexes = parse_indexes(tuple(items.strip("[]").split(",")), "Invalid job array specification")
-    if len(indexes) > (most := MAX_ARRAY_TASKS if nodes == 1 else MAX_GANG_ARRAY) or indexes[-1] >> 31:
-        raise InvalidInput(f"Invalid job array specification: at most {most} tasks, with indexes below 2^31; split it")
-    return runs_of(indexes), count({"array": limit}, "array", 0) if percent else 0
+    limit = MAX_ARRAY_TASKS if nodes == 1 else MAX_GANG_ARRAY
+    if len(indexes) > limit or indexes[-1] >= 2**31:
+        raise InvalidInput(f"Invalid job array specification: at most {limit} tasks, with indexes below 2^31; split it")
+
+    max_running = 0
+    if percent:
+        max_running = parse_count(throttle, "array", least=0)
+    return runs_of(indexes), max_running
 
 
-def _warning_s(text: str, seconds: int) -> int:
-    before_s = count({"signal": text.partition("@")[2] or "60"}, "signal", 0)
-    return max(1, before_s) if before_s < seconds else seconds - EARLIEST_WARNING_S
+def _warn_before_s(text: str, time_limit_s: int) -> int:
+    """Return how long before the time limit a value of `--signal`, such as `USR1@90`, is due."""
+    _, _, seconds = text.partition("@")
+    before_s = parse_count(seconds or "60", "signal", least=0)
+    if before_s >= time_limit_s:
+        return time_limit_s - EARLIEST_WARNING_S
+    return max(1, before_s)
 
 
 def _variables(options: Options, shape: Shape) -> dict[str, str]:
-    """Lightning takes SLURM_NTASKS to mean that `srun` has started it, so nothing is set unasked."""
-    found: dict[str, object] = {name: options[option] for option, name in _ASKED.items() if option in options}
+    """Return `Request.variables`."""
+    variables = {name: options[option] for option, name in _OPTION_VARIABLES.items() if option in options}
+
+    # Lightning takes SLURM_NTASKS to mean that `srun` has started it, so that is not set unasked.
     if "ntasks" in options or "ntasks-per-node" in options:
-        found |= dict.fromkeys(("NTASKS", "NPROCS"), sum(shape.layout))
-    for option, name in (("mem", "MEM_PER_NODE"), ("mem-per-cpu", "MEM_PER_CPU"), ("mem-per-gpu", "MEM_PER_GPU")):
-        found |= {name: mem_mib(options, option)} if option in options else {}
-    found |= {"GPUS_ON_NODE": shape.gpus} if shape.gpus else {}
-    return {f"SLURM_{name}": str(value) for name, value in found.items()}
+        variables["SLURM_NTASKS"] = variables["SLURM_NPROCS"] = str(sum(shape.layout))
+
+    for option, name in _MEMORY_VARIABLES.items():
+        if option in options:
+            variables[name] = str(read_mem_mib(options, option))
+    if shape.gpus:
+        variables["SLURM_GPUS_ON_NODE"] = str(shape.gpus)
+    return variables
 
 
 def parse_dependencies(text: str) -> list[tuple[str, str]]:
     """Return the kind and the job's id of each item of `--dependency`; `singleton` has no id. Raises BadOption."""
     if "," in text and "?" in text:
         raise BadOption("--dependency: join all items by ',' or all by '?'")
-    found = []
-    for kind, *ids in (item.split(":") for item in re.split("[,?]", text) if item):
-        if kind.isdigit():
-            ids = [kind, *ids]
-            kind = "afterany"
-        is_known = kind in ("afterok", "afternotok", "afterany") and ids and all(map(str.isdecimal, ids))
-        if not is_known and (kind, ids) != ("singleton", []):
-            item = ":".join((kind, *ids))
+
+    dependencies = []
+    for item in filter(None, re.split("[,?]", text)):
+        if item == "singleton":
+            dependencies.append((item, ""))
+            continue
+        if item.partition(":")[0].isdigit():
+            item = f"afterany:{item}"
+
+        kind, *ids = item.split(":")
+        names_whole_jobs = bool(ids) and all(map(str.isdecimal, ids))
+        if kind not in ("afterok", "afternotok", "afterany") or not names_whole_jobs:
             raise BadOption(
                 f"--dependency={item} is not supported; use afterok, afternotok or afterany with whole jobs"
             )
-        found += [(kind, one) for one in ids or [""]]
-    return found
+        dependencies += [(kind, job_id) for job_id in ids]
+    return dependencies
 
 
 def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequence[str]) -> dict[str, Any]:
     """Return the spec of the batch. Its groups have the keys `shared`, and `after` has ids of frameworks."""
-    line = f'exec "${PYTHON}" -E -P -m {NODE_MODULE}'
-    nodes = len(request.layout)
-    name = FORKABLE + NODE_MODULE if nodes == 1 and len(request.indexes()) >= MIN_FORKED else "sh"
-    env = shared.get("env", {}) | {REQUEST: request.encode()}
-    shared = shared | {"command": ["/bin/sh", "-c", line, name], "env": env}
-    if nodes == 1:
-        many = {"array": array_text(request.array), "max_running": request.max_running} if request.array else {}
-        groups = [shared | many | {"name": group} for group in request.row()]
+    env = {**shared.get("env", {}), REQUEST: request.encode()}
+    template = {**shared, "command": _node_command(request), "env": env}
+    if len(request.layout) == 1:
+        groups = [_single_node_group(request, template)]
     else:
-        shared |= {"gang": True, "instances": nodes, "constraints": [*shared["constraints"], "agent:UNIQUE"]}
-        names = list(request.row())
-        limit = request.max_running
-        groups = [
-            shared
-            | {"name": names[at], "env": env | {ARRAY_INDEX: str(index)}}
-            | {"after": [f"{names[at - limit]}:ended"] if 0 < limit <= at else []}
-            for at, index in enumerate(request.indexes())
-        ]
-    spec = {"name": plain_name(request.name, "job")[:64], "role": role, "task": groups, "hold": request.is_held}
-    return spec | {"start_at": request.begin_s, "after": [f"{other}:ended" for other in after]}
+        groups = _gang_groups(request, template)
+
+    return {
+        "name": plain_name(request.name, "job")[:64],
+        "role": role,
+        "task": groups,
+        "hold": request.is_held,
+        "start_at": request.begin_s,
+        # The batch only learns how the others end. The scheduler decides whether that meets the dependencies.
+        "after": [f"{framework_id}:ended" for framework_id in after],
+    }
+
+
+def _node_command(request: Request) -> list[str]:
+    # The shell's $0 tells the launcher whether it may fork the module from a zygote instead.
+    name = "sh"
+    if len(request.layout) == 1 and len(request.indexes()) >= MIN_FORKED:
+        name = FORKABLE + NODE_MODULE
+    return ["/bin/sh", "-c", f'exec "${PYTHON}" -E -P -m {NODE_MODULE}', name]
+
+
+def _single_node_group(request: Request, template: dict[str, Any]) -> dict[str, Any]:
+    (name,) = request.row()
+    if request.array:
+        return {**template, "array": array_text(request.array), "max_running": request.max_running, "name": name}
+    return {**template, "name": name}
+
+
+def _gang_groups(request: Request, template: dict[str, Any]) -> list[dict[str, Any]]:
+    """Return a gang for the job, or for each task of its array."""
+    constraints = [*template["constraints"], "agent:UNIQUE"]
+    gang = {**template, "gang": True, "instances": len(request.layout), "constraints": constraints}
+    names = list(request.row())
+
+    groups = []
+    for position, index in enumerate(request.indexes()):
+        # `max_running` holds only within a group, so a throttle of N is made of N chains of groups.
+        after = []
+        if 0 < request.max_running <= position:
+            after.append(f"{names[position - request.max_running]}:ended")
+
+        env = {**template["env"], ARRAY_INDEX: str(index)}
+        groups.append({**gang, "name": names[position], "env": env, "after": after})
+    return groups

@@ -7,7 +7,7 @@ The leader reads neither request nor log, which come from users; `listing` does 
 from __future__ import annotations
 
 from bisect import bisect_right
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
 
@@ -33,34 +33,67 @@ class JobQuery:
 
 
 def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+    raw_ids = None
+    since_us = 0
     try:
-        ids = [int(one) for one in match["ids"].split(",")] if "ids" in match else None
-        since_us = view.now_us - int(match["age_s"]) * 1_000_000 if "age_s" in match else 0
+        if "ids" in match:
+            raw_ids = [int(word) for word in match["ids"].split(",")]
+        if "age_s" in match:
+            since_us = view.now_us - int(match["age_s"]) * 1_000_000
     except ValueError:
         raise InvalidInput("ids and age_s must be whole numbers") from None
-    seen: list[FrameworkEntry | FrameworkRecord] = [*view.viewer.frameworks()]
-    seen += (one for one in view.viewer.removed() if one.since_us >= since_us)
-    jobs = {id_number(one.framework_id): one for one in seen if one.job is not None and LABEL in one.info.labels}
+
+    jobs = _visible_jobs(view, since_us)
     numbers = sorted(jobs)
-    if ids is not None:  # an array's tasks have the numbers that follow its own
-        numbers = sorted({numbers[at - 1] for one in ids if (at := bisect_right(numbers, one))})
-    remembered = {one.framework_id: one for one in view.cluster.completed}
+    if raw_ids is not None:
+        # An array's tasks have the numbers that follow its own, so an id belongs to the last job at or before it.
+        positions = {bisect_right(numbers, raw_id) - 1 for raw_id in raw_ids}
+        numbers = [numbers[position] for position in sorted(positions) if position >= 0]
+
+    completed = {framework.framework_id: framework for framework in view.cluster.completed}
 
     def candidate(number: int) -> Candidate:
-        entry = view.cluster.frameworks.get(name := jobs[number].framework_id) or remembered.get(name)
-        ended = entry.completed if entry and "ended_tasks" in match else ()
-        tasks = list(islice(chain(entry.tasks.values() if entry else (), ended), MAX_TASKS))
-        return str(number), partial(_row, view, jobs[number], tasks), 1 + len(tasks) // TASKS_PER_CANDIDATE
+        job = jobs[number]
+        framework = view.cluster.frameworks.get(job.framework_id) or completed.get(job.framework_id)
+        tasks = _tasks_of(framework, with_ended="ended_tasks" in match)
+        cost = 1 + len(tasks) // TASKS_PER_CANDIDATE
+        return str(number), partial(_row, view, job, tasks), cost
 
     return (candidate(number) for number in numbers if number > after)
+
+
+def _visible_jobs(view: View, since_us: int) -> dict[int, FrameworkEntry | FrameworkRecord]:
+    """Return the Slurm jobs that the asker may see, by number, without those that ended before `since_us`."""
+    frameworks: list[FrameworkEntry | FrameworkRecord] = [*view.viewer.frameworks()]
+    frameworks.extend(record for record in view.viewer.removed() if record.since_us >= since_us)
+    return {
+        id_number(framework.framework_id): framework
+        for framework in frameworks
+        if framework.job is not None and LABEL in framework.info.labels
+    }
+
+
+def _tasks_of(framework: FrameworkEntry | None, *, with_ended: bool) -> list[TaskEntry]:
+    if framework is None:  # only its record in the registry is left
+        return []
+
+    tasks: Iterable[TaskEntry] = framework.tasks.values()
+    if with_ended:
+        tasks = chain(tasks, framework.completed)
+    return list(islice(tasks, MAX_TASKS))
 
 
 def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry]) -> Row:
     assert job.job is not None
     log = job.job.chunks[job.job.submitted_chunks :]
     row: Row = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": view.now_us}
-    row |= {"log": log} if sum(map(len, log)) <= MAX_LOG_BYTES else {"log": (), "lacks_log": True}
-    row["tasks"] = [_task(view, one) for one in tasks]
+    if sum(map(len, log)) <= MAX_LOG_BYTES:
+        row["log"] = log
+    else:
+        row["log"] = ()
+        row["lacks_log"] = True
+
+    row["tasks"] = [_task(view, task) for task in tasks]
     if isinstance(job, FrameworkRecord):
         row |= {"outcome": job.outcome, "ended_us": job.since_us, "is_stopping": is_stopping(view, job)}
     return row

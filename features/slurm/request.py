@@ -75,19 +75,29 @@ class Request(NamedTuple):
     def indexes(self) -> Sequence[int]:
         """The indexes of the array, ascending; NO_INDEX for another job."""
         ranges = self.ranges() or [range(NO_INDEX, NO_INDEX + 1)]
-        return ranges[0] if len(ranges) == 1 else [index for one in ranges for index in one]
+        if len(ranges) == 1:
+            return ranges[0]  # the usual array needs no list, however large it is
+        return [index for span in ranges for index in span]
 
     def raw_id(self, number: int, index: int) -> int:
         """The id that this task of the job `number` has for itself."""
-        if not self.array or index == self.array[-1][1]:
+        if not self.array:
             return number
-        return number + 1 + sum(len(range(one.start, min(one.stop, index), one.step)) for one in self.ranges())
+
+        _, last_index, _ = self.array[-1]
+        if index == last_index:
+            return number
+
+        earlier_tasks = sum(len(range(span.start, min(span.stop, index), span.step)) for span in self.ranges())
+        return number + 1 + earlier_tasks
 
     def instance(self, index: int) -> tuple[str, int]:
         """The group and the instance of the batch that run the script for this index."""
         if not self.array:
             return "batch", 0
-        return ("array", index) if len(self.layout) == 1 else (f"array{index}", 0)
+        if len(self.layout) == 1:
+            return "array", index
+        return f"array{index}", 0
 
     def row(self) -> dict[str, Sequence[int]]:
         """As `BatchSpec.row`. Each job on several nodes is a group, whose instances are the nodes."""
@@ -97,24 +107,38 @@ class Request(NamedTuple):
 
     def dependency_reason(self, outcomes: Mapping[int, str]) -> str:
         """Return WAITS, NEVER, or an empty text if the job may start. `outcomes` has the jobs that have ended."""
-        found = {
-            WAITS
-            if number not in outcomes
-            else ""
-            if kind == "afterany" or (kind == "afterok") == (outcomes[number] == "finished")
-            else NEVER
-            for kind, number in self.dependencies
-        }
-        return next((one for one in (("", WAITS, NEVER) if self.needs_any else (NEVER, WAITS)) if one in found), "")
+        reasons = {_dependency_reason(kind, outcomes.get(number)) for kind, number in self.dependencies}
+
+        # If one dependency is enough, the best of them decides; otherwise the worst.
+        best_first = ("", WAITS, NEVER)
+        if self.needs_any:
+            return min(reasons, key=best_first.index, default="")
+        return max(reasons, key=best_first.index, default="")
+
+
+def _dependency_reason(kind: str, outcome: str | None) -> str:
+    if outcome is None:
+        return WAITS
+
+    needs_success = kind == "afterok"
+    has_succeeded = outcome == "finished"
+    if kind == "afterany" or needs_success == has_succeeded:
+        return ""
+    return NEVER
 
 
 def runs_of(indexes: Iterable[int]) -> list[list[int]]:
     """Return ascending indexes as `Request.array`. Only a list that is one run has a step above 1."""
-    every = list(indexes)
-    if len(every) > 2 and every == list(range(every[0], every[-1] + 1, every[1] - every[0])):
-        return [[every[0], every[-1], every[1] - every[0]]]
+    indexes = list(indexes)
+    if len(indexes) > 2:
+        first = indexes[0]
+        last = indexes[-1]
+        step = indexes[1] - first
+        if indexes == list(range(first, last + 1, step)):
+            return [[first, last, step]]
+
     runs: list[list[int]] = []
-    for index in every:
+    for index in indexes:
         if runs and index == runs[-1][1] + 1:
             runs[-1][1] = index
         else:
@@ -124,6 +148,12 @@ def runs_of(indexes: Iterable[int]) -> list[list[int]]:
 
 def array_text(runs: Iterable[Sequence[int]]) -> str:
     """Return runs as `--array` takes them."""
-    return ",".join(
-        str(first) if first == last else f"{first}-{last}{f':{step}' * (step > 1)}" for first, last, step in runs
-    )
+    items = []
+    for first, last, step in runs:
+        if first == last:
+            items.append(str(first))
+        elif step > 1:
+            items.append(f"{first}-{last}:{step}")
+        else:
+            items.append(f"{first}-{last}")
+    return ",".join(items)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping, Sequence
 from itertools import cycle, islice
 from typing import NamedTuple
@@ -9,7 +10,7 @@ from typing import NamedTuple
 from ...protocol.errors import InvalidInput
 from . import hostlist
 from .allocation import Allocation
-from .options import Options, count, gpus, node_counts
+from .options import Options, parse_count, read_count, read_gpus, read_gpus_per_node, read_node_range
 
 
 class StepShape(NamedTuple):
@@ -26,44 +27,87 @@ class StepShape(NamedTuple):
 def spread(tasks: int, room: Sequence[int]) -> list[int]:
     """Return how many tasks each node gets: evenly within its room, and any surplus to the first nodes."""
     counts = [0] * len(room)
-    while free := [at for at, most in enumerate(room) if counts[at] < most][: tasks - sum(counts)]:
-        each = min((tasks - sum(counts)) // len(free), *(room[at] - counts[at] for at in free))
-        for at in free:
-            counts[at] += each
-    for at in islice(cycle(range(len(room))), tasks - sum(counts)):
-        counts[at] += 1
+    remaining = tasks
+    while remaining:
+        open_nodes = [node for node, capacity in enumerate(room) if counts[node] < capacity][:remaining]
+        if not open_nodes:
+            break
+
+        # Deal many rounds at once: until the tasks run out or a node is full.
+        least_room = min(room[node] - counts[node] for node in open_nodes)
+        rounds = min(remaining // len(open_nodes), least_room)
+        for node in open_nodes:
+            counts[node] += rounds
+        remaining -= rounds * len(open_nodes)
+
+    for node in islice(cycle(range(len(room))), remaining):
+        counts[node] += 1
     return counts
 
 
 def step_shape(job: Allocation, options: Options, env: Mapping[str, str]) -> StepShape:
     """Return the shape of a step with these options. Raises InvalidInput if the job is too small for it."""
-    refusal = f"Unable to create step for job {job.job_id}"
-    names = [one.name for one in job.nodes]
-    chosen, excluded = (set(hostlist.expand(options.get(name, ""))) for name in ("nodelist", "exclude"))
-    if missing := chosen.difference(names):
-        raise InvalidInput(f"{refusal}: {min(missing)} is not one of its nodes, {hostlist.compress(names)}")
-    candidates = [at for at, name in enumerate(names) if name in (chosen or names) and name not in excluded]
-    (least, most) = node_counts(options)
-    tasks = count(options, "ntasks")
-    per_node = count(options, "ntasks-per-node")
-    if max(least, 1) > len(candidates):
-        raise InvalidInput(f"Only allocated {len(candidates)} nodes asked for {least or 1}")
-    nodes = min(most or len(candidates), len(candidates), -(-tasks // (1 if least else per_node or 1)) or len(names))
-    if not (tasks := tasks or nodes * per_node):
-        asked = count({"ntasks": env["SLURM_NTASKS"]}, "ntasks") if "SLURM_NTASKS" in env else len(names)
-        tasks = -(-asked * nodes // len(names))
-    nodes = min(nodes, tasks)
-    per_task = count(options, "cpus-per-task") or int(env.get("SRUN_CPUS_PER_TASK") or 0)
-    room = [job.nodes[at].cpus // (per_task or 1) for at in candidates]
-    room = room if nodes == len(candidates) else sorted(room, reverse=True)[:nodes]
-    per_task_gpus = gpus(options, "gpus-per-task")[1] or gpus({"gpus": env.get("SLURM_GPUS_PER_TASK", "0")}, "gpus")[1]
-    per_node_gpus = max(
-        gpus(options, "gres")[1], gpus(options, "gpus-per-node")[1], -(-gpus(options, "gpus")[1] // nodes)
-    )
-    counts = spread(tasks, room)
-    if (tasks > sum(room) or not all(room)) and "overcommit" not in options:
-        raise InvalidInput(f"{refusal}: More processors requested than permitted")
-    if max(per_node_gpus, per_task_gpus * max(counts)) > job.request.gpus:
-        raise InvalidInput(f"{refusal}: it has {job.request.gpus} GPUs on each node; ask sbatch for more")
-    per_task = per_task or int(job.request.variables.get("SLURM_CPUS_PER_TASK", 1))
-    return StepShape(candidates, counts, per_task, per_task_gpus, per_node_gpus)
+    candidates = _candidate_nodes(job, options)
+    nodes, tasks = _count_nodes_and_tasks(job, options, env, len(candidates))
+
+    cpus_per_task = read_count(options, "cpus-per-task") or int(env.get("SRUN_CPUS_PER_TASK") or 0)
+    gpus_per_task = read_gpus(options, "gpus-per-task").number
+    if not gpus_per_task:
+        gpus_per_task = read_gpus({"gpus": env.get("SLURM_GPUS_PER_TASK", "0")}, "gpus").number
+    gpus_per_node = read_gpus_per_node(options, nodes)
+
+    room = [job.nodes[node].cpus // (cpus_per_task or 1) for node in candidates]
+    if nodes < len(candidates):
+        room = sorted(room, reverse=True)[:nodes]
+    layout = spread(tasks, room)
+
+    fits = tasks <= sum(room) and all(room)
+    if not fits and "overcommit" not in options:
+        raise _refusal(job, "More processors requested than permitted")
+    if max(gpus_per_node, gpus_per_task * max(layout)) > job.request.gpus:
+        raise _refusal(job, f"it has {job.request.gpus} GPUs on each node; ask sbatch for more")
+
+    # The job's own --cpus-per-task counts for what the step reserves, but not for whether it fits.
+    cpus_per_task = cpus_per_task or int(job.request.variables.get("SLURM_CPUS_PER_TASK", 1))
+    return StepShape(candidates, layout, cpus_per_task, gpus_per_task, gpus_per_node)
+
+
+def _candidate_nodes(job: Allocation, options: Options) -> list[int]:
+    """Return the positions of the job's nodes that `--nodelist` and `--exclude` leave."""
+    names = [node.name for node in job.nodes]
+    chosen = set(hostlist.expand(options.get("nodelist", "")) or names)
+    excluded = set(hostlist.expand(options.get("exclude", "")))
+
+    missing = chosen.difference(names)
+    if missing:
+        raise _refusal(job, f"{min(missing)} is not one of its nodes, {hostlist.compress(names)}")
+    return [position for position, name in enumerate(names) if name in chosen and name not in excluded]
+
+
+def _count_nodes_and_tasks(
+    job: Allocation, options: Options, env: Mapping[str, str], available: int
+) -> tuple[int, int]:
+    min_nodes, max_nodes = read_node_range(options)
+    tasks = read_count(options, "ntasks")
+    tasks_per_node = read_count(options, "ntasks-per-node")
+    if max(min_nodes, 1) > available:
+        raise InvalidInput(f"Only allocated {available} nodes asked for {min_nodes or 1}")
+
+    nodes = available
+    if max_nodes:
+        nodes = min(nodes, max_nodes)
+    elif tasks and tasks_per_node:
+        nodes = min(nodes, math.ceil(tasks / tasks_per_node))
+
+    tasks = tasks or nodes * tasks_per_node
+    if not tasks:
+        # The step gets its nodes' share of the job's tasks.
+        job_tasks = len(job.nodes)
+        if "SLURM_NTASKS" in env:
+            job_tasks = parse_count(env["SLURM_NTASKS"], "ntasks")
+        tasks = math.ceil(job_tasks * nodes / len(job.nodes))
+    return min(nodes, tasks), tasks
+
+
+def _refusal(job: Allocation, reason: str) -> InvalidInput:
+    return InvalidInput(f"Unable to create step for job {job.job_id}: {reason}")

@@ -22,16 +22,22 @@ from ..options import BadOption
 
 MIN_JOB_AGE_S = 300
 """How long `squeue` and `scontrol` list a job that has ended."""
+COMPLETING_AGE_S = 60
+"""How far back to look for jobs that have ended, but whose tasks are still in their grace period."""
 TIMEOUT_S = 10.0
 """Slurm's MessageTimeout."""
 INVALID_ID = "Invalid job id specified"
 INSECURE = "MESOS_ACTOR_INSECURE"
+MAX_QUERIED_IDS = 3_000
+"""A query's size is bounded, so from this many ids on it asks for all jobs."""
+_UNITS_S = {"": 1, "second": 1, "minute": 60, "hour": 3_600, "day": 86_400, "week": 604_800}
 
 
 def connection(is_patient: bool = False) -> Connection:
     """Return the connection. A patient one outlasts a long absence of the masters."""
     insecure = os.environ.get(INSECURE, "").lower() in ("1", "true", "t", "yes", "y", "on")
-    return Connection(insecure=insecure, timeout_s=TIMEOUT_S, failover_timeout_s=FAILOVER_TIMEOUT_S * is_patient)
+    failover_timeout_s = FAILOVER_TIMEOUT_S if is_patient else 0
+    return Connection(insecure=insecure, timeout_s=TIMEOUT_S, failover_timeout_s=failover_timeout_s)
 
 
 def user_name() -> str:
@@ -49,23 +55,36 @@ async def read_hosts(client: Client) -> list[Host]:
 
 async def read_accounts(client: Client) -> list[str]:
     """Return the roles that `--account` can choose, the default first: the user's own, or else all that are in use."""
-    (table,) = await client.query("access")
-    rules = (rule for rule in table["rules"] if table["asker"] in (rule["name"], *rule.get("members", ())))
-    own = [role for rule in rules for role in rule.get("roles", ())] if table["enforced"] else []
-    return list(dict.fromkeys(own or ["*", *(row["role"] for row in await client.query("roles"))]))
+    (access,) = await client.query("access")
+    roles: list[str] = []
+    if access["enforced"]:
+        for rule in access["rules"]:
+            if access["asker"] in (rule["name"], *rule.get("members", ())):
+                roles += rule.get("roles", ())
+
+    if not roles:
+        rows = await client.query("roles")
+        roles = ["*", *(row["role"] for row in rows)]
+    return list(dict.fromkeys(roles))
 
 
 async def read_jobs(
     client: Client, ids: Sequence[JobId] = (), age_s: int | None = None, runs: bool = False
 ) -> list[Job]:
     """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too."""
-    match = {"ids": ",".join(str(one.number) for one in ids)} if 0 < len(ids) < 3_000 else {}
-    match |= {} if age_s is None else {"age_s": str(age_s)}
-    jobs = list(jobs_of(await client.query(QUERY, match | ({"ended_tasks": ""} if runs else {}))))
-    for number in (job.number for job in jobs if job.lacks_log):
-        print(
-            f"warning: job {number} is too large to tell its states; see: mesos-actor tasks {number}", file=sys.stderr
-        )
+    match = {}
+    if 0 < len(ids) < MAX_QUERIED_IDS:
+        match["ids"] = ",".join(str(job_id.number) for job_id in ids)
+    if age_s is not None:
+        match["age_s"] = str(age_s)
+    if runs:
+        match["ended_tasks"] = ""
+
+    jobs = list(jobs_of(await client.query(QUERY, match)))
+    for job in jobs:
+        if job.lacks_log:
+            warning = f"job {job.number} is too large to tell its states; see: mesos-actor tasks {job.number}"
+            print(f"warning: {warning}", file=sys.stderr)
     return jobs
 
 
@@ -73,13 +92,17 @@ def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[Entry]:
     """Return the entries that `ids` name; without ids, all."""
     if not ids:
         return [entry for job in jobs for entry in job.entries]
-    whole = {one.number for one in ids if one.indexes is None}
-    return [
-        entry
-        for job in jobs
-        for one in ([JobId(job.number)] if job.number in whole else dict.fromkeys(ids) if job.request.array else ())
-        for entry in one.select(job)
-    ]
+
+    whole_jobs = {job_id.number for job_id in ids if job_id.indexes is None}
+    distinct_ids = dict.fromkeys(ids)
+    entries = []
+    for job in jobs:
+        if job.number in whole_jobs:
+            entries += job.entries
+        elif job.request.array:
+            for job_id in distinct_ids:
+                entries += job_id.select(job)
+    return entries
 
 
 async def instruct(client: Client, job: Job, instruction: Row) -> None:
@@ -96,17 +119,25 @@ async def running_tasks(client: Client, framework_id: str, instances: Sequence[s
     pause_s = 0.01
     while True:
         rows = await client.query("tasks", {"framework_id": framework_id, "state": "RUNNING"})
-        if (found := {instance_of(row["task_id"]): row for row in rows}).keys() >= set(instances):
-            return [found[one] for one in instances]
-        if (job := await client.wait_for(framework_id, "over", 0)) is None or has_ended(job):
-            raise NotFound(f"Job allocation has been revoked: {job['outcome'] if job else 'it is not known'}")
-        await client.sleep(pause_s := min(1.0, pause_s * 1.2))
+        running = {instance_of(row["task_id"]): row for row in rows}
+        if all(instance in running for instance in instances):
+            return [running[instance] for instance in instances]
+
+        job = await client.wait_for(framework_id, "over", 0)
+        if job is None:
+            raise NotFound("Job allocation has been revoked: it is not known")
+        if has_ended(job):
+            raise NotFound(f"Job allocation has been revoked: {job['outcome']}")
+
+        pause_s = min(1.0, pause_s * 1.2)
+        await client.sleep(pause_s)
 
 
 def signal_number(name: str) -> int:
     """Return the number of `USR1`, `SIGUSR1` or `10`. Raises BadOption."""
     with contextlib.suppress(InvalidInput):
-        if (number := orders.signal_number(name)) < 64:
+        number = orders.signal_number(name)
+        if number < 64:  # in a job's FIFO, the two high bits of the byte say whom the signal is for
             return number
     raise BadOption(f"Unknown job signal: {name}; give a name such as USR1, or a number below 64")
 
@@ -114,13 +145,22 @@ def signal_number(name: str) -> int:
 def unix_time_s(text: str, is_future: bool = False) -> int:
     """Return a time as Slurm's options take it. With `is_future`, a time of day is the next one. Raises BadOption."""
     now = datetime.now().replace(microsecond=0)
-    word = text.lower()
-    units_s = {"": 1, "second": 1, "minute": 60, "hour": 3_600, "day": 86_400, "week": 604_800}
-    if (found := re.fullmatch(r"now(?:([+-]\d{1,9})([a-z]*?)s?)?", word)) and (found[2] or "") in units_s:
-        return int(now.timestamp()) + int(found[1] or 0) * units_s[found[2] or ""]
-    word = {"today": f"{now.date()}", "tomorrow": f"{now.date() + timedelta(1)}"}.get(word, word.upper())
-    word = {"MIDNIGHT": "00:00", "NOON": "12:00", "TEATIME": "16:00"}.get(word, word)
-    if (moment_s := orders.moment_s(word, is_future)) is not None:
+    relative = re.fullmatch(r"now(?:([+-]\d{1,9})([a-z]*?)s?)?", text.lower())
+    if relative:
+        offset, unit = relative.groups(default="")
+        if unit in _UNITS_S:
+            return int(now.timestamp()) + int(offset or 0) * _UNITS_S[unit]
+
+    named_times = {
+        "TODAY": str(now.date()),
+        "TOMORROW": str(now.date() + timedelta(days=1)),
+        "MIDNIGHT": "00:00",
+        "NOON": "12:00",
+        "TEATIME": "16:00",
+    }
+    word = text.upper()
+    moment_s = orders.moment_s(named_times.get(word, word), is_future)
+    if moment_s is not None:
         return moment_s
     raise BadOption(f"Invalid time specification {text!r}; write 2030-01-31[T22:00[:00]], 22:00 or now+2hours")
 

@@ -17,17 +17,24 @@ def is_ours(path: str) -> bool:
     """Whether `write_commands` has written this file."""
     try:
         with open(path, "rb") as file:
-            return file.read(2 * _MAX_LINE_BYTES).partition(b"\n")[2].startswith(_MARK)
+            head = file.read(2 * _MAX_LINE_BYTES)
     except OSError:
         return False
 
+    _, _, after_shebang = head.partition(b"\n")
+    return after_shebang.startswith(_MARK)
 
-def _text(name: bytes) -> bytes:
-    """-E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python. A shell is the last resort, because dash
-    drops exported functions, such as `module`, from the environment."""
+
+def _wrapper_script(name: bytes) -> bytes:
+    """Return the content of a command's file."""
     python = os.fsencode(sys.executable)
-    if len(line := b"#!%b -EP\n" % python) <= _MAX_LINE_BYTES and len(python.split()) == 1:
-        return line + _MARK + b"import sys\nfrom mesos_actor.slurm import main\nsys.argv[1:1] = ['%b']\nmain()\n" % name
+    shebang = b"#!%b -EP\n" % python  # -E: a job's PYTHONPATH and PYTHONHOME are meant for its own Python
+    has_spaces = len(python.split()) != 1
+    if len(shebang) <= _MAX_LINE_BYTES and not has_spaces:
+        program = b"import sys\nfrom mesos_actor.slurm import main\nsys.argv[1:1] = ['%b']\nmain()\n" % name
+        return shebang + _MARK + program
+
+    # A shell is the last resort, because dash drops exported functions, such as `module`, from the environment.
     quoted = python.replace(b"'", b"'\\''")
     return b"#!/bin/sh\n%bexec '%b' -EP -m mesos_actor.slurm %b \"$@\"\n" % (_MARK, quoted, name)
 
@@ -36,5 +43,6 @@ def write_commands(directory: str) -> None:
     """Write all commands, for this interpreter. Raises OSError."""
     os.makedirs(directory, exist_ok=True)
     for name in COMMANDS:
-        with open(os.open(f"{directory}/{name}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o777), "wb") as file:
-            file.write(_text(name.encode()))
+        descriptor = os.open(f"{directory}/{name}", os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o777)
+        with open(descriptor, "wb") as file:
+            file.write(_wrapper_script(name.encode()))

@@ -17,6 +17,8 @@ from ..options import Options
 
 T = TypeVar("T")
 NULL = "(null)"
+_MAX_TIME_S = 1 << 35
+"""About the year 3000. A time may come from another user's request, and `localtime` fails on huge ones."""
 _UNPRINTABLE = re.compile("[\0-\x1f\x7f-\x9f\ud800-\udfff]")
 
 
@@ -27,27 +29,38 @@ def text_of(value: object) -> str:
 
 def date(time_s: int, otherwise: str = "Unknown") -> str:
     """`2030-01-31T22:00:00`, in local time."""
-    return time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(time_s)) if 0 < time_s < 1 << 35 else otherwise
+    if not 0 < time_s < _MAX_TIME_S:
+        return otherwise
+    return time.strftime("%Y-%m-%dT%H:%M:%S", time.localtime(time_s))
 
 
 def duration(seconds: int, is_short: bool = False) -> str:
     """`00:02:00` or `1-02:00:00`; in short `2:00` or `1:30:00`."""
-    days = seconds // 86_400
-    hours = seconds // 3_600 % 24
-    rest = f"{seconds // 60 % 60:02}:{seconds % 60:02}"
-    if days or not is_short:
-        return f"{days}-" * bool(days) + f"{hours:02}:{rest}"
-    return f"{hours}:{rest}" if hours else rest.removeprefix("0")
+    minutes, seconds = divmod(seconds, 60)
+    hours, minutes = divmod(minutes, 60)
+    days, hours = divmod(hours, 24)
+
+    if days:
+        return f"{days}-{hours:02}:{minutes:02}:{seconds:02}"
+    if not is_short:
+        return f"{hours:02}:{minutes:02}:{seconds:02}"
+    if hours:
+        return f"{hours}:{minutes:02}:{seconds:02}"
+    return f"{minutes}:{seconds:02}"
 
 
 def limit(entry: Entry, is_short: bool = False) -> str:
     """The time limit."""
-    return duration(entry.job.limit_s, is_short) if entry.job.limit_s else "UNLIMITED"
+    if not entry.job.limit_s:
+        return "UNLIMITED"
+    return duration(entry.job.limit_s, is_short)
 
 
 def size(mib: int) -> str:
     """`1500M` or `4G`."""
-    return f"{mib // 1_024}G" if mib and not mib % 1_024 else f"{mib}M"
+    if mib and mib % 1_024 == 0:
+        return f"{mib // 1_024}G"
+    return f"{mib}M"
 
 
 def started_s(entry: Entry) -> int:
@@ -57,13 +70,22 @@ def started_s(entry: Entry) -> int:
 
 def ended_s(entry: Entry) -> int:
     """When it ended; 0 if it has not."""
-    last_s = max((run.ended_us for run in entry.runs), default=0) // 1_000_000
-    return 0 if entry.state in LIVE else last_s or entry.job.ended_s or entry.job.now_s
+    if entry.state in LIVE:
+        return 0
+
+    # Its tasks may be forgotten, or it never had any.
+    last_task_s = max((run.ended_us for run in entry.runs), default=0) // 1_000_000
+    return last_task_s or entry.job.ended_s or entry.job.now_s
 
 
 def elapsed_s(entry: Entry) -> int:
     """How long it has run."""
-    return max(0, (ended_s(entry) or entry.job.now_s) - start_s) if (start_s := started_s(entry)) else 0
+    start_s = started_s(entry)
+    if not start_s:
+        return 0
+
+    end_s = ended_s(entry) or entry.job.now_s
+    return max(0, end_s - start_s)
 
 
 def nodes(entry: Entry) -> str:
@@ -74,40 +96,72 @@ def nodes(entry: Entry) -> str:
 def cpus(entry: Entry) -> int:
     """Its CPUs on all nodes."""
     request = entry.job.request
-    return sum(run.cpus_milli for run in entry.runs) // 1_000 or request.cpus * len(request.layout)
+    allocated = sum(run.cpus_milli for run in entry.runs) // 1_000
+    requested = request.cpus * len(request.layout)
+    return allocated or requested
+
+
+def batch_host(entry: Entry, otherwise: str) -> str:
+    """The node that runs its script."""
+    if not entry.runs:
+        return otherwise
+    return entry.runs[0].host
 
 
 def dependency(entry: Entry) -> str:
     """What it waits for."""
+    if not entry.reason.startswith("Dependency"):
+        return NULL
+
     request = entry.job.request
-    items = (f"{kind}:{number}" for kind, number in request.dependencies if entry.reason.startswith("Dependency"))
-    return ",?"[request.needs_any].join(items) or NULL
+    separator = "?" if request.needs_any else ","
+    return separator.join(f"{kind}:{number}" for kind, number in request.dependencies)
 
 
 def file(entry: Entry, stream: int) -> str:
     """The path of the script's input (0), output (1) or error (2)."""
     job = entry.job
-    host = Node(entry.runs[0].host if entry.runs else "%N", 0)
-    allocation = Allocation(job.request, job.framework_id, entry.indexes[-1], [host], 0, 0)
+    node = Node(batch_host(entry, otherwise="%N"), cpus=0)
+    allocation = Allocation(job.request, job.framework_id, entry.indexes[-1], nodes=[node], node=0, restarts=0)
     return posixpath.join(job.request.directory, allocation.file_name(job.request.files[stream]))
 
 
-def chosen(entries: Iterable[Entry], options: Options, states: str, expands: bool = False) -> list[Entry]:
+def filter_entries(entries: Iterable[Entry], options: Options, states: str, expands: bool = False) -> list[Entry]:
     """Return the entries in these states that pass the filters among `options`, one for each line. `expands` gives
     waiting tasks a line each. Raises InvalidInput."""
-    words = set(states.upper().split(","))
-    if unknown := words - {*STATES, *STATES.values(), "ALL"}:
+    wanted_states = set(states.upper().split(","))
+    unknown = wanted_states - {*STATES, *STATES.values(), "ALL"}
+    if unknown:
         raise InvalidInput(f"Invalid job state specified: {min(unknown)}; give some of {','.join(STATES)}, or all")
+
+    # These options are named like the fields of a request.
     filters = {name: options[name].split(",") for name in ("user", "name", "partition", "account") if name in options}
-    found = [
-        part
-        for one in entries
-        if words & {one.state, STATES.get(one.state), "ALL"}
-        and all(getattr(one.job.request, name) in values for name, values in filters.items())
-        for part in (one.one_by_one() if expands or one.state != PENDING else (one,))
-    ]
+    selected: list[Entry] = []
+    for entry in entries:
+        if wanted_states.isdisjoint({entry.state, STATES.get(entry.state), "ALL"}):
+            continue
+        if any(getattr(entry.job.request, name) not in values for name, values in filters.items()):
+            continue
+
+        if expands or entry.state != PENDING:
+            selected.extend(entry.one_by_one())
+        else:
+            selected.append(entry)
+
     hosts = set(hostlist.expand(options.get("nodelist", "")))
-    return [one for one in found if not hosts or any(run.host in hosts for run in one.runs)]
+    if hosts:
+        return [entry for entry in selected if any(run.host in hosts for run in entry.runs)]
+    return selected
+
+
+def print_parsable(lines: Iterable[Sequence[str]], options: Options) -> None:
+    """Print cells with a delimiter after each or, for `--parsable2`, only between them."""
+    delimiter = options.get("delimiter", "|")
+    for cells in lines:
+        line = delimiter.join(cells)
+        if "parsable2" not in options:
+            line += delimiter
+        print(line)
 
 
 class Field(NamedTuple, Generic[T]):
@@ -119,48 +173,89 @@ class Field(NamedTuple, Generic[T]):
     value: Callable[[T], object]
 
 
+class Column(NamedTuple, Generic[T]):
+    """A field as a format places it: the text before it, and Python's specification of its width and alignment."""
+
+    prefix: str
+    field: Field[T]
+    spec: str
+
+
 class Format(Generic[T]):
     """The columns that `--format` or `--Format` name, or else `default`. Raises InvalidInput."""
 
     def __init__(self, fields: Sequence[Field[T]], options: Options, default: str) -> None:
-        self._by_letter = {one.letter: one for one in fields if one.letter}
-        #: The text before a column, the column, and its format specification.
-        self.columns: list[tuple[str, Field[T], str]] = []
+        self._by_letter = {field.letter: field for field in fields if field.letter}
+        self.columns: list[Column[T]] = []
+        #: The text after the last column.
+        self._suffix = ""
+
         if "Format" in options:
-            by_name = {name.lower(): one for one in fields for name in one.names.split()}
-            self._end = ""
-            for item in filter(None, options["Format"].split(",")):
-                name, dot, width, suffix = re.findall(r"([^:]*):?(\.?)(\d{0,4})(.*)", item, re.DOTALL)[0]
-                width = width or "20" * (":" not in item)
-                spec = _spec(dot, width, has_space=not (dot or suffix))
-                self.columns.append((self._end, _known(by_name, name.strip().lower(), "--Format"), spec))
-                self._end = suffix or " "  # Slurm lets long values run into each other
-            return
-        *parts, self._end = re.split(r"%(\.?)(\d{0,4})#?([A-Za-z])", options.get("format", default))
-        for before, dot, width, letter in zip(*[iter(parts)] * 4, strict=True):
-            self.columns.append((before, _known(self._by_letter, letter, "--format"), _spec(dot, width)))
+            self._parse_names(options["Format"], fields)
+        else:
+            self._parse_letters(options.get("format", default))
+
+    def _parse_names(self, text: str, fields: Sequence[Field[T]]) -> None:
+        """Read items of the form `NAME[:[.][WIDTH][SUFFIX]]`."""
+        by_name = {name.lower(): field for field in fields for name in field.names.split()}
+        for item in filter(None, text.split(",")):
+            name, dot, width, suffix = re.findall(r"([^:]*):?(\.?)(\d{0,4})(.*)", item, re.DOTALL)[0]
+            if ":" not in item:
+                width = "20"
+
+            # Slurm lets long values run into each other. Here a space follows, which is taken from the padding.
+            field = _find_field(by_name, name.strip().lower(), "--Format")
+            spec = _format_spec(int(width or 0), aligns_right=bool(dot), space_follows=not suffix)
+            self.columns.append(Column(self._suffix, field, spec))
+            self._suffix = suffix or " "
+
+    def _parse_letters(self, text: str) -> None:
+        """Read a text with fields of the form `%[.][WIDTH]LETTER`."""
+        position = 0
+        for match in re.finditer(r"%(\.?)(\d{0,4})#?([A-Za-z])", text):
+            dot, width, letter = match.groups()
+            field = _find_field(self._by_letter, letter, "--format")
+            spec = _format_spec(int(width or 0), aligns_right=bool(dot))
+            self.columns.append(Column(text[position : match.start()], field, spec))
+            position = match.end()
+        self._suffix = text[position:]
 
     def sorted(self, rows: Iterable[T], keys: str) -> list[T]:
         """Return the rows in the order of `--sort`."""
-        found = list(rows)
+        ordered = list(rows)
+        # Sorting is stable, so the most significant key goes last.
         for sign, letter in reversed(re.findall(r"([+-]?)([A-Za-z])", keys)):
-            value = _known(self._by_letter, letter, "--sort").value
-            found.sort(key=lambda row: natural(str(value(row))), reverse=sign == "-")
-        return found
+            value = _find_field(self._by_letter, letter, "--sort").value
+            ordered.sort(key=lambda row: natural(str(value(row))), reverse=sign == "-")
+        return ordered
 
     def print(self, rows: Iterable[T], has_header: bool) -> None:
         """Print the rows."""
-        lines = [[field.header for _, field, _ in self.columns]] * has_header
-        lines += ([text_of(field.value(row)) for _, field, _ in self.columns] for row in rows)
+        lines = []
+        if has_header:
+            lines.append([column.field.header for column in self.columns])
+        for row in rows:
+            lines.append([text_of(column.field.value(row)) for column in self.columns])
+
         for cells in lines:
-            print("".join(f"{at[0]}{cell:{at[2]}}" for at, cell in zip(self.columns, cells, strict=True)) + self._end)
+            padded = [
+                column.prefix + format(cell, column.spec) for column, cell in zip(self.columns, cells, strict=True)
+            ]
+            print("".join(padded) + self._suffix)
 
 
-def _spec(dot: str, width: str, has_space: bool = False) -> str:
-    return f"{'>' if dot else '<'}{int(width) - has_space or ''}.{int(width)}" if int(width or 0) else ""
+def _format_spec(width: int, *, aligns_right: bool, space_follows: bool = False) -> str:
+    """Return the specification that pads and cuts a text to `width`; for 0, the one that leaves it as it is."""
+    if not width:
+        return ""
+    if aligns_right:
+        return f">{width}.{width}"
+    if space_follows:
+        return f"<{width - 1 or ''}.{width}"
+    return f"<{width}.{width}"
 
 
-def _known(fields: Mapping[str, T], name: str, option: str) -> T:
+def _find_field(fields: Mapping[str, T], name: str, option: str) -> T:
     if name not in fields:
         raise InvalidInput(f"{option}: the field {name!r} is not supported; there are: {' '.join(fields)}")
     return fields[name]

@@ -18,20 +18,31 @@ def working_directory(options: Options) -> str:
 
 def umask() -> int:
     """Return this process's umask."""
-    os.umask(mask := os.umask(0o077))
+    mask = os.umask(0o077)  # no call only reads it
+    os.umask(mask)
     return mask
 
 
 def exported(options: Options, env: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that `--export` chooses among `env` or sets. Raises InvalidInput."""
-    items = [one for one in options.get("export", "ALL").split(",") if one]
-    words = [one.upper() for one in items]
-    if "NONE" in words and len(items) > 1:
+    items = [item for item in options.get("export", "ALL").split(",") if item]
+    keywords = {item.upper() for item in items} & {"ALL", "NONE"}
+    if "NONE" in keywords and len(items) > 1:
         raise InvalidInput("--export: NONE excludes all else; name only the variables")
-    found = dict(env) if "ALL" in words else {}
-    for name, equals, value in (one.partition("=") for one in items if one.upper() not in ("ALL", "NONE")):
-        found |= {name: value} if equals and name else {name: env[name]} if name in env else {}
-    return found
+
+    variables: dict[str, str] = {}
+    if "ALL" in keywords:
+        variables.update(env)
+
+    for item in items:
+        if item.upper() in keywords:
+            continue
+        name, equals, value = item.partition("=")
+        if name and equals:
+            variables[name] = value
+        elif name in env:
+            variables[name] = env[name]
+    return variables
 
 
 def passed(options: Options, arguments: Sequence[str] = ()) -> str:

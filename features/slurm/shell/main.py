@@ -9,7 +9,9 @@ import sys
 from ....protocol.errors import MesosActorError
 from .commands import COMMANDS, SLURM_VERSION
 
+JOB_COMMANDS = ("sbatch", "srun")
 INTERNAL = {"node": "node.main", "step": "step.main", "enter": "srun.enter"}
+"""The programs that run inside a job, each with its module and function."""
 
 
 def main() -> None:
@@ -17,25 +19,45 @@ def main() -> None:
     name, *words = sys.argv[1:] or [""]
     if name not in (*COMMANDS, *INTERNAL):
         sys.exit(f"name one of: {', '.join(COMMANDS)}")
+
     try:
-        status = _run(name, words)
+        if name in INTERNAL:
+            status = _run_internal(name)
+        else:
+            status = _run_command(name, words)
         sys.stdout.flush()
     except BrokenPipeError:
-        os._exit(141)
+        os._exit(141)  # what a shell reports for SIGPIPE
     except (MesosActorError, OSError) as error:
-        from ..options import BadOption
+        status = _report_error(name, error)
 
-        text = f"{error.filename}: {error.strerror}" if isinstance(error, OSError) and error.filename else error
-        print(f"{name if name in COMMANDS else 'slurmstepd'}: error: {text}", file=sys.stderr)
-        status = 255 if isinstance(error, BadOption) and name in ("sbatch", "srun") else 1
     sys.stderr.flush()
     os._exit(status)  # the interpreter's own exit takes a tenth of a command's time
 
 
-def _run(name: str, words: list[str]) -> int:
-    module, _, function = INTERNAL.get(name, f"{name}.main").partition(".")
-    if name in INTERNAL:
-        return int(getattr(importlib.import_module(f"{__package__}.{module}"), function)())
+def _report_error(name: str, error: Exception) -> int:
+    """Print the error of the command `name`, and return its exit status."""
+    from ..options import BadOption
+
+    text = str(error)
+    if isinstance(error, OSError) and error.filename:
+        text = f"{error.filename}: {error.strerror}"
+    program = name if name in COMMANDS else "slurmstepd"
+    print(f"{program}: error: {text}", file=sys.stderr)
+
+    if isinstance(error, BadOption) and name in JOB_COMMANDS:
+        return 255
+    return 1
+
+
+def _run_internal(name: str) -> int:
+    module_name, _, function_name = INTERNAL[name].partition(".")
+    module = importlib.import_module(f"{__package__}.{module_name}")
+    return int(getattr(module, function_name)())
+
+
+def _run_command(name: str, words: list[str]) -> int:
+    # Imported here, because every task of a job loads this module and needs none of them.
     import gc
 
     from mesos_actor._version import __version__
@@ -43,12 +65,13 @@ def _run(name: str, words: list[str]) -> int:
     from ..options import parse, usage
 
     gc.set_threshold(100_000)  # nearly all that imports create stays in use
-    command = importlib.import_module(f"{__package__}.{module}")
-    options, others = parse(command.OPTIONS, words, is_for_job=name in ("sbatch", "srun"))
+    command = importlib.import_module(f"{__package__}.{name}")
+
+    options, arguments = parse(command.OPTIONS, words, is_for_job=name in JOB_COMMANDS)
     if "version" in options:
         print(f"slurm {SLURM_VERSION} (mesos-actor {__version__})")
     elif "help" in options or "usage" in options:
         print(usage(name, command.OPTIONS))
     else:
-        return int(command.main(options, others) or 0)
+        return int(command.main(options, arguments) or 0)
     return 0

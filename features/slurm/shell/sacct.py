@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
 import re
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
 
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.history import QueryHistory
 from ....runtime.client import Client, new_id
 from ..allocation import CLUSTER_NAME
 from ..listing import CANCELLED, LIVE, Entry, Job, JobId, Run, parse_ids
-from ..options import Options, one_of
+from ..options import Options, read_choice
 from . import cluster, formats
 from .formats import date, duration, elapsed_s, ended_s, started_s
 
@@ -23,104 +25,206 @@ OPTIONS = """accounts|A= allclusters|L allocations|X allusers|a array brief|b cl
 DEFAULT = "JobID,JobName,Partition,Account,AllocCPUS,State,ExitCode"
 MAX_IDS = 100
 """Of one query of the history."""
-_OF_HISTORY = ("task_id", "hostname", "cpus_milli", "launched_us", "ended_us", "cpu_time_ms", "memory_peak_bytes")
+_HISTORY_KEYS = ("task_id", "hostname", "cpus_milli", "launched_us", "ended_us", "cpu_time_ms", "memory_peak_bytes")
+"""The history's names for the fields of a `Run`."""
+_UNIT_BYTES = {"k": 1 << 10, "m": 1 << 20, "g": 1 << 30}
+
+
+class Field(NamedTuple):
+    """What `--format` can name. A negative width aligns it left, as it does in that option."""
+
+    width: int
+    value: Callable[[Entry], object]
+
+
+class Column(NamedTuple):
+    """A field as it is printed."""
+
+    name: str
+    width: int
+    aligns_left: bool
+
+    def fit(self, cell: str) -> str:
+        """Pad a cell to the width, or cut it and mark that with `+`."""
+        if len(cell) > self.width:
+            return cell[: max(0, self.width - 1)] + "+"
+        if self.aligns_left:
+            return cell.ljust(self.width)
+        return cell.rjust(self.width)
 
 
 def _resources(entry: Entry) -> str:
     request = entry.job.request
-    nodes = len(entry.job.request.layout)
-    gpus = f",gres/gpu={request.gpus * nodes}" * bool(request.gpus)
-    return f"cpu={formats.cpus(entry)}{gpus},mem={formats.size(request.mem_mib * nodes)},node={nodes}"
+    nodes = len(request.layout)
+
+    items = [f"cpu={formats.cpus(entry)}"]
+    if request.gpus:
+        items.append(f"gres/gpu={request.gpus * nodes}")
+    items.append(f"mem={formats.size(request.mem_mib * nodes)}")
+    items.append(f"node={nodes}")
+    return ",".join(items)
 
 
 def _cpu_time(entry: Entry) -> str:
-    seconds, ms = divmod(sum(run.cpu_time_ms for run in entry.runs), 1_000)
-    return f"{duration(seconds)[3:]}.{ms:03}" if seconds + ms > 0 and seconds < 3_600 else duration(seconds)
+    """`01:02.345` below an hour, and otherwise `01:02:03`."""
+    total_ms = sum(run.cpu_time_ms for run in entry.runs)
+    seconds, ms = divmod(total_ms, 1_000)
+    if total_ms and seconds < 3_600:
+        return f"{seconds // 60:02}:{seconds % 60:02}.{ms:03}"
+    return duration(seconds)
 
 
-Fields = dict[str, tuple[int, Callable[[Entry], object]]]
-"""Header -> (width, negative for a column that is aligned left; value)."""
-OF_JOBS: Fields = {
-    "User": (9, lambda one: one.job.request.user),
-    "Partition": (10, lambda one: one.job.request.partition),
-    "QOS": (10, lambda one: one.job.request.variables.get("SLURM_JOB_QOS", "normal")),
-    "Comment": (14, lambda one: one.job.request.comment),
-    "WorkDir": (20, lambda one: one.job.request.directory),
-    "Timelimit": (10, formats.limit),
-    "TimelimitRaw": (12, lambda one: one.job.limit_s // 60 or "UNLIMITED"),
-    "ReqMem": (10, lambda one: formats.size(one.job.request.mem_mib * len(one.job.request.layout))),
-    "ReqTRES": (10, _resources),
-    "Reason": (22, lambda one: one.reason if one.state in LIVE else "None"),
+JOB_FIELDS = {
+    "User": Field(9, lambda entry: entry.job.request.user),
+    "Partition": Field(10, lambda entry: entry.job.request.partition),
+    "QOS": Field(10, lambda entry: entry.job.request.variables.get("SLURM_JOB_QOS", "normal")),
+    "Comment": Field(14, lambda entry: entry.job.request.comment),
+    "WorkDir": Field(20, lambda entry: entry.job.request.directory),
+    "Timelimit": Field(10, formats.limit),
+    "TimelimitRaw": Field(12, lambda entry: entry.job.limit_s // 60 or "UNLIMITED"),
+    "ReqMem": Field(10, lambda entry: formats.size(entry.job.request.mem_mib * len(entry.job.request.layout))),
+    "ReqTRES": Field(10, _resources),
+    "Reason": Field(22, lambda entry: entry.reason if entry.state in LIVE else "None"),
 }
 """These are empty in the line of a step."""
-OF_RUNS: Fields = {
-    "NodeList": (15, lambda one: formats.nodes(one) or "None assigned"),
-    "Start": (19, lambda one: date(started_s(one), "Unknown" if one.state in LIVE else "None")),
-    "End": (19, lambda one: date(ended_s(one))),
-    "Elapsed": (10, lambda one: duration(elapsed_s(one))),
-    "ElapsedRaw": (10, elapsed_s),
-    "CPUTime": (10, lambda one: duration(elapsed_s(one) * formats.cpus(one))),
-    "CPUTimeRAW": (10, lambda one: elapsed_s(one) * formats.cpus(one)),
-    "TotalCPU": (10, _cpu_time),
-    "MaxRSS": (10, lambda one: max((run.memory_peak_bytes for run in one.runs), default=0)),
+RUN_FIELDS = {
+    "NodeList": Field(15, lambda entry: formats.nodes(entry) or "None assigned"),
+    "Start": Field(19, lambda entry: date(started_s(entry), "Unknown" if entry.state in LIVE else "None")),
+    "End": Field(19, lambda entry: date(ended_s(entry))),
+    "Elapsed": Field(10, lambda entry: duration(elapsed_s(entry))),
+    "ElapsedRaw": Field(10, elapsed_s),
+    "CPUTime": Field(10, lambda entry: duration(elapsed_s(entry) * formats.cpus(entry))),
+    "CPUTimeRAW": Field(10, lambda entry: elapsed_s(entry) * formats.cpus(entry)),
+    "TotalCPU": Field(10, _cpu_time),
+    "MaxRSS": Field(10, lambda entry: max((run.memory_peak_bytes for run in entry.runs), default=0)),
 }
 """These need the history."""
-FIELDS: Fields = OF_JOBS | OF_RUNS
-FIELDS |= {
-    "JobID": (-12, lambda one: one.id),
-    "JobIDRaw": (-12, lambda one: one.raw_id),
-    "JobName": (10, lambda one: one.job.request.name),
-    "Account": (10, lambda one: one.job.request.account),
-    "Cluster": (10, lambda _: CLUSTER_NAME),
-    "State": (10, lambda one: CANCELLED if one.state == "COMPLETING" else one.state),
-    "ExitCode": (8, lambda one: one.exit_code),
-    "DerivedExitCode": (15, lambda one: one.exit_code),
-    "Submit": (19, lambda one: date(one.job.request.submitted_s)),
-    "NNodes": (8, lambda one: len(one.job.request.layout)),
-    "NTasks": (8, lambda one: sum(one.job.request.layout)),
-    "AllocTRES": (10, lambda one: _resources(one) if one.has_started else ""),
-    **dict.fromkeys(("AllocCPUS", "NCPUS", "ReqCPUS"), (10, formats.cpus)),
+FIELDS = {
+    **JOB_FIELDS,
+    **RUN_FIELDS,
+    "JobID": Field(-12, lambda entry: entry.id),
+    "JobIDRaw": Field(-12, lambda entry: entry.raw_id),
+    "JobName": Field(10, lambda entry: entry.job.request.name),
+    "Account": Field(10, lambda entry: entry.job.request.account),
+    "Cluster": Field(10, lambda _: CLUSTER_NAME),
+    "State": Field(10, lambda entry: CANCELLED if entry.state == "COMPLETING" else entry.state),
+    "ExitCode": Field(8, lambda entry: entry.exit_code),
+    "DerivedExitCode": Field(15, lambda entry: entry.exit_code),
+    "Submit": Field(19, lambda entry: date(entry.job.request.submitted_s)),
+    "NNodes": Field(8, lambda entry: len(entry.job.request.layout)),
+    "NTasks": Field(8, lambda entry: sum(entry.job.request.layout)),
+    "AllocTRES": Field(10, lambda entry: _resources(entry) if entry.has_started else ""),
+    "AllocCPUS": Field(10, formats.cpus),
+    "NCPUS": Field(10, formats.cpus),
+    "ReqCPUS": Field(10, formats.cpus),
 }
 
 
-def _columns(text: str) -> Iterator[tuple[str, int, bool]]:
-    """Yield each field's header, width, and whether it is aligned left. Any beginning of a name will do."""
-    for word, _, width in (item.strip().partition("%") for item in text.split(",") if item.strip()):
-        names = sorted((name for name in FIELDS if name.lower().startswith(word.lower())), key=len)
-        if not names or not re.fullmatch(r"(-?\d{1,4})?", width):
-            raise InvalidInput(f'Invalid field requested: "{word}"; see: sacct --helpformat')
-        usual = FIELDS[names[0]][0]
-        yield names[0], abs(int(width or usual)), (usual < 0 and not width) or width.startswith("-")
+def _columns(options: Options) -> list[Column]:
+    default = os.environ.get("SACCT_FORMAT", DEFAULT)
+    if "brief" in options:
+        default = "JobID,State,ExitCode"
+
+    text = options.get("format", options.get("fields", default))
+    return [_parse_column(item.strip()) for item in text.split(",") if item.strip()]
 
 
-def _cell(name: str, entry: Entry, is_step: bool, unit: str) -> str:
-    value = FIELDS[name][1](entry)
-    step = "0" if entry.job.request.is_attended else "batch"
+def _parse_column(item: str) -> Column:
+    """Read `NAME[%[-]WIDTH]`. Any beginning of a name will do, and means the shortest name that has it."""
+    prefix, _, width = item.partition("%")
+    names = [name for name in FIELDS if name.lower().startswith(prefix.lower())]
+    if not names or not re.fullmatch(r"(-?\d{1,4})?", width):
+        raise InvalidInput(f'Invalid field requested: "{prefix}"; see: sacct --helpformat')
+
+    name = min(names, key=len)
+    signed_width = int(width or FIELDS[name].width)
+    return Column(name, abs(signed_width), aligns_left=signed_width < 0)
+
+
+def _job_cell(name: str, entry: Entry) -> str:
+    if name == "MaxRSS":  # Slurm measures only steps
+        return ""
+    return formats.text_of(FIELDS[name].value(entry))
+
+
+def _step_cell(name: str, entry: Entry, step: str, unit: str) -> str:
+    if name in JOB_FIELDS:
+        return ""
+    if name == "JobName" and step == "batch":
+        return step
+
+    text = formats.text_of(FIELDS[name].value(entry))
+    if name in ("JobID", "JobIDRaw"):
+        return f"{text}.{step}"
     if name == "MaxRSS":
-        amount = int(str(value)) / 1_024 ** (1 + "kmg".index(unit))
-        return f"{amount:.{0 if unit == 'k' else 2}f}{unit.upper()}" if is_step and amount else ""
-    if is_step and name in ("JobID", "JobIDRaw", "JobName"):
-        return f"{value}.{step}" if name != "JobName" else step if step == "batch" else formats.text_of(value)
-    return "" if is_step and name in OF_JOBS else formats.text_of(value)
+        return _format_memory(int(text), unit)
+    return text
 
 
-async def _read(client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool) -> list[Job]:
+def _format_memory(size_bytes: int, unit: str) -> str:
+    if not size_bytes:
+        return ""
+
+    amount = size_bytes / _UNIT_BYTES[unit]
+    if unit == "k":
+        return f"{amount:.0f}K"
+    return f"{amount:.2f}{unit.upper()}"
+
+
+async def _read_jobs(client: Client, ids: Sequence[JobId], age_s: int | None, needs_history: bool) -> list[Job]:
     jobs = await cluster.read_jobs(client, ids, age_s, runs=True)
-    ended = {
-        job.framework_id: job for job in jobs if needs_history and any(one.state not in LIVE for one in job.entries)
-    }
-    names = list(ended)
+    if not needs_history:
+        return jobs
+
+    with_ended_tasks = [job for job in jobs if any(entry.state not in LIVE for entry in job.entries)]
     with contextlib.suppress(InvalidInput):  # the cluster keeps no history
-        for start in range(0, len(names), MAX_IDS):
-            match = {"framework_id": ",".join(names[start : start + MAX_IDS])}
-            after = ""
-            while True:
-                rows, after = await client.page(QueryHistory(new_id(), "tasks", match, after=after))
-                for row in rows:
-                    ended[row["framework_id"]].add_runs([Run._make(row[name] or 0 for name in _OF_HISTORY)])
-                if not after:
-                    break
+        for start in range(0, len(with_ended_tasks), MAX_IDS):
+            await _add_history(client, with_ended_tasks[start : start + MAX_IDS])
     return jobs
+
+
+async def _add_history(client: Client, jobs: Sequence[Job]) -> None:
+    by_id = {job.framework_id: job for job in jobs}
+    match = {"framework_id": ",".join(by_id)}
+    cursor = ""
+    while True:
+        rows, cursor = await client.page(QueryHistory(new_id(), "tasks", match, after=cursor))
+        for row in rows:
+            run = Run._make(row[key] or 0 for key in _HISTORY_KEYS)
+            by_id[row["framework_id"]].add_runs([run])
+        if not cursor:
+            return
+
+
+def _read_entries(options: Options, ids: Sequence[JobId], needs_history: bool) -> list[Entry]:
+    """Return the entries that pass the filters, and that waited or ran between `--starttime` and `--endtime`."""
+    since_s = 0
+    if "starttime" in options or not ids:
+        since_s = cluster.unix_time_s(options.get("starttime", "today"))
+    until_s = math.inf
+    if options.get("endtime", "now") != "now":
+        until_s = cluster.unix_time_s(options["endtime"])
+
+    # The leader only preselects, with a minute to spare.
+    age_s = None
+    if since_s:
+        age_s = max(0, int(time.time()) - since_s) + 60
+    jobs = cluster.connection().ask(lambda client: _read_jobs(client, ids, age_s, needs_history))
+
+    filters = dict(options)
+    if "accounts" in options:
+        filters["account"] = options["accounts"]
+    if not ids and "allusers" not in options:
+        filters.setdefault("user", cluster.user_name())
+
+    entries = cluster.entries_of(jobs, ids)
+    entries = formats.filter_entries(entries, filters, options.get("state", "all"), expands="array" in options)
+    return [entry for entry in entries if _overlaps(entry, since_s, until_s)]
+
+
+def _overlaps(entry: Entry, since_s: float, until_s: float) -> bool:
+    end_s = ended_s(entry) or math.inf
+    return entry.job.request.submitted_s <= until_s and end_s >= since_s
 
 
 def main(options: Options, words: list[str]) -> None:
@@ -129,42 +233,37 @@ def main(options: Options, words: list[str]) -> None:
     if "helpformat" in options:
         print(*sorted(FIELDS), sep="\n")
         return
-    text = "JobID,State,ExitCode" if "brief" in options else os.environ.get("SACCT_FORMAT", DEFAULT)
-    columns = list(_columns(options.get("format", options.get("fields", text))))
+
+    columns = _columns(options)
+    # An id may name a step, as in `7.batch`. Then only the lines of such steps are printed.
     ids = parse_ids(re.sub(r"\.\w+", "", options.get("jobs", "")))
-    unit = one_of(options, "units", "k", "m", "g")
-    since_s = cluster.unix_time_s(options.get("starttime", "today")) if "starttime" in options or not ids else 0
-    until_s = cluster.unix_time_s(options["endtime"]) if options.get("endtime", "now") != "now" else 1 << 62
-    age_s = max(0, int(time.time()) - since_s) + 60 if since_s else None
-    needs_history = any(name in OF_RUNS for name, _, _ in columns) or "nodelist" in options
-    jobs = cluster.connection().ask(lambda client: _read(client, ids, age_s, needs_history))
-    options |= {"account": options["accounts"]} if "accounts" in options else {}
-    options = options if ids or "allusers" in options else {"user": cluster.user_name()} | options
-    entries = formats.chosen(cluster.entries_of(jobs, ids), options, options.get("state", "all"), "array" in options)
-    entries = [
-        one for one in entries if one.job.request.submitted_s <= until_s and (ended_s(one) or since_s) >= since_s
-    ]
-    lines = [[name for name, _, _ in columns]] * ("noheader" not in options)
-    steps = set(re.findall(r"\.(\w+)", options.get("jobs", "")))
-    for one in entries:
-        step = "0" if one.job.request.is_attended else "batch"
-        has_step = one.has_started and "allocations" not in options and (not steps or step in steps)
-        kinds = [False] * (not steps) + [True] * has_step
-        lines += ([_cell(name, one, is_step, unit) for name, _, _ in columns] for is_step in kinds)
-    _print(lines, columns, options)
+    named_steps = set(re.findall(r"\.(\w+)", options.get("jobs", "")))
+    unit = read_choice(options, "units", "k", "m", "g")
+    needs_history = "nodelist" in options or any(column.name in RUN_FIELDS for column in columns)
+
+    lines = []
+    for entry in _read_entries(options, ids, needs_history):
+        if not named_steps:
+            lines.append([_job_cell(column.name, entry) for column in columns])
+
+        step = "0" if entry.job.request.is_attended else "batch"
+        is_step_wanted = not named_steps or step in named_steps
+        if entry.has_started and is_step_wanted and "allocations" not in options:
+            lines.append([_step_cell(column.name, entry, step, unit) for column in columns])
+    _print_table(lines, columns, options)
 
 
-def _print(lines: list[list[str]], columns: Sequence[tuple[str, int, bool]], options: Options) -> None:
+def _print_table(lines: list[list[str]], columns: Sequence[Column], options: Options) -> None:
+    has_header = "noheader" not in options
     if "parsable" in options or "parsable2" in options:
-        delimiter = options.get("delimiter", "|")
-        for cells in lines:
-            print(delimiter.join(cells) + delimiter * ("parsable2" not in options))
+        if has_header:
+            lines = [[column.name for column in columns], *lines]
+        formats.print_parsable(lines, options)
         return
-    if "noheader" not in options:
-        lines[0] = [name[:width] for name, width, _ in columns]
-        lines.insert(1, ["-" * width for _, width, _ in columns])
+
+    if has_header:
+        header = [column.name[: column.width] for column in columns]
+        rule = ["-" * column.width for column in columns]
+        lines = [header, rule, *lines]
     for cells in lines:
-        for cell, (_, width, is_left) in zip(cells, columns, strict=True):
-            cut = cell if len(cell) <= width else f"{cell[: max(0, width - 1)]}+"
-            print(cut.ljust(width) if is_left else cut.rjust(width), end=" ")
-        print()
+        print("".join(f"{column.fit(cell)} " for column, cell in zip(columns, cells, strict=True)))

@@ -25,7 +25,8 @@ FORWARDED = (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGUSR1, signa
 
 def path_of(name: str) -> str:
     """Return the path of a file in the folder, which is created if needed."""
-    os.makedirs(folder := f"{os.environ[SANDBOX]}/{FOLDER}", exist_ok=True)
+    folder = f"{os.environ[SANDBOX]}/{FOLDER}"
+    os.makedirs(folder, exist_ok=True)
     return f"{folder}/{name}"
 
 
@@ -40,8 +41,12 @@ def fifo(name: str) -> str:
 
 def listen(name: str, signals: Iterable[int]) -> int:
     """Return a descriptor that reads the FIFO, into which these signals to this process are written from now on."""
-    reader = os.open(fifo(name), os.O_RDWR)
-    signal.set_wakeup_fd(os.open(path_of(name), os.O_WRONLY | os.O_NONBLOCK), warn_on_full_buffer=False)
+    path = fifo(name)
+    reader = os.open(path, os.O_RDWR)  # with O_RDONLY this would wait for a writer
+    writer = os.open(path, os.O_WRONLY | os.O_NONBLOCK)
+
+    # Python writes a signal's number to the wakeup descriptor only if the signal has a handler.
+    signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
     for number in signals:
         signal.signal(number, lambda *_: None)
     return reader
@@ -50,10 +55,14 @@ def listen(name: str, signals: Iterable[int]) -> int:
 def signal_steps(number: int) -> int:
     """Send a signal to the tasks of all steps on this node, or with 0 none. Returns how many steps there are."""
     steps = 0
-    for name in (name for name in os.listdir(path_of("")) if name.startswith("step-")):
+    for name in os.listdir(path_of("")):
+        if not name.startswith("step-"):
+            continue
         try:
-            with open(os.open(path_of(name), os.O_WRONLY | os.O_NONBLOCK), "wb", buffering=0) as step:
-                step.write(bytes([STEPS + number] if number else []))
+            descriptor = os.open(path_of(name), os.O_WRONLY | os.O_NONBLOCK)
+            with open(descriptor, "wb", buffering=0) as step:
+                if number:
+                    step.write(bytes([STEPS + number]))
             steps += 1
         except OSError:
             continue  # it has ended
@@ -62,14 +71,19 @@ def signal_steps(number: int) -> int:
 
 def with_commands(path: str) -> str:
     """Return a value of PATH that begins with this node's commands, in place of another job's or node's."""
-    return ":".join([path_of("bin"), *(one for one in path.split(":") if not one.endswith(f"/{FOLDER}/bin"))])
+    others = [directory for directory in path.split(":") if not directory.endswith(f"/{FOLDER}/bin")]
+    return ":".join([path_of("bin"), *others])
 
 
 def open_output(path: str, appends: bool) -> int:
     """Open a file for output, and create its directory. Raises OSError."""
-    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | (0 if appends else os.O_TRUNC)
-    if not os.path.isdir(directory := os.path.dirname(path) or "."):
+    directory = os.path.dirname(path) or "."
+    if not os.path.isdir(directory):
         os.makedirs(directory, exist_ok=True)
+
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND  # several writers may share the file
+    if not appends:
+        flags |= os.O_TRUNC
     return os.open(path, flags, 0o666)
 
 

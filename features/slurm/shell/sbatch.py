@@ -8,7 +8,6 @@ import socket
 import sys
 import time
 from pathlib import Path
-from typing import Any
 
 from ....protocol import passed_variables
 from ....protocol.errors import InvalidInput
@@ -19,9 +18,9 @@ from ....runtime.client import Client, new_id
 from ...jobs.hosting.submission import Submission
 from ...jobs.summary import is_over
 from ..allocation import PACKED
-from ..listing import COMPLETED, LIVE, JobId
+from ..listing import COMPLETED, LIVE, Entry, JobId
 from ..options import SBATCH, Options, directives, from_variables, merged
-from ..planning import Origin, batch_of, parse_dependencies, plan
+from ..planning import Origin, Plan, batch_of, parse_dependencies, plan
 from ..request import LABEL
 from ..scheduler import SlurmJob
 from . import cluster, sandbox
@@ -30,60 +29,107 @@ from .inherited import passed, working_directory
 OPTIONS = SBATCH
 
 
-async def _dependencies(client: Client, text: str, name: str) -> list[tuple[str, FrameworkId]]:
-    found = []
-    for kind, word in parse_dependencies(text):
+async def _resolve_dependencies(client: Client, text: str, job_name: str) -> list[tuple[str, FrameworkId]]:
+    """Return the kind and the framework of each job that a value of `--dependency` waits for."""
+    dependencies = []
+    for kind, job_id in parse_dependencies(text):
         if kind == "singleton":
-            jobs = await cluster.read_jobs(client, age_s=60)
-            same = (one for one in jobs if (one.request.name, one.request.user) == (name, cluster.user_name()))
-            found += [("afterany", one.framework_id) for one in same if any(of.state in LIVE for of in one.entries)]
-            continue
-        jobs = await cluster.read_jobs(client, [JobId(int(word))])
-        if not (ids := [one.framework_id for one in jobs if one.number == int(word)]):  # perhaps a batch of `submit`
-            ids = [row["framework_id"] for row in await client.query("frameworks", {"number": str(int(word))})]
-        if not ids:
-            raise InvalidInput(f"Job dependency problem: there is no job {word}; give an id that sbatch has printed")
-        found.append((kind, ids[0]))
-    return found
+            namesakes = await _live_jobs_named(client, job_name)
+            dependencies += [("afterany", framework_id) for framework_id in namesakes]
+        else:
+            dependencies.append((kind, await _find_framework(client, job_id)))
+    return dependencies
+
+
+async def _live_jobs_named(client: Client, name: str) -> list[FrameworkId]:
+    user = cluster.user_name()
+    jobs = await cluster.read_jobs(client, age_s=cluster.COMPLETING_AGE_S)
+    namesakes = [job for job in jobs if job.request.name == name and job.request.user == user]
+    return [job.framework_id for job in namesakes if any(entry.state in LIVE for entry in job.entries)]
+
+
+async def _find_framework(client: Client, job_id: str) -> FrameworkId:
+    number = int(job_id)
+    for job in await cluster.read_jobs(client, [JobId(number)]):
+        if job.number == number:
+            return job.framework_id
+
+    # It may be a batch of `mesos-actor submit`.
+    rows = await client.query("frameworks", {"number": str(number)})
+    if not rows:
+        raise InvalidInput(f"Job dependency problem: there is no job {job_id}; give an id that sbatch has printed")
+    return FrameworkId(rows[0]["framework_id"])
+
+
+async def _plan_job(client: Client, options: Options, command: str) -> Plan:
+    origin = Origin(
+        user=cluster.user_name(),
+        submit_host=socket.gethostname(),
+        submit_dir=working_directory({}),
+        submitted_s=int(time.time()),
+        command=command,
+    )
+    options = options | {"chdir": working_directory(options)}
+
+    signal = 0
+    if "signal" in options:
+        name, _, _ = options["signal"].upper().removeprefix("B:").partition("@")
+        signal = cluster.signal_number(name)
+
+    hosts = await cluster.read_hosts(client)
+    return plan(options, origin, hosts, signal)
 
 
 async def submit(client: Client, options: Options, command: str, script: bytes = b"", packed: str = "") -> FrameworkId:
     """Submit a job, and return its id. Without a script it is for `srun`. Raises InvalidInput, Unavailable."""
-    origin = Origin(cluster.user_name(), socket.gethostname(), working_directory({}), int(time.time()), command)
-    warning = options.get("signal", "").upper().removeprefix("B:").partition("@")[0]
-    options = options | {"chdir": working_directory(options)}
-    signal = cluster.signal_number(warning) if "signal" in options else 0
-    request, group, fits = plan(options, origin, await cluster.read_hosts(client), signal)
-    after = await _dependencies(client, options.get("dependency", ""), request.name)
+    request, group, fits = await _plan_job(client, options, command)
+    dependencies = await _resolve_dependencies(client, options.get("dependency", ""), request.name)
+
+    # An account that is no role here is only recorded, and the job gets the default role.
     accounts = await cluster.read_accounts(client)
-    role = request.account if request.account in accounts else accounts[0]
+    role = accounts[0]
+    if request.account in accounts:
+        role = request.account
+
+    begin_s = 0
+    if "begin" in options:
+        begin_s = cluster.unix_time_s(options["begin"], is_future=True)
+
     request = request._replace(
         account=request.account or role.strip("*"),
-        dependencies=[(kind, id_number(other)) for kind, other in after],
+        dependencies=[(kind, id_number(awaited_id)) for kind, awaited_id in dependencies],
         needs_any="?" in options.get("dependency", ""),
-        begin_s=cluster.unix_time_s(options["begin"], is_future=True) if "begin" in options else 0,
+        begin_s=begin_s,
         is_attended=not script,
         may_requeue=request.may_requeue and bool(script),
     )
     labels = {LABEL: request.encode()}
-    secret = passed_variables.PREFIX + new_id()
     if script:
         group["files"] = [{"name": sandbox.SCRIPT, "data": base64.b64encode(script).decode(), "executable": True}]
+
+    # The submitter's environment may hold passwords, so it travels as a secret.
+    secret = passed_variables.PREFIX + new_id()
     if client.keys is None:  # there are no secrets then
         group["env"] = {cluster.INSECURE: "1", PACKED: packed}
     elif packed:
         group["secrets"] = [secret]
         labels[passed_variables.SECRET_LABEL] = secret
-    if len(variables := passed_variables.encode({PACKED: packed})) > MAX_SECRET_BYTES:
+    variables = passed_variables.encode({PACKED: packed})
+    if len(variables) > MAX_SECRET_BYTES:
         raise InvalidInput("the environment and the arguments are too large; choose the variables with --export")
-    spec: dict[str, Any] = batch_of(request, group, role, list(dict.fromkeys(other for _, other in after)))
+
+    awaited_ids = list(dict.fromkeys(awaited_id for _, awaited_id in dependencies))
+    spec = batch_of(request, group, role, awaited_ids)
     message = Submission("batch", spec, labels, "slurm").message(new_id(), SlurmJob(spec), len(request.indexes()))
     if "secrets" in group:
         await client.order(PutSecret(new_id(), Role(role), SecretValue(secret, variables)))
-    framework_id = FrameworkId((await client.order(message)).data.decode())
+    result = await client.order(message)
+    framework_id = FrameworkId(result.data.decode())
+
     if not fits and "quiet" not in options:
         text = f"job {id_number(framework_id)} waits until the cluster has more or larger hosts; see: sinfo -Nl"
-        print(f"{'sbatch' if script else 'srun'}: warning: {text}", file=sys.stderr)
+        program = "sbatch" if script else "srun"
+        print(f"{program}: warning: {text}", file=sys.stderr)
     return framework_id
 
 
@@ -93,43 +139,73 @@ def _read_script(options: Options, words: list[str]) -> tuple[str, bytes]:
         if words:
             raise InvalidInput("Script arguments not permitted with --wrap option")
         return "wrap", os.fsencode(f"#!/bin/sh\n{options['wrap']}\n")
+
+    read_limit = MAX_CARRIED_BYTES + 1  # one more shows that it is too large
     try:
-        with Path(words[0]).open("rb") if words else sys.stdin.buffer as file:
-            script = file.read(MAX_CARRIED_BYTES + 1)
+        if words:
+            name = os.path.abspath(words[0])  # noqa: PTH100 - a link keeps its name
+            with Path(words[0]).open("rb") as file:
+                script = file.read(read_limit)
+        else:
+            name = "sbatch"
+            script = sys.stdin.buffer.read(read_limit)
     except OSError as error:
         raise InvalidInput(f"Unable to open file {''.join(words[:1])}: {error.strerror}") from None
-    problems = {
-        "Batch script is empty!": not script.strip(),
-        "This does not look like a batch script. Its first line must be like: #!/bin/sh": not script.startswith(b"#!"),
-        "Batch script contains DOS line breaks (\\r\\n); convert it with dos2unix": b"\r\n" in script,
-        f"Batch script is larger than {MAX_CARRIED_BYTES >> 20} MiB": len(script) > MAX_CARRIED_BYTES,
-    }
-    if problem := next((text for text, holds in problems.items() if holds), ""):
-        raise InvalidInput(problem)
-    return (os.path.abspath(words[0]) if words else "sbatch"), script  # noqa: PTH100 - a link keeps its name
+
+    _check_script(script)
+    return name, script
+
+
+def _check_script(script: bytes) -> None:
+    if not script.strip():
+        raise InvalidInput("Batch script is empty!")
+    if not script.startswith(b"#!"):
+        raise InvalidInput("This does not look like a batch script. Its first line must be like: #!/bin/sh")
+    if b"\r\n" in script:
+        raise InvalidInput("Batch script contains DOS line breaks (\\r\\n); convert it with dos2unix")
+    if len(script) > MAX_CARRIED_BYTES:
+        raise InvalidInput(f"Batch script is larger than {MAX_CARRIED_BYTES >> 20} MiB")
 
 
 async def wait(client: Client, framework_id: FrameworkId) -> int:
     """Wait for a job's end, and return the highest exit status of its tasks; 1 for any other way of not completing."""
-    while (row := await client.wait_for(framework_id, "over", 3_600)) is not None and not is_over(row):
-        pass
+    while True:
+        row = await client.wait_for(framework_id, "over", 3_600)
+        if row is None or is_over(row):
+            break
+
     ids = [JobId(id_number(framework_id))]
-    entries = cluster.entries_of(await cluster.read_jobs(client, ids), ids)
-    return max((int(one.exit_code.partition(":")[0]) or int(one.state != COMPLETED) for one in entries), default=1)
+    jobs = await cluster.read_jobs(client, ids)
+    return max(map(_exit_status, cluster.entries_of(jobs, ids)), default=1)
 
 
-def main(given: Options, words: list[str]) -> int:
+def _exit_status(entry: Entry) -> int:
+    if entry.state == COMPLETED:
+        return 0
+    status, _, _signal = entry.exit_code.partition(":")
+    return int(status) or 1
+
+
+def main(command_line: Options, words: list[str]) -> int:
     """Submit a script."""
-    command, script = _read_script(given, words)
-    stronger = merged(from_variables(os.environ), given)
-    own = directives(os.fsdecode(script), "ignore-pbs" not in stronger) if "wrap" not in given else {}
-    if "wrap" in own:
+    command, script = _read_script(command_line, words)
+
+    # The command line overrides the variables, and both override the script's directives.
+    overrides = merged(from_variables(os.environ), command_line)
+    in_script: Options = {}
+    if "wrap" not in command_line:
+        in_script = directives(os.fsdecode(script), reads_foreign="ignore-pbs" not in overrides)
+    if "wrap" in in_script:
         raise InvalidInput("--wrap is for the command line; write the command below the directives")
-    options = merged(own, stronger)
+    options = merged(in_script, overrides)
+
     packed = passed(options, words[1:])
     framework_id = cluster.connection().ask(lambda client: submit(client, options, command, script, packed))
-    if "quiet" not in options or "parsable" in options:
-        print(f"{'' if 'parsable' in options else 'Submitted batch job '}{id_number(framework_id)}", flush=True)
+    if "parsable" in options:
+        print(id_number(framework_id), flush=True)
+    elif "quiet" not in options:
+        print(f"Submitted batch job {id_number(framework_id)}", flush=True)
+
     if "wait" not in options:
         return 0
     return cluster.connection(is_patient=True).ask(lambda client: wait(client, framework_id))

@@ -28,69 +28,121 @@ OPTIONS = """account|A= batch|b clusters|M= full|f jobname= me name|n= nodelist|
 FILTERS = ("account", "name", "nodelist", "partition", "state", "user")
 CANCELS_AT_ONCE = 64
 """Signals go one at a time, because each takes one of a host's few exec sessions."""
-_WRITE = f"""fifo="${SANDBOX}/{FOLDER}/control"
+_WRITE_SCRIPT = f"""fifo="${SANDBOX}/{FOLDER}/control"
 for _ in $(seq 100); do [ -p "$fifo" ] && exec printf "$0" >"$fifo"; sleep 0.1; done; exit 1"""
 """A job that has just started has no FIFO yet."""
 
 
 async def _cancel(client: Client, job: Job, entries: Sequence[Entry]) -> None:
-    indexes = {index for one in entries for index in one.indexes}
+    indexes = {index for entry in entries for index in entry.indexes}
+    is_whole_job = all(indexes.issuperset(entry.indexes) for entry in job.entries if entry.state in (PENDING, RUNNING))
+
     with contextlib.suppress(NotFound):  # it has ended meanwhile
-        if all(indexes.issuperset(one.indexes) for one in job.entries if one.state in (PENDING, RUNNING)):
+        if is_whole_job:
             await client.order(Teardown(job.framework_id, new_id(), CANCELLED))
         else:
             await cluster.instruct(client, job, {"do": "cancel", "array": array_text(runs_of(sorted(indexes)))})
 
 
-async def _order(client: Client, task: Row, order: int) -> None:
+async def _write_order(client: Client, task: Row, order: int) -> None:
     """Write a byte to the FIFO of a job's process on one node."""
     session = new_id()
     agent = agent_of(task)
-    start = StartExec(new_id(), session, task["container_id"], Command(("/bin/sh", "-c", _WRITE, f"\\{order:o}")))
+    command = Command(("/bin/sh", "-c", _WRITE_SCRIPT, f"\\{order:o}"))  # printf takes a byte in octal
+    start = StartExec(new_id(), session, task["container_id"], command)
+
     for request in (start, ReadExec(new_id(), session, 0)):
-        if (result := result_of(await client.ask(agent, request, request.operation_id, 2 * client.timeout_s))) is None:
+        answer = await client.ask(agent, request, request.operation_id, 2 * client.timeout_s)
+        result = result_of(answer)
+        if result is None:
             raise Unavailable(f"{task['hostname']} did not answer; the signal may or may not have been sent")
         if result.data or result.wait_status not in (None, 0, signal.SIGKILL):  # the signal may end the job at once
             raise MesosActorError(f"the job's process on {task['hostname']} did not take the signal")
 
 
-async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> int:
-    number = cluster.signal_number(options.get("signal", "KILL"))
-    whom = STEPS + SHELL if "full" in options else SHELL if "batch" in options else STEPS
-    only_signals = "signal" in options and (number != signal.SIGKILL or whom == SHELL)
-    every = cluster.entries_of(await cluster.read_jobs(client, ids, cluster.MIN_JOB_AGE_S if ids else 0), ids)
-    entries = formats.chosen((one for one in every if one.state in LIVE), options, options.get("state", "PD,R"))
-    status = int(only_signals and bool(ids) and not any(one.state == RUNNING for one in entries))
-    if status and "quiet" not in options:
-        print(f"scancel: error: Kill job error on job id {ids[0].number}: the job does not run", file=sys.stderr)
+async def _signal(client: Client, job: Job, entries: Sequence[Entry], order: int) -> None:
+    instances = [instance for entry in entries if entry.state == RUNNING for instance in entry.instances]
+    if not instances:
+        return
+    for task in await cluster.running_tasks(client, job.framework_id, instances):
+        await _write_order(client, task, order)
 
-    async def has_failed(job: Job, some: Sequence[Entry]) -> bool:
-        try:
-            if not only_signals:
-                await _cancel(client, job, some)
-            instances = [name for one in some if only_signals and one.state == RUNNING for name in one.instances]
-            for task in await cluster.running_tasks(client, job.framework_id, instances) if instances else ():
-                await _order(client, task, whom + number)
-        except MesosActorError as error:
-            print(f"scancel: error: Kill job error on job id {job.number}: {error}", file=sys.stderr)
-            return True
-        if "verbose" in options:
-            print(f"scancel: {'Signal sent to' if only_signals else 'Terminating'} job {job.number}", file=sys.stderr)
+
+def _signal_order(options: Options) -> int | None:
+    """Return the byte for the jobs' FIFOs; None if the jobs are to be cancelled instead."""
+    if "signal" not in options:
+        return None
+    number = cluster.signal_number(options["signal"])
+
+    if "full" in options:
+        recipients = STEPS + SHELL
+    elif "batch" in options:
+        recipients = SHELL
+    else:
+        recipients = STEPS
+
+    if number == signal.SIGKILL and recipients != SHELL:
+        return None
+    return recipients + number
+
+
+async def _cancel_or_signal(
+    client: Client, job: Job, entries: Sequence[Entry], order: int | None, options: Options
+) -> bool:
+    """Return whether it has succeeded. An error is only printed, so that the other jobs still get their turn."""
+    try:
+        if order is None:
+            await _cancel(client, job, entries)
+            report = "Terminating"
+        else:
+            await _signal(client, job, entries, order)
+            report = "Signal sent to"
+    except MesosActorError as error:
+        print(f"scancel: error: Kill job error on job id {job.number}: {error}", file=sys.stderr)
         return False
 
+    if "verbose" in options:
+        print(f"scancel: {report} job {job.number}", file=sys.stderr)
+    return True
+
+
+async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> int:
+    order = _signal_order(options)
+    jobs = await cluster.read_jobs(client, ids, age_s=cluster.MIN_JOB_AGE_S if ids else 0)
+    live = [entry for entry in cluster.entries_of(jobs, ids) if entry.state in LIVE]
+    entries = formats.filter_entries(live, options, options.get("state", "PD,R"))
+
+    status = 0
+    if order is not None and ids and not any(entry.state == RUNNING for entry in entries):
+        status = 1
+        if "quiet" not in options:
+            print(f"scancel: error: Kill job error on job id {ids[0].number}: the job does not run", file=sys.stderr)
+
     # The newest first, or a job would start because the one that it waits for has been cancelled.
-    jobs = [(job, list(some)) for job, some in groupby(reversed(entries), lambda one: one.job)]
-    for at in range(0, len(jobs), at_once := 1 if only_signals else CANCELS_AT_ONCE):
-        status |= any(await asyncio.gather(*(has_failed(*one) for one in jobs[at : at + at_once])))
+    targets = [(job, list(group)) for job, group in groupby(reversed(entries), lambda entry: entry.job)]
+    at_once = CANCELS_AT_ONCE if order is None else 1
+    for start in range(0, len(targets), at_once):
+        calls = [
+            _cancel_or_signal(client, job, group, order, options) for job, group in targets[start : start + at_once]
+        ]
+        if not all(await asyncio.gather(*calls)):
+            status = 1
     return status
 
 
 def main(options: Options, words: list[str]) -> int:
     """Cancel or signal jobs."""
-    options |= {"user": cluster.user_name()} if "me" in options else {}
-    options |= {"name": options["jobname"]} if "jobname" in options else {}
+    if "me" in options:
+        options["user"] = cluster.user_name()
+    if "jobname" in options:
+        options["name"] = options["jobname"]
+
     if any("." in word for word in words):
         raise InvalidInput("single steps are not supported; signal all steps of the job with: scancel -s TERM JOB")
-    if not (ids := parse_ids(" ".join(words))) and (words or not options.keys() & FILTERS):
+
+    # An empty word, as from a variable that is not set, must not cancel all that the filters match.
+    ids = parse_ids(" ".join(words))
+    has_filter = any(name in options for name in FILTERS)
+    if not ids and (words or not has_filter):
         raise InvalidInput("No job identification provided")
     return cluster.connection().call(lambda client: _scancel(client, options, ids))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
 
 from ....protocol.errors import InvalidInput, NotFound
@@ -14,8 +14,8 @@ from ...jobs.summary import task_id_of
 from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import Host, natural, partitions_of
-from ..listing import LIVE, RUNNING, Entry, parse_ids
-from ..options import Options, count, limit_s
+from ..listing import LIVE, RUNNING, Entry, Job, parse_ids
+from ..options import Options, parse_time_limit, read_count
 from ..request import MAX_ARRAY_TASKS
 from . import cluster, formats, sinfo, squeue
 from .commands import SLURM_VERSION
@@ -23,40 +23,70 @@ from .formats import NULL, date, duration
 
 OPTIONS = "all|a clusters|M= details|d local oneliner|o quiet|Q"
 VERBS = "show, hold, release, requeue, requeuehold, update and ping"
-CONFIG = {"ClusterName": CLUSTER_NAME, "KillWait": "30 sec", "MaxArraySize": MAX_ARRAY_TASKS + 1, "MpiDefault": "none"}
-CONFIG |= {"MinJobAge": f"{cluster.MIN_JOB_AGE_S} sec", "SLURM_VERSION": SLURM_VERSION}
+CONFIG = {
+    "ClusterName": CLUSTER_NAME,
+    "KillWait": "30 sec",
+    "MaxArraySize": MAX_ARRAY_TASKS + 1,
+    "MpiDefault": "none",
+    "MinJobAge": f"{cluster.MIN_JOB_AGE_S} sec",
+    "SLURM_VERSION": SLURM_VERSION,
+}
 Record = Sequence[Mapping[str, object]]
 """The lines of one thing, each with its keys and values."""
 
 
-def _job(one: Entry) -> Record:
-    request = one.job.request
-    start_s = formats.started_s(one)
-    array = {"ArrayJobId": one.job.number, "ArrayTaskId": one.index_text} if request.array else {}
-    return [
-        {"JobId": one.raw_id, **array, "JobName": request.name},
+def _job_record(entry: Entry) -> Record:
+    request = entry.job.request
+    start_s = formats.started_s(entry) or entry.job.begin_s
+    ids: dict[str, object] = {"JobId": entry.raw_id}
+    if request.array:
+        ids["ArrayJobId"] = entry.job.number
+        ids["ArrayTaskId"] = entry.index_text
+
+    lines: list[Mapping[str, object]] = [
+        {**ids, "JobName": request.name},
         {"UserId": request.user, "Account": request.account or NULL},
-        {"JobState": one.state, "Reason": one.reason, "Dependency": formats.dependency(one)},
-        {"Requeue": int(request.may_requeue), "Restarts": one.restarts, "BatchFlag": int(not request.is_attended)}
-        | {"ExitCode": one.exit_code},
-        {"RunTime": duration(formats.elapsed_s(one)), "TimeLimit": formats.limit(one)},
+        {"JobState": entry.state, "Reason": entry.reason, "Dependency": formats.dependency(entry)},
+        {
+            "Requeue": int(request.may_requeue),
+            "Restarts": entry.restarts,
+            "BatchFlag": int(not request.is_attended),
+            "ExitCode": entry.exit_code,
+        },
+        {"RunTime": duration(formats.elapsed_s(entry)), "TimeLimit": formats.limit(entry)},
         {"SubmitTime": date(request.submitted_s)},
-        {"StartTime": date(start_s or one.job.begin_s), "EndTime": date(squeue.end_s(one))},
+        {"StartTime": date(start_s), "EndTime": date(squeue.end_s(entry))},
         {"Partition": request.partition},
-        {"NodeList": formats.nodes(one) or NULL},
-        *([{"BatchHost": one.runs[0].host}] if one.runs else []),
-        {"NumNodes": len(request.layout), "NumCPUs": formats.cpus(one), "NumTasks": sum(request.layout)}
-        | {"CPUs/Task": request.variables.get("SLURM_CPUS_PER_TASK", 1)},
+        {"NodeList": formats.nodes(entry) or NULL},
+    ]
+    if entry.runs:
+        lines.append({"BatchHost": entry.runs[0].host})
+
+    lines += [
+        {
+            "NumNodes": len(request.layout),
+            "NumCPUs": formats.cpus(entry),
+            "NumTasks": sum(request.layout),
+            "CPUs/Task": request.variables.get("SLURM_CPUS_PER_TASK", 1),
+        },
         {"MinCPUsNode": request.cpus, "MinMemoryNode": formats.size(request.mem_mib)},
         {"Command": request.command},
         {"WorkDir": request.directory},
-        *([{"Comment": request.comment}] if request.comment else []),
-        *({key: formats.file(one, at)} for key, at in (("StdErr", 2), ("StdIn", 0), ("StdOut", 1))),
-        *([{"TresPerNode": squeue.gres(one)}] if request.gpus else []),
     ]
+    if request.comment:
+        lines.append({"Comment": request.comment})
+
+    lines += [
+        {"StdErr": formats.file(entry, 2)},
+        {"StdIn": formats.file(entry, 0)},
+        {"StdOut": formats.file(entry, 1)},
+    ]
+    if request.gpus:
+        lines.append({"TresPerNode": squeue.gres(entry)})
+    return lines
 
 
-def _node(host: Host) -> Record:
+def _node_record(host: Host) -> Record:
     return [
         {"NodeName": host.name},
         {"CPUAlloc": host.used_cpus, "CPUTot": host.cpus},
@@ -68,15 +98,36 @@ def _node(host: Host) -> Record:
     ]
 
 
-def _partitions(hosts: Sequence[Host]) -> Iterator[Record]:
-    for at, name in enumerate(partitions_of(hosts)):
-        own = [one for one in hosts if name in one.partitions]
-        yield [
+def _partition_records(hosts: Sequence[Host]) -> dict[str, Record]:
+    names = partitions_of(hosts)
+    records: dict[str, Record] = {}
+    for name in names:
+        members = [host for host in hosts if name in host.partitions]
+        records[name] = [
             {"PartitionName": name},
-            {"Default": "NO" if at else "YES", "MaxTime": "UNLIMITED"},
-            {"Nodes": hostlist.compress(one.name for one in own)},
-            {"State": "UP", "TotalCPUs": sum(one.cpus for one in own), "TotalNodes": len(own)},
+            {"Default": "YES" if name == names[0] else "NO", "MaxTime": "UNLIMITED"},
+            {"Nodes": hostlist.compress(host.name for host in members)},
+            {"State": "UP", "TotalCPUs": sum(host.cpus for host in members), "TotalNodes": len(members)},
         ]
+    return records
+
+
+def _select_records(records: Mapping[str, Record], text: str) -> list[Record]:
+    """Return the records that a list names; for an empty one, all. Raises NotFound."""
+    names = hostlist.expand(text) or list(records)
+    for name in names:
+        if name not in records:
+            raise NotFound(f"{name} not found; see: sinfo")
+    return [records[name] for name in names]
+
+
+def _print_records(records: Iterable[Record], is_one_line: bool) -> None:
+    for record in records:
+        lines = [" ".join(f"{key}={formats.text_of(value)}" for key, value in line.items()) for line in record]
+        if is_one_line:
+            print(" ".join(lines))
+        else:
+            print("\n   ".join(lines) + "\n")
 
 
 def _entries(text: str) -> list[Entry]:
@@ -84,88 +135,130 @@ def _entries(text: str) -> list[Entry]:
     ids = parse_ids(text)
     age_s = None if ids else cluster.MIN_JOB_AGE_S
     jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, runs=True))
-    if not all(cluster.entries_of(jobs, [one]) for one in ids):
+    if not all(cluster.entries_of(jobs, [job_id]) for job_id in ids):
         raise NotFound(cluster.INVALID_ID)
     return cluster.entries_of(jobs, ids)
 
 
 def _show(subject: str, text: str, is_one_line: bool) -> None:
-    records: Iterable[Record] = ()
     if subject in ("hostname", "hostnames"):
         print(*hostlist.expand(text or os.environ.get("SLURM_JOB_NODELIST", "")), sep="\n")
-    elif subject in ("hostlist", "hostlistsorted"):
-        names = hostlist.expand(text)
-        print(hostlist.compress(names if subject == "hostlist" else sorted(names, key=natural)))
+    elif subject == "hostlist":
+        print(hostlist.compress(hostlist.expand(text)))
+    elif subject == "hostlistsorted":
+        print(hostlist.compress(sorted(hostlist.expand(text), key=natural)))
     elif subject in ("conf", "config", "configuration"):
-        print(*(f"{key:23} = {value}" for key, value in sorted(CONFIG.items())), sep="\n")
+        for key, value in sorted(CONFIG.items()):
+            print(f"{key:23} = {value}")
     elif subject in ("job", "jobs", "jobid"):
-        if not (records := list(map(_job, formats.chosen(_entries(text), {}, "all")))):
+        entries = formats.filter_entries(_entries(text), options={}, states="all")
+        if not entries:
             print("No jobs in the system")
-    elif subject in ("node", "nodes", "part", "partition", "partitions"):
+        _print_records(map(_job_record, entries), is_one_line)
+    elif subject in ("node", "nodes"):
         hosts = cluster.connection().ask(cluster.read_hosts)
-        names = hostlist.expand(text)
-        every = {str(*one[0].values()): one for one in (map(_node, hosts) if subject[0] == "n" else _partitions(hosts))}
-        if unknown := [name for name in names if name not in every]:
-            raise NotFound(f"{unknown[0]} not found; see: sinfo")
-        records = [every[name] for name in names or every]
+        records = {host.name: _node_record(host) for host in hosts}
+        _print_records(_select_records(records, text), is_one_line)
+    elif subject in ("part", "partition", "partitions"):
+        hosts = cluster.connection().ask(cluster.read_hosts)
+        _print_records(_select_records(_partition_records(hosts), text), is_one_line)
     else:
         raise InvalidInput(f"show {subject} is not supported; try job, node, partition, config, hostnames or hostlist")
-    for record in records:
-        lines = (" ".join(f"{key}={formats.text_of(value)}" for key, value in line.items()) for line in record)
-        print(" ".join(lines) if is_one_line else "\n   ".join(lines) + "\n")
 
 
-def _changes(pairs: Options, entry: Entry) -> Row:
+def _new_time_limit_s(text: str, present_s: int) -> int:
+    """Read a value of TimeLimit. With a sign it changes the present limit, but `-1` means none."""
+    if text == "-1" or not text.startswith(("+", "-")):
+        return parse_time_limit(text)
+
+    change_s = parse_time_limit(text[1:])
+    if text.startswith("-"):
+        change_s = -change_s
+    return max(60, present_s + change_s)  # 0 would lift the limit
+
+
+def _update_instruction(settings: Options, entry: Entry) -> Row:
     """The instruction for `scontrol update`."""
-    if unknown := pairs.keys() - {"timelimit", "starttime", "arraytaskthrottle"}:
+    unknown = settings.keys() - {"timelimit", "starttime", "arraytaskthrottle"}
+    if unknown:
         raise InvalidInput(f"updating {min(unknown)} is not supported; try TimeLimit, StartTime or ArrayTaskThrottle")
+
     changes: Row = {"do": "update"}
-    if (text := pairs.get("timelimit")) is not None:
-        sign = {"+": 1, "-": -1}.get(text[:1], 0) * (text != "-1")
-        changes["time_limit"] = max(60, entry.job.limit_s + sign * limit_s(text[1:])) if sign else limit_s(text)
-    if "starttime" in pairs:
-        changes["start_at"] = cluster.unix_time_s(pairs["starttime"], is_future=True)
-    if "arraytaskthrottle" in pairs:
+    if "timelimit" in settings:
+        changes["time_limit"] = _new_time_limit_s(settings["timelimit"], entry.job.limit_s)
+    if "starttime" in settings:
+        changes["start_at"] = cluster.unix_time_s(settings["starttime"], is_future=True)
+    if "arraytaskthrottle" in settings:
         if len(entry.job.request.layout) > 1:
             raise InvalidInput("ArrayTaskThrottle of an array on several nodes is not supported; submit it anew")
-        changes["max_running"] = count(pairs, "arraytaskthrottle", 0)
+        changes["max_running"] = read_count(settings, "arraytaskthrottle", least=0)
     return changes
 
 
-async def _change(client: Client, verb: str, entries: Sequence[Entry], pairs: Options) -> None:
-    for job, some in ((job, list(some)) for job, some in groupby(entries, lambda one: one.job)):
-        if not any(one.state in LIVE for one in some):
-            raise InvalidInput(f"Job has already finished for job {job.number}; submit it anew")
-        if verb != "requeue" and sum(len(one.indexes) for one in some) < len(job.request.indexes()):
-            raise InvalidInput(f"{verb} of single tasks of an array is not supported; give {job.number}")
-        if verb.startswith("requeue") and not job.request.may_requeue:
-            raise InvalidInput(f"Requested operation is presently disabled for job {job.number}: it has --no-requeue")
-        if verb != "requeue":
-            held = {"do": "update", "hold": verb != "release"}
-            await cluster.instruct(client, job, _changes(pairs, some[0]) if verb == "update" else held)
-        tasks = [task_id_of(name, one.attempt) for one in some if one.state == RUNNING for name in one.instances]
-        if verb.startswith("requeue") and tasks:
-            await cluster.instruct(client, job, {"do": "requeue", "tasks": tasks})
+async def _change_jobs(client: Client, verb: str, entries: Sequence[Entry], settings: Options) -> None:
+    for job, group in groupby(entries, lambda entry: entry.job):
+        job_entries = list(group)
+        _check_change(verb, job, job_entries)
+
+        # `requeuehold` holds first, or the job could start again in between.
+        if verb == "update":
+            await cluster.instruct(client, job, _update_instruction(settings, job_entries[0]))
+        elif verb in ("hold", "requeuehold", "release"):
+            await cluster.instruct(client, job, {"do": "update", "hold": verb != "release"})
+
+        if verb in ("requeue", "requeuehold"):
+            running = [entry for entry in job_entries if entry.state == RUNNING]
+            tasks = [task_id_of(instance, entry.attempt) for entry in running for instance in entry.instances]
+            if tasks:
+                await cluster.instruct(client, job, {"do": "requeue", "tasks": tasks})
+
+
+def _check_change(verb: str, job: Job, entries: Sequence[Entry]) -> None:
+    if not any(entry.state in LIVE for entry in entries):
+        raise InvalidInput(f"Job has already finished for job {job.number}; submit it anew")
+
+    is_partial = sum(len(entry.indexes) for entry in entries) < len(job.request.indexes())
+    if is_partial and verb != "requeue":
+        raise InvalidInput(f"{verb} of single tasks of an array is not supported; give {job.number}")
+    if verb.startswith("requeue") and not job.request.may_requeue:
+        raise InvalidInput(f"Requested operation is presently disabled for job {job.number}: it has --no-requeue")
+
+
+def _split_ids_and_settings(words: Sequence[str]) -> tuple[str, Options]:
+    """Return the list of jobs, given as `7`, `job 7` or `JobId=7`, and the other `Key=value` words by lowercase key."""
+    settings = {}
+    bare_ids = []
+    for word in words:
+        key, equals, value = word.partition("=")
+        if equals:
+            settings[key.lower()] = value
+        elif word.lower() not in ("job", "jobid"):
+            bare_ids.append(word)
+
+    ids = [settings.pop("jobid", ""), settings.pop("job", ""), *bare_ids]
+    return " ".join(ids).strip(), settings
 
 
 def main(options: Options, words: list[str]) -> None:
     """Show or change jobs, or show the cluster."""
     verb, *rest = words or [""]
     verb = verb.lower().replace("uhold", "hold")
-    pairs = {key.lower(): value for key, equals, value in (word.partition("=") for word in rest) if equals}
+
     if verb == "show" and rest:
         subject, _, text = rest[0].partition("=")
-        _show(subject.lower(), " ".join([text, *rest[1:]]).strip(), "oneliner" in options)
+        names = " ".join([text, *rest[1:]]).strip()
+        _show(subject.lower(), names, is_one_line="oneliner" in options)
     elif verb == "ping":
-        print(f"Slurmctld(primary) at {host_of(cluster.connection().ask(Client.leader))} is UP")
+        leader = cluster.connection().ask(Client.leader)
+        print(f"Slurmctld(primary) at {host_of(leader)} is UP")
     elif verb in ("hold", "release", "requeue", "requeuehold", "update"):
-        plain = [word for word in rest if "=" not in word and word.lower() not in ("job", "jobid")]
-        if not (text := " ".join([pairs.pop("jobid", ""), pairs.pop("job", ""), *plain]).strip()):
+        text, settings = _split_ids_and_settings(rest)
+        if not text:
             raise InvalidInput(f"{verb} needs a job, as in JobId=7; for hosts see: mesos-actor host")
         entries = _entries(text)
         if verb.startswith("requeue") and "SLURM_JOB_ID" in os.environ:
             # The job's own SIGTERM may overtake the answer, and submitit would record the job as failed.
             signal.signal(signal.SIGTERM, signal.SIG_IGN)
-        cluster.connection().ask(lambda client: _change(client, verb, entries, pairs))
+        cluster.connection().ask(lambda client: _change_jobs(client, verb, entries, settings))
     else:
         raise InvalidInput(f"{' '.join(words) or 'an interactive session'} is not supported; there are {VERBS}")

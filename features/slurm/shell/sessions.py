@@ -8,6 +8,7 @@ import contextlib
 import os
 import signal
 import sys
+from collections.abc import Callable
 
 from ....protocol.environment import PYTHON
 from ....protocol.errors import InvalidInput, MesosActorError
@@ -40,6 +41,18 @@ async def _start(session: ExecSession, task: Row, mode: str, plan: object, termi
     await session.ask(StartExec(new_id(), session.name, task["container_id"], command, terminal), START_S)
 
 
+async def _start_when_free(session: ExecSession, task: Row, step: Step, may_wait: Callable[[], bool]) -> None:
+    """Start a node's part of a step. While `may_wait()`, try again if its agent has no session left."""
+    while True:
+        try:
+            await _start(session, task, "step", step)
+            return
+        except AgentFull:
+            if not may_wait():
+                raise
+            await asyncio.sleep(FULL_PAUSE_S)
+
+
 def run_on_nodes(job: Allocation, step: Step) -> int:
     """Run a step from inside its job, and return the highest exit status. Raises MesosActorError."""
     return cluster.connection(is_patient=True).call(lambda client: _run_on_nodes(client, job, step))
@@ -55,14 +68,9 @@ async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
     async def run(task: Row, source: int) -> int:
         lines = {} if "unbuffered" in step.flags else {1: Lines(), 2: Lines()}
         session = ExecSession(client, agent_of(task), lambda to, data: lines[to].feed(data) if lines else data, source)
-        while session not in sessions:
-            try:
-                await _start(session, task, "step", step)
-                sessions.append(session)
-            except AgentFull:
-                if not may_wait:
-                    raise
-                await asyncio.sleep(FULL_PAUSE_S)
+        await _start_when_free(session, task, step, lambda: may_wait)
+        sessions.append(session)
+
         status = await session.run(interactive=True)
         sessions.remove(session)
         os.close(source)  # or the other nodes would wait for this one to read its input
@@ -76,9 +84,11 @@ async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
         nonlocal may_wait
         while number := await signals.get():
             may_wait = False
-            while len(sessions) + sum(one.done() for one in parts) < len(parts):  # some are still starting
+            while len(sessions) + sum(part.done() for part in parts) < len(parts):  # some are still starting
                 await asyncio.sleep(0.05)
-            controls = (one.ask(ControlExec(new_id(), one.name, signal=int(number)), START_S) for one in sessions)
+            controls = (
+                session.ask(ControlExec(new_id(), session.name, signal=int(number)), START_S) for session in sessions
+            )
             await asyncio.gather(*controls, return_exceptions=True)  # `run` reports a session that has failed
 
     with loop_signals(sandbox.FORWARDED, signals.put_nowait):
@@ -88,7 +98,10 @@ async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
             return max(await asyncio.gather(*parts))
         finally:
             forwarding.cancel()
-            kills = (one.ask(ControlExec(new_id(), one.name, signal=int(signal.SIGKILL)), END_S) for one in sessions)
+            kills = (
+                session.ask(ControlExec(new_id(), session.name, signal=int(signal.SIGKILL)), END_S)
+                for session in sessions
+            )
             await asyncio.gather(*kills, return_exceptions=True)  # else the agents end them when their leases run out
 
 
@@ -102,7 +115,8 @@ def run_from_outside(options: Options, argv: list[str], job_id: str) -> int:
 async def _join(client: Client, options: Options, argv: list[str], job_id: str) -> int:
     ids = parse_ids(job_id)
     entries = cluster.entries_of(await cluster.read_jobs(client, ids), ids)
-    if not (running := [one for one in entries if one.state == RUNNING and job_id in (one.id, str(one.raw_id))]):
+    running = [entry for entry in entries if entry.state == RUNNING and job_id in (entry.id, str(entry.raw_id))]
+    if not running:
         raise InvalidInput(f"job {job_id} does not run; see squeue, or unset SLURM_JOB_ID to start a new job")
     (task,) = await cluster.running_tasks(client, running[0].job.framework_id, running[0].instances[:1])
     return await _enter(client, task, options, argv, ends_job=False)
@@ -110,7 +124,9 @@ async def _join(client: Client, options: Options, argv: list[str], job_id: str) 
 
 async def _enter(client: Client, task: Row, options: Options, argv: list[str], ends_job: bool) -> int:
     """Run `srun.enter` in the task."""
-    used = ("chdir", "export", *(_OF_THE_JOB if ends_job else ()))
+    used = ["chdir", "export"]
+    if ends_job:
+        used += _OF_THE_JOB
     plan = [{name: options[name] for name in options if name not in used}, argv, inherited.passed(options), ends_job]
     has_terminal = "pty" in options and os.isatty(0)
     session = ExecSession(client, agent_of(task), lambda _, data: data)

@@ -19,7 +19,7 @@ BUSY = ("mixed", "allocated", "draining")
 FREE = ("idle",)
 
 
-class Line(NamedTuple):
+class NodeGroup(NamedTuple):
     """Hosts of one partition that agree in all columns but those that add up."""
 
     partition: str
@@ -29,82 +29,131 @@ class Line(NamedTuple):
 
 def gres(host: Host) -> str:
     """`gpu:2` or `gpu:a100:2`."""
-    return ":".join(filter(None, ("gpu", host.attributes.get("gpu"), str(host.gpus)))) if host.gpus else NULL
+    if not host.gpus:
+        return NULL
+
+    kind = host.attributes.get("gpu")
+    if kind:
+        return f"gpu:{kind}:{host.gpus}"
+    return f"gpu:{host.gpus}"
 
 
-def _node_counts(line: Line) -> str:
-    busy, free = (sum(one.state in states for one in line.hosts) for states in (BUSY, FREE))
-    return f"{busy}/{free}/{len(line.hosts) - busy - free}/{len(line.hosts)}"
+def _marked_partition(group: NodeGroup) -> str:
+    if group.is_default:
+        return f"{group.partition}*"
+    return group.partition
 
 
-def _cpu_counts(line: Line) -> str:
-    used = sum(one.used_cpus for one in line.hosts)
-    total = sum(one.cpus for one in line.hosts)
-    free = sum(one.cpus - one.used_cpus for one in line.hosts if one.state in ("idle", "mixed"))
+def _node_counts(group: NodeGroup) -> str:
+    busy = sum(host.state in BUSY for host in group.hosts)
+    free = sum(host.state in FREE for host in group.hosts)
+    total = len(group.hosts)
+    return f"{busy}/{free}/{total - busy - free}/{total}"
+
+
+def _cpu_counts(group: NodeGroup) -> str:
+    used = sum(host.used_cpus for host in group.hosts)
+    total = sum(host.cpus for host in group.hosts)
+    free = sum(host.cpus - host.used_cpus for host in group.hosts if host.state in ("idle", "mixed"))
     return f"{used}/{free}/{total - used - free}/{total}"
 
 
-def _of_host(letter: str, names: str, header: str, value: Callable[[Host], object]) -> Field[Line]:
-    return Field(letter, names, header, lambda line: value(line.hosts[0]))
+def _host_field(letter: str, names: str, header: str, value: Callable[[Host], object]) -> Field[NodeGroup]:
+    return Field(letter, names, header, lambda group: value(group.hosts[0]))
 
 
-SUMS = [
-    Field[Line]("N", "NodeList", "NODELIST", lambda line: hostlist.compress(one.name for one in line.hosts)),
-    Field[Line]("D", "Nodes", "NODES", lambda line: len(line.hosts)),
-    Field[Line]("F", "NodeAIOT", "NODES(A/I/O/T)", _node_counts),
-    Field[Line]("A", "NodeAI", "NODES(A/I)", lambda line: _node_counts(line).rsplit("/", 2)[0]),
-    Field[Line]("C", "CPUsState", "CPUS(A/I/O/T)", _cpu_counts),
+SUMMED_FIELDS = [
+    Field[NodeGroup]("N", "NodeList", "NODELIST", lambda group: hostlist.compress(host.name for host in group.hosts)),
+    Field[NodeGroup]("D", "Nodes", "NODES", lambda group: len(group.hosts)),
+    Field[NodeGroup]("F", "NodeAIOT", "NODES(A/I/O/T)", _node_counts),
+    Field[NodeGroup]("A", "NodeAI", "NODES(A/I)", lambda group: _node_counts(group).rsplit("/", 2)[0]),
+    Field[NodeGroup]("C", "CPUsState", "CPUS(A/I/O/T)", _cpu_counts),
 ]
 FIELDS = [
-    *SUMS,
-    Field[Line]("P", "Partition", "PARTITION", lambda line: line.partition + "*" * line.is_default),
-    Field[Line]("R", "PartitionName", "PARTITION", lambda line: line.partition),
-    Field[Line]("a", "Available", "AVAIL", lambda _: "up"),
-    Field[Line]("l", "Time", "TIMELIMIT", lambda _: "infinite"),
-    Field[Line]("L", "DefaultTime", "DEFAULTTIME", lambda _: "n/a"),
-    Field[Line]("p", "PriorityTier", "PRIO_TIER", lambda _: 1),
-    _of_host("n", "NodeHost", "HOSTNAMES", lambda one: one.name),
-    _of_host("t", "StateCompact", "STATE", lambda one: SHORT_STATES.get(one.state, one.state)),
-    _of_host("T", "StateLong", "STATE", lambda one: one.state),
-    _of_host("c", "CPUs", "CPUS", lambda one: one.cpus),
-    _of_host("m", "Memory", "MEMORY", lambda one: one.mem_mib),
-    _of_host("e", "FreeMem", "FREE_MEM", lambda one: one.mem_mib - one.used_mib),
-    _of_host("", "AllocMem", "ALLOCMEM", lambda one: one.used_mib),
-    _of_host("G", "Gres", "GRES", gres),
-    _of_host("f", "Features", "AVAIL_FEATURES", lambda one: one.attributes.get("features", NULL)),
+    *SUMMED_FIELDS,
+    Field[NodeGroup]("P", "Partition", "PARTITION", _marked_partition),
+    Field[NodeGroup]("R", "PartitionName", "PARTITION", lambda group: group.partition),
+    Field[NodeGroup]("a", "Available", "AVAIL", lambda _: "up"),
+    Field[NodeGroup]("l", "Time", "TIMELIMIT", lambda _: "infinite"),
+    Field[NodeGroup]("L", "DefaultTime", "DEFAULTTIME", lambda _: "n/a"),
+    Field[NodeGroup]("p", "PriorityTier", "PRIO_TIER", lambda _: 1),
+    _host_field("n", "NodeHost", "HOSTNAMES", lambda host: host.name),
+    _host_field("t", "StateCompact", "STATE", lambda host: SHORT_STATES.get(host.state, host.state)),
+    _host_field("T", "StateLong", "STATE", lambda host: host.state),
+    _host_field("c", "CPUs", "CPUS", lambda host: host.cpus),
+    _host_field("m", "Memory", "MEMORY", lambda host: host.mem_mib),
+    _host_field("e", "FreeMem", "FREE_MEM", lambda host: host.mem_mib - host.used_mib),
+    _host_field("", "AllocMem", "ALLOCMEM", lambda host: host.used_mib),
+    _host_field("G", "Gres", "GRES", gres),
+    _host_field("f", "Features", "AVAIL_FEATURES", lambda host: host.attributes.get("features", NULL)),
 ]
 
 
 def _default_format(options: Options, hosts: list[Host]) -> str:
     """The columns of names are as wide as the longest."""
-    names = max([9, *(len(one.name) for one in hosts)])
-    partitions = max([9, *(len(name) + 1 for name in partitions_of(hosts))])
+    name_width = max([9, *(len(host.name) for host in hosts)])
+    partition_width = max([9, *(len(f"{name}*") for name in partitions_of(hosts))])
+
+    if "Node" in options and "long" in options:
+        return f"%{name_width}N %.6D %.{partition_width}P %.11T %.4c %.6m %f"
     if "Node" in options:
-        return f"%{names}N %.6D %.{partitions}P " + ("%.11T %.4c %.6m %f" if "long" in options else "%6t")
+        return f"%{name_width}N %.6D %.{partition_width}P %6t"
     if "summarize" in options:
-        return f"%{partitions}P %.5a %.10l %.16F %N"
-    return f"%{partitions}P %.5a %.10l %.6D {'%.11T' if 'long' in options else '%.6t'} %N"
+        return f"%{partition_width}P %.5a %.10l %.16F %N"
+    if "long" in options:
+        return f"%{partition_width}P %.5a %.10l %.6D %.11T %N"
+    return f"%{partition_width}P %.5a %.10l %.6D %.6t %N"
+
+
+def _filter_hosts(hosts: list[Host], options: Options) -> list[Host]:
+    names = set(hostlist.expand(options.get("nodes", "")))
+    if names:
+        hosts = [host for host in hosts if host.name in names]
+    if "states" in options:
+        prefixes = tuple(options["states"].lower().split(","))
+        hosts = [host for host in hosts if host.state.startswith(prefixes)]
+    if "responding" in options:
+        hosts = [host for host in hosts if host.state != "down"]
+    return hosts
+
+
+def _group_hosts(hosts: list[Host], table: Format[NodeGroup], options: Options) -> list[NodeGroup]:
+    """Return a group for each line. Hosts share one if its columns do not tell them apart."""
+    partitions = partitions_of(hosts)
+    default_partition = partitions[0]
+    if "partition" in options:
+        partitions = [name for name in partitions if name in options["partition"].split(",")]
+    hosts = _filter_hosts(hosts, options)
+    key_fields = [column.field for column in table.columns if column.field not in SUMMED_FIELDS]
+
+    groups: dict[tuple[object, ...], NodeGroup] = {}
+    for partition in partitions:
+        for host in hosts:
+            if partition not in host.partitions:
+                continue
+
+            alone = NodeGroup(partition, is_default=partition == default_partition, hosts=[host])
+            key = tuple(field.value(alone) for field in key_fields)
+            if "Node" in options:
+                key += (partition, host.name)
+
+            # Without a column for partitions, a host that is in two of them comes to the same group twice.
+            group = groups.setdefault(key, alone)
+            if host not in group.hosts:
+                group.hosts.append(host)
+    return list(groups.values())
 
 
 def main(options: Options, words: list[str]) -> None:
     """List the partitions and their nodes."""
     cluster.refuse_words(words)
     hosts = cluster.connection().ask(cluster.read_hosts)
-    shown = Format(FIELDS, options, _default_format(options, hosts))
-    known = partitions_of(hosts)
-    names = hostlist.expand(options.get("nodes", ""))
-    states = options.get("states", "").lower().split(",")
-    hosts = [one for one in hosts if one.name in (names or [one.name]) and any(map(one.state.startswith, states))]
-    hosts = [one for one in hosts if one.state != "down" or "responding" not in options]
-    lines: dict[object, Line] = {}
-    for partition in (name for name in known if name in options.get("partition", name).split(",")):
-        for host in (one for one in hosts if partition in one.partitions):
-            alone = Line(partition, partition == known[0], [host])
-            key = (*(field.value(alone) for _, field, _ in shown.columns if field not in SUMS),)
-            key += (partition, host.name) if "Node" in options else ()
-            line = lines.setdefault(key, alone)
-            line.hosts.extend([host] * (host not in line.hosts))
-    if "long" in options and "noheader" not in options:
+    table = Format(FIELDS, options, _default_format(options, hosts))
+    groups = _group_hosts(hosts, table, options)
+    if "Node" in options:
+        options.setdefault("sort", "N")
+
+    has_header = "noheader" not in options
+    if has_header and "long" in options:
         print(time.strftime("%a %b %d %H:%M:%S %Y"))
-    order = options.get("sort", "N" if "Node" in options else "")
-    shown.print(shown.sorted(lines.values(), order), "noheader" not in options)
+    table.print(table.sorted(groups, options.get("sort", "")), has_header)

@@ -18,81 +18,120 @@ LONG = "%.18i %.9P %.8j %.8u %.8T %.10M %.9l %.6D %R"
 START = "%.18i %.9P %.8j %.8u %.2t %.19S %.6D %20Y %R"
 
 
-def _left(entry: Entry) -> str:
-    return duration(max(0, entry.job.limit_s - elapsed_s(entry)), True) if entry.job.limit_s else "UNLIMITED"
+def _time_left(entry: Entry) -> str:
+    if not entry.job.limit_s:
+        return "UNLIMITED"
+    return duration(max(0, entry.job.limit_s - elapsed_s(entry)), is_short=True)
+
+
+def _array_task_id(entry: Entry) -> str:
+    if not entry.job.request.array:
+        return "N/A"
+    return entry.index_text
 
 
 def end_s(entry: Entry) -> int:
     """When it has ended, or will reach its time limit; 0 if that is not known."""
+    if entry.state not in LIVE:
+        return formats.ended_s(entry)
+
     start_s = started_s(entry)
-    limit_s = entry.job.limit_s
-    return formats.ended_s(entry) or (start_s + limit_s if start_s and limit_s else 0)
+    if start_s and entry.job.limit_s:
+        return start_s + entry.job.limit_s
+    return 0
 
 
-def _place(entry: Entry) -> str:
-    has_nodes = entry.state in (RUNNING, COMPLETING, COMPLETED) or entry.reason == "None"
-    return formats.nodes(entry) if has_nodes else f"({entry.reason})"
+def _nodes_or_reason(entry: Entry) -> str:
+    if entry.state in (RUNNING, COMPLETING, COMPLETED) or entry.reason == "None":
+        return formats.nodes(entry)
+    return f"({entry.reason})"
 
 
 def gres(entry: Entry) -> str:
     """Its GPUs on each node."""
-    return f"gres:gpu:{entry.job.request.gpus}" if entry.job.request.gpus else "N/A"
+    if not entry.job.request.gpus:
+        return "N/A"
+    return f"gres:gpu:{entry.job.request.gpus}"
 
 
 FIELDS = [
-    Field[Entry]("i", "JobArrayID", "JOBID", lambda one: one.id),
-    Field[Entry]("A", "JobID", "JOBID", lambda one: one.raw_id),
-    Field[Entry]("F", "ArrayJobID", "ARRAY_JOB_ID", lambda one: one.job.number),
-    Field[Entry]("K", "ArrayTaskID", "ARRAY_TASK_ID", lambda one: one.index_text if one.job.request.array else "N/A"),
-    Field[Entry]("j", "Name", "NAME", lambda one: one.job.request.name),
-    Field[Entry]("u", "UserName", "USER", lambda one: one.job.request.user),
-    Field[Entry]("P", "Partition", "PARTITION", lambda one: one.job.request.partition),
-    Field[Entry]("a", "Account", "ACCOUNT", lambda one: one.job.request.account or NULL),
-    Field[Entry]("q", "QOS", "QOS", lambda one: one.job.request.variables.get("SLURM_JOB_QOS", "normal")),
-    Field[Entry]("k", "Comment", "COMMENT", lambda one: one.job.request.comment or NULL),
-    Field[Entry]("o", "Command", "COMMAND", lambda one: one.job.request.command),
-    Field[Entry]("Z", "WorkDir", "WORK_DIR", lambda one: one.job.request.directory),
-    Field[Entry]("t", "StateCompact", "ST", lambda one: STATES.get(one.state, "F")),
-    Field[Entry]("T", "State", "STATE", lambda one: one.state),
-    Field[Entry]("r", "Reason", "REASON", lambda one: one.reason),
-    Field[Entry]("R", "ReasonList", "NODELIST(REASON)", _place),
+    Field[Entry]("i", "JobArrayID", "JOBID", lambda entry: entry.id),
+    Field[Entry]("A", "JobID", "JOBID", lambda entry: entry.raw_id),
+    Field[Entry]("F", "ArrayJobID", "ARRAY_JOB_ID", lambda entry: entry.job.number),
+    Field[Entry]("K", "ArrayTaskID", "ARRAY_TASK_ID", _array_task_id),
+    Field[Entry]("j", "Name", "NAME", lambda entry: entry.job.request.name),
+    Field[Entry]("u", "UserName", "USER", lambda entry: entry.job.request.user),
+    Field[Entry]("P", "Partition", "PARTITION", lambda entry: entry.job.request.partition),
+    Field[Entry]("a", "Account", "ACCOUNT", lambda entry: entry.job.request.account or NULL),
+    Field[Entry]("q", "QOS", "QOS", lambda entry: entry.job.request.variables.get("SLURM_JOB_QOS", "normal")),
+    Field[Entry]("k", "Comment", "COMMENT", lambda entry: entry.job.request.comment or NULL),
+    Field[Entry]("o", "Command", "COMMAND", lambda entry: entry.job.request.command),
+    Field[Entry]("Z", "WorkDir", "WORK_DIR", lambda entry: entry.job.request.directory),
+    Field[Entry]("t", "StateCompact", "ST", lambda entry: STATES.get(entry.state, "F")),
+    Field[Entry]("T", "State", "STATE", lambda entry: entry.state),
+    Field[Entry]("r", "Reason", "REASON", lambda entry: entry.reason),
+    Field[Entry]("R", "ReasonList", "NODELIST(REASON)", _nodes_or_reason),
     Field[Entry]("N", "NodeList", "NODELIST", formats.nodes),
-    Field[Entry]("B", "BatchHost", "EXEC_HOST", lambda one: one.runs[0].host if one.runs else "n/a"),
+    Field[Entry]("B", "BatchHost", "EXEC_HOST", lambda entry: formats.batch_host(entry, otherwise="n/a")),
     Field[Entry]("Y", "SchedNodes", "SCHEDNODES", lambda _: NULL),
-    Field[Entry]("D", "NumNodes", "NODES", lambda one: len(one.job.request.layout)),
+    Field[Entry]("D", "NumNodes", "NODES", lambda entry: len(entry.job.request.layout)),
     Field[Entry]("C", "NumCPUs", "CPUS", formats.cpus),
-    Field[Entry]("c", "MinCpus", "MIN_CPUS", lambda one: one.job.request.cpus),
-    Field[Entry]("", "NumTasks", "TASKS", lambda one: sum(one.job.request.layout)),
-    Field[Entry]("m", "MinMemory", "MIN_MEMORY", lambda one: formats.size(one.job.request.mem_mib)),
+    Field[Entry]("c", "MinCpus", "MIN_CPUS", lambda entry: entry.job.request.cpus),
+    Field[Entry]("", "NumTasks", "TASKS", lambda entry: sum(entry.job.request.layout)),
+    Field[Entry]("m", "MinMemory", "MIN_MEMORY", lambda entry: formats.size(entry.job.request.mem_mib)),
     Field[Entry]("b", "tres-per-node Gres", "TRES_PER_NODE", gres),
     Field[Entry]("E", "Dependency", "DEPENDENCY", formats.dependency),
-    Field[Entry]("Q", "PriorityLong", "PRIORITY", lambda one: int(not one.job.is_held)),
-    Field[Entry]("M", "TimeUsed", "TIME", lambda one: duration(elapsed_s(one), True)),
-    Field[Entry]("l", "TimeLimit", "TIME_LIMIT", lambda one: formats.limit(one, True)),
-    Field[Entry]("L", "TimeLeft", "TIME_LEFT", _left),
-    Field[Entry]("V", "SubmitTime", "SUBMIT_TIME", lambda one: date(one.job.request.submitted_s)),
-    Field[Entry]("S", "StartTime", "START_TIME", lambda one: date(started_s(one) or one.job.begin_s, "N/A")),
-    Field[Entry]("e", "EndTime", "END_TIME", lambda one: date(end_s(one), "N/A")),
-    Field[Entry]("", "exit_code", "EXIT_CODE", lambda one: one.exit_code),
-    Field[Entry]("", "RestartCnt", "RESTART_COUNT", lambda one: one.restarts),
-    Field[Entry]("", "StdOut", "STDOUT", lambda one: formats.file(one, 1)),
-    Field[Entry]("", "StdErr", "STDERR", lambda one: formats.file(one, 2)),
+    Field[Entry]("Q", "PriorityLong", "PRIORITY", lambda entry: int(not entry.job.is_held)),
+    Field[Entry]("M", "TimeUsed", "TIME", lambda entry: duration(elapsed_s(entry), is_short=True)),
+    Field[Entry]("l", "TimeLimit", "TIME_LIMIT", lambda entry: formats.limit(entry, is_short=True)),
+    Field[Entry]("L", "TimeLeft", "TIME_LEFT", _time_left),
+    Field[Entry]("V", "SubmitTime", "SUBMIT_TIME", lambda entry: date(entry.job.request.submitted_s)),
+    Field[Entry]("S", "StartTime", "START_TIME", lambda entry: date(started_s(entry) or entry.job.begin_s, "N/A")),
+    Field[Entry]("e", "EndTime", "END_TIME", lambda entry: date(end_s(entry), "N/A")),
+    Field[Entry]("", "exit_code", "EXIT_CODE", lambda entry: entry.exit_code),
+    Field[Entry]("", "RestartCnt", "RESTART_COUNT", lambda entry: entry.restarts),
+    Field[Entry]("", "StdOut", "STDOUT", lambda entry: formats.file(entry, 1)),
+    Field[Entry]("", "StdErr", "STDERR", lambda entry: formats.file(entry, 2)),
 ]
+
+
+def _default_format(options: Options) -> str:
+    if "long" in options:
+        return LONG
+    if "start" in options:
+        return START
+    return os.environ.get("SQUEUE_FORMAT", SHORT)
+
+
+def _wanted_states(options: Options) -> str:
+    if "states" in options:
+        return options["states"]
+    if "start" in options:
+        return "PD"
+    return ",".join(LIVE)
 
 
 def main(options: Options, words: list[str]) -> None:
     """List the jobs that wait or run."""
     cluster.refuse_words(words)
-    default = LONG if "long" in options else START if "start" in options else os.environ.get("SQUEUE_FORMAT", SHORT)
-    shown = Format(FIELDS, options, default)
+    table = Format(FIELDS, options, _default_format(options))
     ids = parse_ids(options.get("jobs", ""))
-    states = options.get("states", "PD" if "start" in options else ",".join(LIVE))
-    age_s = cluster.MIN_JOB_AGE_S if ids or "states" in options else 60  # an ended job's tasks have a grace period
-    jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, "states" in options))
-    if not (entries := cluster.entries_of(jobs, ids)) and len(ids) == 1:
+
+    age_s = cluster.COMPLETING_AGE_S
+    if ids or "states" in options:
+        age_s = cluster.MIN_JOB_AGE_S
+    jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, runs="states" in options))
+
+    # As in Slurm, an unknown id is an error only if it stands alone.
+    entries = cluster.entries_of(jobs, ids)
+    if not entries and len(ids) == 1:
         raise NotFound(cluster.INVALID_ID)
-    options |= {"user": cluster.user_name()} if "me" in options else {}
-    entries = formats.chosen(entries, options, states, "array" in options)
-    if "long" in options and "noheader" not in options:
+
+    if "me" in options:
+        options["user"] = cluster.user_name()
+    entries = formats.filter_entries(entries, options, _wanted_states(options), expands="array" in options)
+
+    has_header = "noheader" not in options
+    if has_header and "long" in options:
         print(time.strftime("%a %b %d %H:%M:%S %Y"))
-    shown.print(shown.sorted(entries, options.get("sort", "Pt")), "noheader" not in options)
+    table.print(table.sorted(entries, options.get("sort", "Pt")), has_header)

@@ -12,62 +12,86 @@ import time
 
 from ....protocol.errors import InvalidInput
 from ..allocation import REQUEST, Allocation
-from ..options import SRUN, BadOption, Options, limit_s, one_of
+from ..options import SRUN, BadOption, Options, parse_time_limit, read_choice
 from ..steps import StepShape, step_shape
 from . import inherited, sandbox
 from . import step as local
 from .step import PLAN, Step
 
 OPTIONS = SRUN
-LOOK_AGAIN_S = 0.05
+POLL_INTERVAL_S = 0.05
 _TURN = 0
 _COUNTER = 1
 _SLOTS = 1 << 16
 """The bytes that are locked to wait for resources, and to count steps. CPUs and GPUs have a block on each node."""
 
 
-def _lock_some(locks: int, block: int, wanted: int, there: int) -> list[int] | None:
-    """Lock `wanted` of a block's first `there` bytes and return their positions; or lock none, and return None."""
-    start = _SLOTS * (1 + block)
-    got = list[int]()
-    for at in (at for at in range(there) if len(got) < wanted):
-        with contextlib.suppress(BlockingIOError, PermissionError):
-            fcntl.lockf(locks, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, start + at)
-            got.append(at)
-    if len(got) < wanted:
+def _lock_slots(locks: int, start: int, wanted: int, total: int) -> list[int] | None:
+    """Lock `wanted` of the `total` bytes from `start` on and return their positions; or lock none, and return None."""
+    locked: list[int] = []
+    for slot in range(total):
+        if len(locked) == wanted:
+            break
+        with contextlib.suppress(BlockingIOError, PermissionError):  # another step has it
+            fcntl.lockf(locks, fcntl.LOCK_EX | fcntl.LOCK_NB, 1, start + slot)
+            locked.append(slot)
+
+    if len(locked) < wanted:
         fcntl.lockf(locks, fcntl.LOCK_UN, _SLOTS, start)
-    return got if len(got) == wanted else None
+        return None
+    return locked
+
+
+def _lock_node(locks: int, job: Allocation, node: int, cpus: int, gpus: int) -> list[int] | None:
+    """Lock CPUs and GPUs of a node and return the positions of the GPUs; or lock nothing, and return None."""
+    cpu_block = _SLOTS * (1 + 2 * node)
+    gpu_block = cpu_block + _SLOTS
+    node_cpus = job.nodes[node].cpus
+    if _lock_slots(locks, cpu_block, min(cpus, node_cpus), node_cpus) is None:
+        return None
+
+    locked_gpus = _lock_slots(locks, gpu_block, gpus, job.request.gpus)
+    if locked_gpus is None:
+        fcntl.lockf(locks, fcntl.LOCK_UN, _SLOTS, cpu_block)
+    return locked_gpus
 
 
 def _reserve(job: Allocation, shape: StepShape, locks: int | None) -> dict[int, list[int]]:
     """Wait until enough is free, and return the step's nodes with the positions of its GPUs there. Without `locks`,
     the step overlaps with others."""
     while True:
-        found: dict[int, list[int]] = {}
-        for node in (node for node in shape.candidates if len(found) < len(shape.tasks)):
-            tasks = shape.tasks[len(found)]
-            cpus = job.nodes[node].cpus
+        reserved: dict[int, list[int]] = {}
+        for node in shape.candidates:
+            if len(reserved) == len(shape.tasks):
+                break
+
+            tasks = shape.tasks[len(reserved)]
             gpus = max(shape.gpus_per_node, tasks * shape.gpus_per_task)
             if locks is None:
-                found[node] = list(range(gpus))
-            elif _lock_some(locks, 2 * node, min(cpus, tasks * shape.cpus_per_task), cpus) is None:
+                reserved[node] = list(range(gpus))
                 continue
-            elif (got := _lock_some(locks, 2 * node + 1, gpus, job.request.gpus)) is not None:
-                found[node] = got
-            else:
-                fcntl.lockf(locks, fcntl.LOCK_UN, _SLOTS, _SLOTS * (1 + 2 * node))
-        if locks is None or len(found) == len(shape.tasks):
-            return found
-        fcntl.lockf(locks, fcntl.LOCK_UN, 0, _SLOTS)
-        time.sleep(LOOK_AGAIN_S)
+
+            locked_gpus = _lock_node(locks, job, node, tasks * shape.cpus_per_task, gpus)
+            if locked_gpus is not None:
+                reserved[node] = locked_gpus
+
+        if locks is None or len(reserved) == len(shape.tasks):
+            return reserved
+
+        fcntl.lockf(locks, fcntl.LOCK_UN, 0, _SLOTS)  # a length of 0 frees all blocks
+        time.sleep(POLL_INTERVAL_S)
 
 
-def _begin(job: Allocation, shape: StepShape, overlaps: bool) -> tuple[int, dict[int, list[int]]]:
+def _begin_step(job: Allocation, shape: StepShape, overlaps: bool) -> tuple[int, dict[int, list[int]]]:
     """Return the step's number, and what `_reserve` returns. The resources are held until this process ends."""
     locks = os.open(sandbox.path_of("locks"), os.O_RDWR | os.O_CREAT, 0o600)
-    if not overlaps:
+    if overlaps:
+        nodes = _reserve(job, shape, locks=None)
+    else:
         fcntl.lockf(locks, fcntl.LOCK_EX, 1, _TURN)  # only one of the waiting steps polls
-    nodes = _reserve(job, shape, None if overlaps else locks)
+        nodes = _reserve(job, shape, locks)
+
+    # The file's content is the number of the next step.
     fcntl.lockf(locks, fcntl.LOCK_EX, 1, _COUNTER)
     number = int(os.pread(locks, 20, 0) or 0)
     os.pwrite(locks, b"%d" % (number + 1), 0)
@@ -75,21 +99,41 @@ def _begin(job: Allocation, shape: StepShape, overlaps: bool) -> tuple[int, dict
     return number, nodes
 
 
-def _files(job: Allocation, options: Options, number: int, appends: bool) -> list[str]:
+def _redirect_streams(job: Allocation, options: Options, number: int, appends: bool) -> list[str]:
     """Return `Step.files`. A file that all tasks share becomes this process's own stream instead."""
     words = [options.get("input", ""), options.get("output", ""), options.get("error") or options.get("output", "")]
-    if digits := [word for word in words if word.isdigit()]:
-        raise BadOption(f"the task number {digits[0]} in place of a file is not supported; give all, none or a file")
-    files = [{"none": os.devnull, "all": ""}.get(word.lower(), word) for word in words]
-    opened = dict[str, int]()
-    for stream, pattern in enumerate(files):
-        if pattern and not local.is_per_task(pattern):
-            name = job.file_name(pattern, number)
-            files[stream] = ""
-            if stream:
-                opened[name] = opened.get(name) or sandbox.open_output(name, appends)
-            os.dup2(opened[name] if stream else os.open(name, os.O_RDONLY), stream)
-    return files
+    for word in words:
+        if word.isdigit():
+            raise BadOption(f"the task number {word} in place of a file is not supported; give all, none or a file")
+
+    keywords = {"none": os.devnull, "all": ""}
+    patterns = [keywords.get(word.lower(), word) for word in words]
+    outputs: dict[str, int] = {}
+    for stream, pattern in enumerate(patterns):
+        if not pattern or local.is_per_task(pattern):
+            continue
+
+        path = job.file_name(pattern, number)
+        if stream == 0:
+            descriptor = os.open(path, os.O_RDONLY)
+        else:
+            descriptor = outputs.get(path) or sandbox.open_output(path, appends)
+            outputs[path] = descriptor
+        os.dup2(descriptor, stream)
+        patterns[stream] = ""
+    return patterns
+
+
+def _step_environment(options: Options, env: dict[str, str]) -> dict[str, str]:
+    # A step needs these whatever `--export` says.
+    step_env = {name: value for name, value in env.items() if name.startswith(("SLURM", "MESOS_")) or name == "PATH"}
+    step_env.update(inherited.exported(options, env))
+
+    if "cpus-per-task" in options:
+        step_env["SLURM_CPUS_PER_TASK"] = options["cpus-per-task"]
+    if "job-name" in options:
+        step_env["SLURM_JOB_NAME"] = options["job-name"]
+    return step_env
 
 
 def run_step(options: Options, argv: list[str]) -> int:
@@ -103,17 +147,26 @@ def run_step(options: Options, argv: list[str]) -> int:
         if job.node not in shape.candidates:
             raise InvalidInput("--pty works on this node only; use: mesos-actor exec -it TASK -- bash")
         shape = shape._replace(candidates=[job.node])
-    number, nodes = _begin(job, shape, "overlap" in options or "SLURM_STEP_ID" in env)  # its parent holds the CPUs
-    kept = {name: value for name, value in env.items() if name.startswith(("SLURM", "MESOS_")) or name == "PATH"}
-    env = kept | inherited.exported(options, env)
-    for option, name in (("cpus-per-task", "SLURM_CPUS_PER_TASK"), ("job-name", "SLURM_JOB_NAME")):
-        env |= {name: options[option]} if option in options else {}
+
+    is_nested = "SLURM_STEP_ID" in env  # then its parent holds the CPUs
+    number, nodes = _begin_step(job, shape, overlaps="overlap" in options or is_nested)
+
     appends = options.get("open-mode", job.request.variables.get("SLURM_OPEN_MODE")) == "append"
     flags = [name for name in ("label", "unbuffered", "kill-on-bad-exit", "pty") if options.get(name, "0") != "0"]
     step = Step(
-        *(number, argv, inherited.working_directory(options), env, list(nodes), shape.tasks, list(nodes.values())),
-        *(shape.gpus_per_task, _files(job, options, number, appends), appends, flags),
-        *(limit_s(options.get("time", "0")), inherited.umask()),
+        number=number,
+        argv=argv,
+        directory=inherited.working_directory(options),
+        env=_step_environment(options, env),
+        nodes=list(nodes),
+        tasks=shape.tasks,
+        gpus=list(nodes.values()),
+        gpus_per_task=shape.gpus_per_task,
+        files=_redirect_streams(job, options, number, appends),
+        appends=appends,
+        flags=flags,
+        limit_s=parse_time_limit(options.get("time", "0")),
+        umask=inherited.umask(),
     )
     if step.nodes == [job.node]:
         return local.run(job, step)
@@ -132,7 +185,9 @@ def enter() -> int:
     env = enter_job(Allocation.of(os.environ), sandbox.unpack(passed))
     os.environ.clear()
     os.environ.update(env)
-    os.write(status, b"%d" % (code := run_step(options, argv)))
+
+    code = run_step(options, argv)
+    os.write(status, b"%d" % code)
     return code
 
 
@@ -140,16 +195,22 @@ def main(options: Options, argv: list[str]) -> int:
     """Run a command as a step."""
     if not argv:
         raise InvalidInput("No command given to execute.")
-    one_of(options, "distribution", "block", "block:block")
-    one_of(options, "open-mode", "truncate", "append")
+    read_choice(options, "distribution", "block", "block:block")
+    read_choice(options, "open-mode", "truncate", "append")
     if options.get("mpi", "none") != "none":
         raise BadOption(f"--mpi={options['mpi']} is not supported; start MPI programs with mpirun in the job's script")
-    own = str(Allocation.of(os.environ).job_id) if REQUEST in os.environ else ""
-    wanted = options.get("jobid") or own or os.environ.get("SLURM_JOB_ID", "")
-    if wanted and (late := sorted({"begin", "dependency", "hold", "signal"} & options.keys())):
-        raise BadOption(f"--{late[0]} is not supported for a step; give it to sbatch")
-    if own and wanted == own:
+
+    enclosing_id = ""
+    if REQUEST in os.environ:
+        enclosing_id = str(Allocation.of(os.environ).job_id)
+    job_id = options.get("jobid") or enclosing_id or os.environ.get("SLURM_JOB_ID", "")
+
+    only_for_jobs = {"begin", "dependency", "hold", "signal"} & options.keys()
+    if job_id and only_for_jobs:
+        raise BadOption(f"--{min(only_for_jobs)} is not supported for a step; give it to sbatch")
+    if enclosing_id and job_id == enclosing_id:
         return run_step(options, argv)
+
     from .sessions import run_from_outside
 
-    return run_from_outside(options, argv, wanted)
+    return run_from_outside(options, argv, job_id)

@@ -65,7 +65,11 @@ class Lines:
     def feed(self, data: bytes) -> bytes:
         """Return what may be written now. Empty `data` is the stream's end."""
         text = self._rest + data
-        end = text.rfind(b"\n") + 1 if data and len(text) < 2 * MAX_LINE_BYTES else len(text)
+        if data and len(text) < 2 * MAX_LINE_BYTES:
+            end = text.rfind(b"\n") + 1
+        else:
+            end = len(text)
+
         whole = text[:end]
         self._rest = text[end:]
         if not self._label or not whole:
@@ -106,7 +110,7 @@ class _Tasks:
     def __init__(self, job: Allocation, step: Step) -> None:
         self.job = job
         self.step = step
-        self.at = step.nodes.index(job.node)
+        self.position = step.nodes.index(job.node)
         self.status = 0
         self.running: dict[int, subprocess.Popen[bytes]] = {}
         #: The pipe from a task -> where its lines go.
@@ -114,24 +118,29 @@ class _Tasks:
         self._files: dict[str, int] = {}
         self.is_terminated = False
 
-    def _variables(self, rank: int, local: int) -> dict[str, str]:
+    def _variables(self, rank: int, local_rank: int) -> dict[str, str]:
         job = self.job
         step = self.step
         total = sum(self.step.tasks)
-        found: dict[str, object] = {"STEP_ID": step.number, "STEPID": step.number, "STEP_NUM_TASKS": total}
-        found |= {"STEP_NODELIST": hostlist.compress(job.nodes[at].name for at in step.nodes)}
-        found |= {"STEP_NUM_NODES": len(step.nodes), "STEP_TASKS_PER_NODE": counts_text(step.tasks)}
-        found |= {"PROCID": rank, "LOCALID": local, "NODEID": self.at, "CPUS_ON_NODE": job.nodes[job.node].cpus}
+        values: dict[str, object] = {"STEP_ID": step.number, "STEPID": step.number, "STEP_NUM_TASKS": total}
+        values |= {"STEP_NODELIST": hostlist.compress(job.nodes[position].name for position in step.nodes)}
+        values |= {"STEP_NUM_NODES": len(step.nodes), "STEP_TASKS_PER_NODE": counts_text(step.tasks)}
+        values |= {
+            "PROCID": rank,
+            "LOCALID": local_rank,
+            "NODEID": self.position,
+            "CPUS_ON_NODE": job.nodes[job.node].cpus,
+        }
         if "pty" not in step.flags:  # a shell's own steps go by the job
-            found |= {"NTASKS": total, "NPROCS": total, "NNODES": len(step.nodes)}
-            found |= {"TASKS_PER_NODE": counts_text(step.tasks)}
-        env = step.env | {f"SLURM_{name}": str(value) for name, value in found.items()}
-        gpus = step.gpus[self.at][local * step.gpus_per_task :][: step.gpus_per_task or None]
+            values |= {"NTASKS": total, "NPROCS": total, "NNODES": len(step.nodes)}
+            values |= {"TASKS_PER_NODE": counts_text(step.tasks)}
+        env = step.env | {f"SLURM_{name}": str(value) for name, value in values.items()}
+        gpus = step.gpus[self.position][local_rank * step.gpus_per_task :][: step.gpus_per_task or None]
         for name in (name for name in VISIBLE_GPUS if gpus and name in env):
-            env[name] = ",".join(device for at, device in enumerate(env[name].split(",")) if at in gpus)
+            env[name] = ",".join(device for position, device in enumerate(env[name].split(",")) if position in gpus)
         return env | {"SLURMD_NODENAME": job.nodes[job.node].name, "PWD": step.directory}
 
-    def _output(self, stream: int, rank: int, ours: contextlib.ExitStack) -> int:
+    def _output(self, stream: int, rank: int, to_close: contextlib.ExitStack) -> int:
         """Return the descriptor that the task writes this stream to."""
         step = self.step
         target = stream
@@ -142,25 +151,32 @@ class _Tasks:
         if "label" not in step.flags and (pattern or total == 1 or "unbuffered" in step.flags):
             return target
         reader, writer = os.pipe()
-        ours.callback(os.close, writer)
-        label = f"{rank:{len(str(total - 1))}}: " * ("label" in step.flags)
+        to_close.callback(os.close, writer)
+        label = ""
+        if "label" in step.flags:
+            width = len(str(total - 1))
+            label = f"{rank:{width}}: "
         self.pipes[reader] = target, Lines(label.encode())
         return writer
 
     def start(self) -> None:
         """Start all tasks. One that cannot be executed ends with the error's number, as in Slurm."""
         step = self.step
-        first = sum(self.step.tasks[: self.at])
-        count = self.step.tasks[self.at]
+        first = sum(self.step.tasks[: self.position])
+        count = self.step.tasks[self.position]
         program = shutil.which(step.argv[0], path=f"{step.env['PATH']}:.") or step.argv[0]
-        inputs = copy_input(count) if count > 1 and not step.files[0] else [0] * count
+        if count > 1 and not step.files[0]:
+            inputs = copy_input(count)
+        else:
+            inputs = [0] * count
+
         for rank, source in enumerate(inputs, first):
-            with contextlib.ExitStack() as ours:
+            with contextlib.ExitStack() as to_close:
                 if step.files[0]:
                     source = os.open(self.job.file_name(step.files[0], step.number, rank), os.O_RDONLY)
                 if source:
-                    ours.callback(os.close, source)
-                out, err = (self._output(stream, rank, ours) for stream in (1, 2))
+                    to_close.callback(os.close, source)
+                out, err = (self._output(stream, rank, to_close) for stream in (1, 2))
                 try:
                     process = subprocess.Popen(
                         step.argv,
@@ -173,7 +189,7 @@ class _Tasks:
                     )
                 except OSError as error:
                     write_all(err, os.fsencode(f"slurmstepd: error: execve(): {step.argv[0]}: {error.strerror}\n"))
-                    self._ended(rank, error.errno or 1)
+                    self._record_exit(rank, error.errno or 1)
                 else:
                     self.running[rank] = process
 
@@ -184,7 +200,10 @@ class _Tasks:
         self.is_terminated |= number == signal.SIGTERM
         for process in self.running.values():
             with contextlib.suppress(ProcessLookupError, PermissionError):
-                (os.kill if "pty" in self.step.flags else os.killpg)(process.pid, number)
+                if "pty" in self.step.flags:  # it has no process group of its own
+                    os.kill(process.pid, number)
+                else:
+                    os.killpg(process.pid, number)
 
     def reap(self) -> None:
         """Note the tasks that have ended, and kill what they have left behind."""
@@ -192,53 +211,84 @@ class _Tasks:
             if os.waitid(os.P_PID, process.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT):
                 with contextlib.suppress(ProcessLookupError, PermissionError):
                     os.killpg(process.pid, signal.SIGKILL)  # while it is a zombie, the id is still its own
-                self._ended(rank, self.running.pop(rank).wait())
+                self._record_exit(rank, self.running.pop(rank).wait())
         if self.status and "kill-on-bad-exit" in self.step.flags:
             self.signal(signal.SIGTERM)
 
-    def _ended(self, rank: int, code: int) -> None:
-        self.status = max(self.status, code if code >= 0 else 128 - code)
-        if code:
-            self.copy_output(0)
-            how = f"Exited with exit code {code}" if code > 0 else signal.strsignal(-code)
-            print(f"srun: error: {self.job.nodes[self.job.node].name}: task {rank}: {how}", file=sys.stderr, flush=True)
+    def _record_exit(self, rank: int, code: int) -> None:
+        if code == 0:
+            return
+
+        if code > 0:
+            self.status = max(self.status, code)
+            how = f"Exited with exit code {code}"
+        else:
+            self.status = max(self.status, 128 - code)
+            how = str(signal.strsignal(-code))
+
+        self.copy_output(0)  # its last words come before our report
+        print(f"srun: error: {self.job.nodes[self.job.node].name}: task {rank}: {how}", file=sys.stderr, flush=True)
 
     def copy_output(self, limit_s: float | None, others: Sequence[int] = ()) -> list[int]:
         """Wait for output or for `others`, and pass one piece of each pipe on. Returns the readable descriptors."""
         waiting = select.poll()
         for descriptor in (*self.pipes, *others):
             waiting.register(descriptor, select.POLLIN)
-        ready = [descriptor for descriptor, _ in waiting.poll(None if limit_s is None else max(0, limit_s) * 1_000)]
-        for pipe in (one for one in ready if one in self.pipes):
+
+        timeout_ms = None
+        if limit_s is not None:
+            timeout_ms = max(0, limit_s) * 1_000
+        ready = [descriptor for descriptor, _ in waiting.poll(timeout_ms)]
+
+        for pipe in ready:
+            if pipe not in self.pipes:
+                continue
             target, lines = self.pipes[pipe]
-            write_all(target, lines.feed(data := os.read(pipe, MAX_LINE_BYTES)))
+            data = os.read(pipe, MAX_LINE_BYTES)
+            write_all(target, lines.feed(data))
             if not data:
                 del self.pipes[pipe]
                 os.close(pipe)
         return ready
 
 
+def _supervise(tasks: _Tasks, control: int, deadline_s: float | None) -> None:
+    """Pass output and signals on until all tasks have ended. At the deadline they get SIGTERM, and later SIGKILL."""
+    not_forwarded = {signal.SIGCHLD}
+    if "pty" in tasks.step.flags:
+        not_forwarded |= {signal.SIGINT, signal.SIGQUIT}  # the task gets these from its terminal
+
+    while tasks.running:
+        timeout_s = deadline_s and deadline_s - time.monotonic()
+        if control in tasks.copy_output(timeout_s, [control]):
+            for order in os.read(control, 256):
+                if order not in not_forwarded:
+                    tasks.signal(order % sandbox.STEPS)
+            tasks.reap()
+
+        if deadline_s and time.monotonic() >= deadline_s:
+            tasks.signal(signal.SIGKILL if tasks.is_terminated else signal.SIGTERM)
+            deadline_s = None
+        if tasks.is_terminated and not deadline_s:
+            deadline_s = time.monotonic() + KILL_WAIT_S
+
+
 def run(job: Allocation, step: Step) -> int:
     """Run this node's tasks of the step, and return the highest exit status. Raises OSError for their files."""
     os.chdir(step.directory)
     os.umask(step.umask)
-    control = sandbox.listen(name := f"step-{step.number}-{os.getpid()}", (*sandbox.FORWARDED, signal.SIGCHLD))
-    from_terminal = (signal.SIGINT, signal.SIGQUIT) if "pty" in step.flags else ()  # the task gets these itself
+    name = f"step-{step.number}-{os.getpid()}"
+    control = sandbox.listen(name, (*sandbox.FORWARDED, signal.SIGCHLD))
+
     tasks = _Tasks(job, step)
-    due_s = time.monotonic() + step.limit_s if step.limit_s else None
+    deadline_s = None
+    if step.limit_s:
+        deadline_s = time.monotonic() + step.limit_s
+
     try:
         tasks.start()
-        while tasks.running:
-            if control in tasks.copy_output(due_s and due_s - time.monotonic(), [control]):
-                for order in os.read(control, 256):
-                    if order not in (signal.SIGCHLD, *from_terminal):
-                        tasks.signal(order % sandbox.STEPS)
-                tasks.reap()
-            if due_s and time.monotonic() >= due_s:
-                tasks.signal(signal.SIGKILL if tasks.is_terminated else signal.SIGTERM)
-                due_s = None
-            if tasks.is_terminated and not due_s:
-                due_s = time.monotonic() + KILL_WAIT_S
+        _supervise(tasks, control, deadline_s)
+
         while tasks.copy_output(0):  # a daemon that a task has left may hold a pipe open
             pass
         for target, lines in tasks.pipes.values():

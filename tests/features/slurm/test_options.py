@@ -5,16 +5,16 @@ from __future__ import annotations
 import pytest
 
 from mesos_actor.features.slurm.options import (
-    INSTEAD,
     SBATCH,
     SRUN,
+    UNSUPPORTED,
     BadOption,
     directives,
     from_variables,
-    limit_s,
-    mem_mib,
     merged,
     parse,
+    parse_time_limit,
+    read_mem_mib,
 )
 
 
@@ -49,14 +49,14 @@ def test_a_bad_option_is_named(word: str, told: str) -> None:
         parse(SBATCH, [word], True)
 
 
-@pytest.mark.parametrize("entry", INSTEAD)
+@pytest.mark.parametrize("entry", UNSUPPORTED)
 def test_an_unsupported_option_is_refused_with_the_nearest_that_works(entry: str) -> None:
     name = entry.rstrip("=?").partition("|")[0]
 
     with pytest.raises(BadOption) as refusal:
         parse(SRUN if name == "wait" else SBATCH, [f"--{name}", "1"], True)
 
-    assert f"--{name} is not supported; {INSTEAD[entry]}" == str(refusal.value)
+    assert f"--{name} is not supported; {UNSUPPORTED[entry]}" == str(refusal.value)
 
 
 def test_directives_end_at_the_first_command() -> None:
@@ -105,12 +105,12 @@ def test_times_are_rounded_up_to_minutes() -> None:
         "UNLIMITED": 0,
     }
 
-    assert minutes == {text: limit_s(text) / 60 for text in minutes}
+    assert minutes == {text: parse_time_limit(text) / 60 for text in minutes}
 
 
 def test_sizes_are_whole_mebibytes() -> None:
     sizes = {"954": 954, "1g": 1_024, "1GB": 1_024, "1500K": 2, "1T": 1 << 20}
 
-    assert sizes == {text: mem_mib({"mem": text}, "mem") for text in sizes}
+    assert sizes == {text: read_mem_mib({"mem": text}, "mem") for text in sizes}
     with pytest.raises(BadOption, match="1500M"):
-        mem_mib({"mem": "1.5G"}, "mem")
+        read_mem_mib({"mem": "1.5G"}, "mem")

@@ -275,7 +275,7 @@ class WatchedService(Service):
         super().on_timer(name)
 
     def all_run(self) -> bool:
-        copies = self.state.places()
+        copies = self.state.slots()
         return all(copy.running_since_us and not copy.ending for copy in copies)
 
 

@@ -89,9 +89,9 @@ def update_service(copies: int) -> float:
             now_us += 10_000_000
             host = replace(SLOT, agent_id=AgentId(f"a{now_us}"), resources=room, attributes=ZONE)
             for task_id, _ in state.advance(now_us):
-                state.note(Status(task_id, TaskState.KILLED, Source.AGENT), now_us)
+                state.apply_status(Status(task_id, TaskState.KILLED, Source.AGENT), now_us)
             for task in state.place(host, now_us, ServicePlan(counts, [host], 0, state.missing(now_us)).shares[0]):
-                state.note(Status(task.task_id, TaskState.RUNNING, Source.AGENT), now_us)
+                state.apply_status(Status(task.task_id, TaskState.RUNNING, Source.AGENT), now_us)
             state.progress(now_us)
             state.next_wake_us(now_us)
             state.take_changes()

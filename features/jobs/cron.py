@@ -69,7 +69,7 @@ class Cron(Framework):
         self.roles = (spec.role,)  # it takes no offers, but the role decides who may create and see it
         self.labels = {"mesos-actor/kind": "cron"}
         self._make_schedule = make_schedule
-        self._use(spec)
+        self._set_spec(spec)
         self.cursor = Cursor(0)
         #: number -> run, oldest first
         self.runs: dict[int, Run] = {}
@@ -82,20 +82,22 @@ class Cron(Framework):
         self.problem = ""
         """Why the latest submission was refused."""
 
-    def _use(self, spec: CronSpec) -> None:
+    def _set_spec(self, spec: CronSpec) -> None:
         self.schedule = self._make_schedule(spec.schedule, spec.time_zone)
         self.spec = spec
 
     def on_start(self) -> None:
         self.suppress()
         if _SPEC in self.kept:
-            self._use(cron_spec(json.loads(self.kept[_SPEC])))
+            self._set_spec(cron_spec(json.loads(self.kept[_SPEC])))
+
         runs = [msgspec.json.decode(data, type=Run) for key, data in self.kept.items() if key.startswith(_RUN)]
         self.runs = {run.number: run for run in sorted(runs, key=lambda run: run.number)}
+
         if _CURSOR in self.kept:
             self.cursor = msgspec.json.decode(self.kept[_CURSOR], type=Cursor)
         else:
-            self._handled_until_now()
+            self._advance_cursor()
 
     def on_registered(self, framework_id: FrameworkId) -> None:
         self._poll()
@@ -121,8 +123,12 @@ class Cron(Framework):
                     self._tear_down(run)
             elif not any(other.replaced_by == run.number for other in active):
                 self._submit(run)
-        due_in_s = self.schedule.next_s(max(int(self.now_s), self.cursor.handled_s)) - self.now_s
-        self.set_timer("poll", min(due_in_s + 0.001, POLL_INTERVAL_S if active else MAX_SLEEP_S))
+
+        # A millisecond late, so that the time has surely come when the timer fires.
+        next_run_s = self.schedule.next_s(max(int(self.now_s), self.cursor.handled_s))
+        due_in_s = next_run_s - self.now_s + 0.001
+        longest_sleep_s = POLL_INTERVAL_S if active else MAX_SLEEP_S
+        self.set_timer("poll", min(due_in_s, longest_sleep_s))
 
     def _add_due_run(self) -> None:
         """Add a run for the latest scheduled time that has passed, and record the earlier times as missed."""
@@ -132,14 +138,15 @@ class Cron(Framework):
             return
         if any(run.framework_id and self._seen_s.get(run.number, 0) < first_s for run in self.active()):
             return  # that run may have ended in time: wait for the master's answer
+
         # A binary search, because a long outage or a wrong clock can leave millions of times.
         latest_s = first_s + bisect_right(range(first_s, now_s), now_s, key=self.schedule.next_s)
-        self._handled_until_now()
+        self._advance_cursor()
         if self._is_too_late(latest_s):
-            self._end(self._new_run(first_s), f"missed: all times up to {self.schedule.text(latest_s)}")
+            self._end_run(self._new_run(first_s), f"missed: all times up to {self.schedule.text(latest_s)}")
             return
         if first_s < latest_s:
-            self._end(self._new_run(first_s), f"missed: all times before {self.schedule.text(latest_s)}")
+            self._end_run(self._new_run(first_s), f"missed: all times before {self.schedule.text(latest_s)}")
         self._add_run(latest_s, manual=False)
 
     def _is_too_late(self, scheduled_s: int) -> bool:
@@ -150,9 +157,9 @@ class Cron(Framework):
         active = self.active()
         run = self._new_run(scheduled_s, manual)
         if len(active) >= MAX_ACTIVE_RUNS:
-            self._end(run, f"skipped: {MAX_ACTIVE_RUNS} runs were still active")
+            self._end_run(run, f"skipped: {MAX_ACTIVE_RUNS} runs were still active")
         elif active and self.spec.overlap == "skip":
-            self._end(run, f"skipped: run {active[-1].number} was still active")
+            self._end_run(run, f"skipped: run {active[-1].number} was still active")
         elif self.spec.overlap == "replace":
             for other in active:
                 other.replaced_by = other.replaced_by or run.number
@@ -179,24 +186,36 @@ class Cron(Framework):
         run = self._orders.pop(result.operation_id)
         if run.framework_id:
             return  # a teardown is repeated until the batch has ended
-        self.problem = "" if result.ok else f"run {run.number} is not submitted: {result.text}"
+
         if result.ok:
+            self.problem = ""
             run.framework_id = result.data.decode()
             self._store(run)
-        elif result.reason in ("full", "invalid") and self._is_too_late(run.scheduled_s):
-            self._end(run, f"missed: {result.text}")
+            return
+
+        # Each poll submits it again.
+        self.problem = f"run {run.number} is not submitted: {result.text}"
+        if result.reason in ("full", "invalid") and self._is_too_late(run.scheduled_s):
+            self._end_run(run, f"missed: {result.text}")
 
     def on_rows(self, result: QueryResult) -> None:
         run = self.runs.get(int(result.operation_id))
         if run is None or run.outcome:
             return
-        row: dict[str, Any] = json.loads(result.rows[0]) if result.rows else {"state": "removed"}
+
+        row: dict[str, Any] = {"state": "removed"}  # a batch that the master has forgotten
+        if result.rows:
+            row = json.loads(result.rows[0])
+
         before = self.active()
         if is_over(row):
-            self._end(run, row.get("outcome") or "ended with an unknown outcome", row.get("since_us", 0) // 1_000_000)
+            self._end_run(
+                run, row.get("outcome") or "ended with an unknown outcome", row.get("since_us", 0) // 1_000_000
+            )
         else:
             self._seen_s[run.number] = self.now_s
             self._replace_if_unstarted(run, row)
+
         self._add_due_run()
         if self.active() != before:
             self.set_timer("poll", 0)
@@ -207,15 +226,17 @@ class Cron(Framework):
         if progress is None or row["tasks"] or any(progress[name] for name in ("running", "done", "failed")):
             self._unstarted_s.pop(run.number, None)
             return
+
         # A batch reports its progress up to a second late, so one look could miss a short task.
-        is_certain = self.now_s - self._unstarted_s.setdefault(run.number, self.now_s) >= POLL_INTERVAL_S
+        unstarted_since_s = self._unstarted_s.setdefault(run.number, self.now_s)
+        is_certain = self.now_s - unstarted_since_s >= POLL_INTERVAL_S
         if is_certain and run.is_outdated and not run.replaced_by:
             run.replaced_by = self._new_run(run.scheduled_s, manual=True).number
             self._store(run)
 
     # -- the records --------------------------------------------------------------------------------------------------
 
-    def _handled_until_now(self) -> None:
+    def _advance_cursor(self) -> None:
         # Never backwards: a new leader's clock may be behind, and would repeat a run.
         self.cursor.handled_s = max(self.cursor.handled_s, int(self.now_s))
         self._store_cursor()
@@ -227,19 +248,24 @@ class Cron(Framework):
         self.persist(f"{_RUN}{run.number}", msgspec.json.encode(run))
 
     def _new_run(self, scheduled_s: int, manual: bool = False) -> Run:
-        run = self.runs[self.cursor.next_run] = Run(self.cursor.next_run, scheduled_s, manual)
+        run = Run(self.cursor.next_run, scheduled_s, manual)
+        self.runs[run.number] = run
         self.cursor.next_run += 1
         self._store_cursor()
         self._store(run)
         return run
 
-    def _end(self, run: Run, outcome: str, ended_s: int = 0) -> None:
+    def _end_run(self, run: Run, outcome: str, ended_s: int = 0) -> None:
         run.outcome = outcome
         run.ended_s = ended_s or int(self.now_s)
         self._seen_s.pop(run.number, None)
         self._unstarted_s.pop(run.number, None)
         self._store(run)
-        ended = sorted((one for one in self.runs.values() if one.outcome), key=lambda one: one.ended_s)
+        self._trim_history()
+
+    def _trim_history(self) -> None:
+        ended = [run for run in self.runs.values() if run.outcome]
+        ended.sort(key=lambda run: run.ended_s)
         for old in ended[: -self.spec.history]:
             del self.runs[old.number]
             self.persist(f"{_RUN}{old.number}", None)
@@ -262,9 +288,10 @@ class Cron(Framework):
             case {"do": "trigger"}:
                 self._add_run(int(self.now_s), manual=True)
             case {"do": "suspend" | "resume" as verb}:
-                if self.cursor.suspended != (verb == "suspend"):
-                    self.cursor.suspended = verb == "suspend"
-                    self._handled_until_now()
+                suspends = verb == "suspend"
+                if self.cursor.suspended != suspends:
+                    self.cursor.suspended = suspends
+                    self._advance_cursor()  # the times in between were not missed
             case {"do": "show"}:
                 pass
             case _:
@@ -273,20 +300,27 @@ class Cron(Framework):
     def _apply(self, spec: CronSpec) -> None:
         if spec.name != self.name:
             raise InvalidInput(f"name: {spec.name!r} is not {self.name!r}; apply it as a new cron job")
+
         before = self.spec
-        self._use(spec)
+        self._set_spec(spec)
         self.persist(_SPEC, msgspec.json.encode(spec))
         if spec.batch({}) != before.batch({}):
             for run in self.active():
                 run.is_outdated = True
                 self._store(run)
         if (spec.schedule, spec.time_zone) != (before.schedule, before.time_zone):
-            self._handled_until_now()  # the past times of a new schedule were not missed
+            self._advance_cursor()  # the past times of a new schedule were not missed
 
     def show(self) -> dict[str, Any]:
         """Return the settings and the runs, oldest first, with times in the job's time zone."""
         text = self.schedule.text
-        suspended = self.cursor.suspended
+        if self.cursor.suspended:
+            state = "suspended"
+            next_run = ""
+        else:
+            state = "active"
+            next_run = text(self.schedule.next_s(self.cursor.handled_s))
+
         runs = [
             {
                 "run": run.number,
@@ -301,8 +335,8 @@ class Cron(Framework):
         return {
             **{field: getattr(self.spec, field) for field in self.spec.__struct_fields__ if field != "task"},
             "framework_id": self.framework_id,
-            "state": "suspended" if suspended else "active",
-            "next": "" if suspended else text(self.schedule.next_s(self.cursor.handled_s)),
+            "state": state,
+            "next": next_run,
             "problem": self.problem,
             "runs": runs,
             "spec": msgspec.to_builtins(self.spec),

@@ -26,7 +26,8 @@ class HostPorts:
 
     def note(self, status: Status, now_s: float) -> None:
         """Learn from an update."""
-        if port := taken_port(status):
+        port = taken_port(status)
+        if port:
             self._until_s[status.agent_id, port] = now_s + AVOID_S
             if len(self._until_s) > MAX_AVOIDED:
                 del self._until_s[next(iter(self._until_s))]
@@ -37,6 +38,7 @@ class HostPorts:
         self._until_s = {key: until_s for key, until_s in self._until_s.items() if until_s > now_s}
         if not (unlisted or self._until_s):
             return offers
+
         taken: dict[AgentId, list[tuple[int, int]]] = {}
         for agent_id, port in self._until_s:
             taken.setdefault(agent_id, []).append((port, port))
@@ -46,17 +48,20 @@ class HostPorts:
 def _without_ports(offer: Offer, taken: ranges.Ranges) -> Offer:
     resources = offer.resources
     if taken:
-        ports = (replace(one, ranges=taken) for one in resources.entries if one.name == "ports")
+        ports = (replace(entry, ranges=taken) for entry in resources.entries if entry.name == "ports")
         resources = resources.without(Resources(tuple(ports)))
-    if free := ranges.subtract(offer.unlisted_ports, taken):
+    free = ranges.subtract(offer.unlisted_ports, taken)
+    if free:
         resources += Resources((Resource(UNLISTED, ranges=free),))
     return replace(offer, resources=resources)
 
 
 def listed(resources: Resources) -> Resources:
     """Return `resources` without the unlisted ports, which the master does not know as a resource."""
-    kept = tuple(one for one in resources.entries if one.name != UNLISTED)
-    return resources if len(kept) == len(resources.entries) else Resources(kept)
+    kept = tuple(entry for entry in resources.entries if entry.name != UNLISTED)
+    if len(kept) == len(resources.entries):
+        return resources
+    return Resources(kept)
 
 
 def fill(
@@ -70,27 +75,46 @@ def fill(
     """
     if limit <= 0 or not wanted:
         return [], available
-    if ports == 0 and not fixed and all(e.role == "*" and not e.details for e in available.entries + wanted.entries):
+
+    if ports == 0 and not fixed and _is_unreserved(available.entries + wanted.entries):
         count = min(limit, *(available.scalar(entry.name) // entry.scalar for entry in wanted.entries))
         if count <= 0:
             return [], available
         return [wanted] * count, available - times(wanted, count)
+
     bundles: list[Resources] = []
     while len(bundles) < limit:
-        bundle = available.take(wanted)
-        rest = available
-        if bundle is not None and fixed:
-            named = named_ports(available, fixed)
-            bundle = bundle + named if named is not None else None
-            rest = available - named if named is not None else rest
-        if bundle is not None and ports:
-            chosen = lowest_ports(rest, ports)
-            bundle = bundle + chosen if chosen is not None else None
+        bundle = _choose_bundle(available, wanted, ports, fixed)
         if bundle is None:
             break
         bundles.append(bundle)
-        available = available - bundle
+        available -= bundle
     return bundles, available
+
+
+def _is_unreserved(entries: Sequence[Resource]) -> bool:
+    return all(entry.role == "*" and not entry.details for entry in entries)
+
+
+def _choose_bundle(available: Resources, wanted: Resources, ports: int, fixed: Sequence[int]) -> Resources | None:
+    """Return the resources of one task, or None if it does not fit."""
+    bundle = available.take(wanted)
+    if bundle is None:
+        return None
+
+    if fixed:
+        fixed_ports = named_ports(available, fixed)
+        if fixed_ports is None:
+            return None
+        bundle += fixed_ports
+        available -= fixed_ports  # so that none of them is picked again
+
+    if ports:
+        picked_ports = lowest_ports(available, ports)
+        if picked_ports is None:
+            return None
+        bundle += picked_ports
+    return bundle
 
 
 def take_from(free: list[Resources], wanted: Resources, ports: int, fixed: Sequence[int], index: int) -> bool:
@@ -101,7 +125,9 @@ def take_from(free: list[Resources], wanted: Resources, ports: int, fixed: Seque
 
 def times(scalars: Resources, count: int) -> Resources:
     """`count` times a bundle of scalars."""
-    return Resources(tuple(Resource(name=e.name, scalar=e.scalar * count, role=e.role) for e in scalars.entries))
+    return Resources(
+        tuple(Resource(name=entry.name, scalar=entry.scalar * count, role=entry.role) for entry in scalars.entries)
+    )
 
 
 def named_ports(available: Resources, numbers: Sequence[int]) -> Resources | None:
@@ -109,7 +135,7 @@ def named_ports(available: Resources, numbers: Sequence[int]) -> Resources | Non
     chosen: list[Resource] = []
     ports = [entry for entry in available.entries if entry.name in ("ports", UNLISTED)]
     for number in numbers:
-        holder = next((one for one in ports if any(first <= number <= last for first, last in one.ranges)), None)
+        holder = next((entry for entry in ports if any(first <= number <= last for first, last in entry.ranges)), None)
         if holder is None:
             return None
         chosen.append(replace(holder, ranges=((number, number),)))
@@ -123,6 +149,7 @@ def lowest_ports(available: Resources, count: int) -> Resources | None:
     for entry in available.entries:
         if entry.name != "ports" or missing == 0:
             continue
+
         taken: list[tuple[int, int]] = []
         for first, last in entry.ranges:
             if missing == 0:
@@ -131,7 +158,10 @@ def lowest_ports(available: Resources, count: int) -> Resources | None:
             taken.append((first, end))
             missing -= end - first + 1
         chosen.append(Resource(name="ports", ranges=tuple(taken), role=entry.role, details=entry.details))
-    return Resources(tuple(chosen)) if missing == 0 else None
+
+    if missing:
+        return None
+    return Resources(tuple(chosen))
 
 
 def port_numbers(resources: Resources) -> list[int]:

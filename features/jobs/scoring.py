@@ -8,6 +8,7 @@ from __future__ import annotations
 import heapq
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 import msgspec
 
@@ -43,7 +44,8 @@ class Sites:
 
     def note(self, offer: Offer) -> None:
         """Remember the site of an offer on which a task is launched."""
-        if (site := site_of(offer)) != self._sites.get(offer.agent_id):
+        site = site_of(offer)
+        if site != self._sites.get(offer.agent_id):
             self._sites[offer.agent_id] = site
             self._changed.append(offer.agent_id)
 
@@ -54,6 +56,7 @@ class Sites:
         while self._changed:
             agent_id = self._changed.pop()
             persist(PREFIX + agent_id, msgspec.msgpack.encode(self._sites[agent_id]))
+
         if len(self._sites) > self._prune_above:
             for unused in sorted(self._sites.keys() - {agent_id for _, agent_id in launched()}):
                 del self._sites[unused]
@@ -65,6 +68,8 @@ SPREAD = "spread"
 PACK = "pack"
 EXTRA_CANDIDATES = 32
 """Agents to request beyond one for each task. The allocator knows no scores, so a choice needs spare offers."""
+_Heap = list[tuple[int, int]]
+"""For each offer, its agent's score negated, so that the best comes first, and its index."""
 
 
 class Placement:
@@ -77,12 +82,16 @@ class Placement:
     def __init__(self, constraints: Iterable[str | Constraint] = (), strategy: str = SPREAD) -> None:
         if strategy not in (SPREAD, PACK):
             raise InvalidInput(f"strategy: {strategy!r} is not one of {SPREAD}, {PACK}")
+
         self._spreads = strategy == SPREAD
-        self._constraints = [parse_constraint(one) if isinstance(one, str) else one for one in constraints]
-        self.relations = [one for one in self._constraints if one.is_relation]
+        self._constraints = [parse_constraint(rule) if isinstance(rule, str) else rule for rule in constraints]
+        self.relations = [constraint for constraint in self._constraints if constraint.is_relation]
         """The constraints that depend on where the other tasks run."""
+        #: task id -> its site
         self._sites: dict[str, Site] = {}
-        self._counts = {name: Counter[str]() for name in ("agent", "zone", *(one.name for one in self.relations))}
+        counted_attributes = ("agent", "zone", *(relation.name for relation in self.relations))
+        #: attribute -> value -> the number of tasks at sites with that value
+        self._counts = {name: Counter[str]() for name in counted_attributes}
 
     def add(self, task_id: str, site: Site) -> None:
         """Count a task at `site`, which is `site_of(offer)`."""
@@ -116,12 +125,19 @@ class Placement:
     def score(self, site: Site) -> tuple[int, int]:
         """The score of a site for the next task; higher is better."""
         on_agent = self._counts["agent"][site["agent"]]
-        return (-self._counts["zone"][site.get("zone", "")], -on_agent) if self._spreads else (0, on_agent)
+        if not self._spreads:
+            return 0, on_agent
+
+        in_zone = self._counts["zone"][site.get("zone", "")]
+        return -in_zone, -on_agent
 
     def refusal(self, offer: Offer) -> str | None:
         """Why the next task may not use the offer, or None."""
-        for one in self._constraints:
-            if problem := one.matches(offer) or (one.is_relation and self._violation(one, site_of(offer))):
+        for constraint in self._constraints:
+            problem = constraint.matches(offer)
+            if not problem and constraint.is_relation:
+                problem = self._violation(constraint, site_of(offer))
+            if problem:
                 return problem
         return None
 
@@ -130,12 +146,18 @@ class Placement:
         value = site[relation.name]
         here = counts[value]
         number = int(relation.value or 1)
+
         if relation.operator is Operator.CLUSTER:
-            return f"{relation}: the other tasks have {relation.name} {min(counts)}" if counts and not here else None
-        if relation.operator is Operator.GROUP_BY:
+            if counts and not here:
+                return f"{relation}: the other tasks have {relation.name} {min(counts)}"
+        elif relation.operator is Operator.GROUP_BY:
+            # Until `number` values are in use, another one is taken to exist, with no task.
             least = min(counts.values()) if len(counts) >= number else 0
-            return f"{relation}: {value} has {here} of the tasks, and another has {least}" if here > least else None
-        return f"{relation}: {value} already has {here} of the tasks" if here >= number else None
+            if here > least:
+                return f"{relation}: {value} has {here} of the tasks, and another has {least}"
+        elif here >= number:
+            return f"{relation}: {value} already has {here} of the tasks"
+        return None
 
     def choose(self, offers: Sequence[Offer], count: int, take: Callable[[int], bool]) -> list[int]:
         """Choose offers for up to `count` tasks. Returns the index in `offers` for each task that can be placed.
@@ -143,30 +165,48 @@ class Placement:
         `take(index)` reserves one task's resources in that offer, or returns False if too few are left. The chosen
         tasks are not counted afterwards: `add` those that are launched.
         """
-        usable = (at for at, offer in enumerate(offers) if not any(one.matches(offer) for one in self._constraints))
-        sites = {at: site_of(offers[at]) for at in usable}
-        chosen = [at for _, at in zip(range(count), self._best_first(sites, take), strict=False)]
-        for at in chosen:
-            self._count(sites[at], -1)
+        sites = {}
+        for index, offer in enumerate(offers):
+            problems = (constraint.matches(offer) for constraint in self._constraints)
+            if not any(problems):
+                sites[index] = site_of(offer)
+
+        chosen = list(islice(self._best_first(sites, take), max(0, count)))
+        for index in chosen:
+            self._count(sites[index], -1)
         return chosen
 
     def _best_first(self, sites: dict[int, Site], take: Callable[[int], bool]) -> Iterator[int]:
         """Yield and count the best site repeatedly. Sites that differ only in their agent's score share a heap, so
         one choice costs the number of zones and groups, not of offers."""
-        groups = [one for one in self.relations if one.operator is Operator.GROUP_BY]
-        heaps: dict[tuple[str, ...], list[tuple[int, int]]] = {}
-        for at, site in sites.items():
-            key = (site.get("zone", ""), *(site[one.name] for one in groups))
-            heapq.heappush(heaps.setdefault(key, []), (-self.score(site)[1], at))
+        groupings = [relation for relation in self.relations if relation.operator is Operator.GROUP_BY]
 
-        def rank(heap: list[tuple[int, int]]) -> tuple[int, ...]:
-            site = sites[heap[0][1]]
-            allowed = not any(self._violation(one, site) for one in groups)
-            return allowed, *(-self._counts[one.name][site[one.name]] for one in groups), *self.score(site)
+        def push(heap: _Heap, index: int) -> None:
+            _, agent_score = self.score(sites[index])
+            heapq.heappush(heap, (-agent_score, index))
 
-        while (best := max(filter(None, heaps.values()), key=rank, default=None)) and rank(best)[0]:
-            _, at = heapq.heappop(best)
-            if not any(self._violation(one, sites[at]) for one in self.relations) and take(at):
-                self._count(sites[at], 1)
-                heapq.heappush(best, (-self.score(sites[at])[1], at))
-                yield at
+        def rank(heap: _Heap) -> tuple[int, ...]:
+            _, index = heap[0]
+            site = sites[index]
+            is_allowed = not any(self._violation(grouping, site) for grouping in groupings)
+            group_scores = [-self._counts[grouping.name][site[grouping.name]] for grouping in groupings]
+            return is_allowed, *group_scores, *self.score(site)
+
+        heaps: dict[tuple[str, ...], _Heap] = {}
+        for index, site in sites.items():
+            key = (site.get("zone", ""), *(site[grouping.name] for grouping in groupings))
+            push(heaps.setdefault(key, []), index)
+
+        while any(heaps.values()):
+            best = max(filter(None, heaps.values()), key=rank)
+            is_allowed, *_ = rank(best)
+            if not is_allowed:
+                return
+
+            # An offer returns to its heap only if it takes this task: otherwise it would not take the next either.
+            _, index = heapq.heappop(best)
+            site = sites[index]
+            if not any(self._violation(relation, site) for relation in self.relations) and take(index):
+                self._count(site, 1)
+                push(best, index)
+                yield index

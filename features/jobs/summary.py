@@ -42,9 +42,9 @@ def state_of(job: Row) -> JobState:
         return state_of_outcome(job["outcome"])
     if kind_of(job) in ("service", "actors") and not job["tasks"] and job.get("progress", {}).get("wanted") == 0:
         return "idle"
-    return (
-        "running" if job["tasks"] or (kind_of(job) == "cron" and job.get("progress", {}).get("running")) else "waiting"
-    )
+    if job["tasks"] or (kind_of(job) == "cron" and job.get("progress", {}).get("running")):
+        return "running"
+    return "waiting"
 
 
 def state_of_outcome(outcome: str) -> JobState:
@@ -53,7 +53,9 @@ def state_of_outcome(outcome: str) -> JobState:
         return "finished"
     if outcome.startswith("skipped: "):
         return "skipped"
-    return "cancelled" if outcome in ("", "removed") or outcome.startswith(CANCELLED) else "failed"
+    if outcome in ("", "removed") or outcome.startswith(CANCELLED):
+        return "cancelled"
+    return "failed"
 
 
 def count_waiting(progress: Mapping[str, int]) -> int:
@@ -64,14 +66,18 @@ def count_waiting(progress: Mapping[str, int]) -> int:
 def task_id_of(instance: str, attempt: int) -> str:
     """Return the id of an attempt of `GROUP.INDEX`. The first has no number, unless the group's name ends with one:
     `v1.1.2` is always an attempt of `v1.1`, and never an instance of that group."""
-    return f"{instance}.{attempt}" if attempt or instance_of(instance) != instance else instance
+    if attempt or instance_of(instance) != instance:
+        return f"{instance}.{attempt}"
+    return instance
 
 
 def instance_of(task_id: str) -> str:
     """Return the name that all attempts of an instance or a copy share: `web.0` for `web.0.3`, and `web.0:log` for
     its sidecar `web.0.3:log`. Any other id is returned as it is."""
-    found = _TASK_ID.fullmatch(task_id)
-    return found["instance"] + (found["sidecar"] or "") if found else task_id
+    match = _TASK_ID.fullmatch(task_id)
+    if match is None:
+        return task_id
+    return match["instance"] + (match["sidecar"] or "")
 
 
 def away_s(framework: Row) -> float:
@@ -86,11 +92,15 @@ def away_text(framework: Row) -> str:
     """Return advice for a job whose scheduler is disconnected, or an empty string."""
     if not away_s(framework):
         return ""
+
     framework_id = framework["framework_id"]
     job = framework["job"]
     what = f"{job['kind']} {framework['name']} ({framework_id}): its scheduler"
     if not job["complete"]:
         fix = f"mesos-actor cancel {framework_id}"
         return f"{what} waits for the rest of the submission; if that was interrupted, remove the job with: {fix}"
-    failure = f"; its last failure: {job['problem']}" if job["problem"] else ""
-    return f"{what} is being started by the leading master{failure}"
+
+    text = f"{what} is being started by the leading master"
+    if job["problem"]:
+        text += f"; its last failure: {job['problem']}"
+    return text

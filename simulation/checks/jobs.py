@@ -249,7 +249,7 @@ class CopiesKeepTheirDistance(ClusterInvariant):
             for constraint in state.wanted.constraints
             if constraint.operator in (Operator.UNIQUE, Operator.MAX_PER)
         ):
-            copies = [copy for copy in state.places() if copy.task_id and copy.version == state.version]
+            copies = [copy for copy in state.slots() if copy.task_id and copy.version == state.version]
             values = [self._sites[copy.agent_id][limit.name] for copy in copies]
             if any(values.count(value) > int(limit.value or 1) for value in values):
                 self.fail(f"{state.spec.name} has {limit}, and copies at {sorted(values)}")

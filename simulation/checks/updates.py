@@ -81,14 +81,14 @@ class UpdatesMakeNothingWorse(ClusterInvariant):
         return None
 
     def _judge(self, state: ServiceState, framework_id: FrameworkId, task_id: TaskId) -> None:
-        own = next((place for place in state.places() if task_id.startswith(f"{state.spec.name}.{place.index}.")), None)
+        own = next((place for place in state.slots() if task_id.startswith(f"{state.spec.name}.{place.index}.")), None)
         if own is None:
             return
         is_swapped = task_id in state.leaving and _generation(own.task_id) > _generation(task_id)
         is_emptied = own.task_id == task_id and own.successor is not None and own.successor.is_alone
         if not (is_swapped or is_emptied):
             return
-        others = [place for place in state.places() if place is not own]
+        others = [place for place in state.slots() if place is not own]
         for other in others:
             key = (framework_id, other.task_id)
             is_replaced = not state.is_behind(other) and other.index not in state.trial.excused

@@ -26,11 +26,18 @@ _TRANSACTION = msgspec.msgpack.Decoder(dict[str, bytes | None])
 def chunks_of(changes: Mapping[str, bytes | None]) -> tuple[bytes, ...]:
     """Return the chunks of one transaction."""
     data = msgspec.msgpack.encode(changes)
-    step = MAX_CHUNK_BYTES - 1
-    return tuple(
-        bytes([BEGINS * (start == 0) | ENDS * (start + step >= len(data))]) + data[start : start + step]
-        for start in range(0, len(data), step)
-    )
+    payload_bytes = MAX_CHUNK_BYTES - 1
+
+    chunks = []
+    for start in range(0, len(data), payload_bytes):
+        end = start + payload_bytes
+        flags = 0
+        if start == 0:
+            flags |= BEGINS
+        if end >= len(data):
+            flags |= ENDS
+        chunks.append(bytes([flags]) + data[start:end])
+    return tuple(chunks)
 
 
 class JobLog:
@@ -41,7 +48,11 @@ class JobLog:
         self._submitted_keys: frozenset[str] | None = None
         #: The result of all transactions after the submission.
         self._changes: dict[str, bytes | None] = {}
-        self._changes_bytes = self._log_bytes = self._chunks = 0
+        self._changes_bytes = 0
+        #: The size of the stored log, which decides when it is compacted.
+        self._log_bytes = 0
+        self._chunks = 0
+        #: The pieces of the transaction that is being replayed.
         self._transaction: list[bytes] = []
 
     def replay(self, chunks: Iterable[bytes]) -> None:
@@ -66,7 +77,9 @@ class JobLog:
         compacts = self._log_bytes > 2 * self._changes_bytes + MIN_COMPACTION_BYTES or self._chunks > MAX_CHUNKS // 2
         if compacts:
             self._log_bytes = self._chunks = 0
-        chunks = chunks_of(self._changes if compacts else changes)
+            changes = self._changes
+
+        chunks = chunks_of(changes)
         self._log_bytes += sum(map(len, chunks))
         self._chunks += len(chunks)
         return chunks, compacts
@@ -77,12 +90,14 @@ class JobLog:
             self._submitted_keys = frozenset(self.state)
             self._log_bytes = 0
             return
+
         for key, value in changes.items():
             self.state.pop(key, None)
             if key in self._changes:
                 self._changes_bytes -= len(key) + len(self._changes.pop(key) or b"")
             if value is not None:
                 self.state[key] = value
+            # Compaction leaves the submission, so the deletion of one of its keys must be remembered.
             if value is not None or key in self._submitted_keys:
                 self._changes[key] = value
                 self._changes_bytes += len(key) + len(value or b"")

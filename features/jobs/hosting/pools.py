@@ -105,11 +105,13 @@ class SchedulerPools:
         """Run a scheduler for the framework, if it is a completely submitted job."""
         if framework.job is None or not framework.job.is_complete:
             return
+
         key = (framework.info.principal, framework.job.kind)
         pool = self.pools.setdefault(key, Pool(*key))
         if framework.framework_id not in pool.jobs:
-            job = pool.jobs[framework.framework_id] = Assignment(framework)
-            self._fence(ctx, job, "")
+            job = Assignment(framework)
+            pool.jobs[framework.framework_id] = job
+            self._fence(ctx, job, problem="")
             self.timers.reset(ctx, "pools", 0)
 
     @on_event("term_ended")
@@ -130,16 +132,15 @@ class SchedulerPools:
             if pool.jobs:
                 pool.used_us = ctx.now_us
             if ctx.now_us - pool.used_us > IDLE_LIMIT_US:
-                self._stop(ctx, pool)
+                self._stop_process(ctx, pool)
                 del self.pools[key]
             elif pool.token and ctx.now_us - pool.polled_us > SILENCE_LIMIT_US:
-                self._fail(ctx, pool, f"did not respond for {SILENCE_LIMIT_US // SECOND_US} s")
+                self._fail_process(ctx, pool, f"did not respond for {SILENCE_LIMIT_US // SECOND_US} s")
             elif pool.jobs and not pool.token and ctx.now_us >= pool.restart.due_us:
-                if starting < MAX_STARTING:
-                    self._start(ctx, pool)
-                    starting += bool(pool.token)
-                else:
+                if starting >= MAX_STARTING:
                     self._has_waiting = True
+                elif self._start_process(ctx, pool):
+                    starting += 1
         if self.pools:
             self.timers.arm(ctx, "pools", CHECK_INTERVAL_US)
 
@@ -151,12 +152,13 @@ class SchedulerPools:
             return
         if self._has_waiting and not pool.address:
             self.timers.reset(ctx, "pools", 0)
+
         pool.address = sender
         pool.polled_us = ctx.now_us
         ended = dict(message.ended)
-        for name, job in pool.jobs.items():
-            if job.epoch in ended and name in self.cluster.frameworks:
-                ctx.warn("scheduler_ended", framework=name, text=ended[job.epoch])
+        for framework_id, job in pool.jobs.items():
+            if job.epoch in ended and framework_id in self.cluster.frameworks:
+                ctx.warn("scheduler_ended", framework=framework_id, text=ended[job.epoch])
                 job.restart.postpone(ctx.now_us)
                 self._fence(ctx, job, ended[job.epoch])
         self._assign(ctx, pool)
@@ -164,23 +166,26 @@ class SchedulerPools:
 
     @handles(SchedulersExited, sender=Sender.PORT)
     def on_exited(self, ctx: Context, _sender: Address, message: SchedulersExited) -> None:
-        if pool := self._by_token.get(message.token):
-            self._fail(ctx, pool, message.text)
+        pool = self._by_token.get(message.token)
+        if pool:
+            self._fail_process(ctx, pool, message.text)
             self.timers.reset(ctx, "pools", 0)
 
     def _assign(self, ctx: Context, pool: Pool) -> bool:
         """Drop removed jobs, and give an epoch to each job that is due. Returns whether a job got one."""
         before = self._sequence
-        pool.jobs = {name: job for name, job in pool.jobs.items() if name in self.cluster.frameworks}
+        pool.jobs = {
+            framework_id: job for framework_id, job in pool.jobs.items() if framework_id in self.cluster.frameworks
+        }
         for job in pool.jobs.values():
             if pool.address and not job.epoch and ctx.now_us >= job.restart.due_us:
-                job.epoch = self._next()
+                job.epoch = self._next_sequence()
                 job.framework.scheduler = address(node_of(pool.address), scheduler_mailbox(job.epoch))
         return self._sequence != before
 
     def _send_assignments(self, ctx: Context, pool: Pool) -> None:
         jobs = tuple((job.epoch, job.framework.framework_id) for job in pool.jobs.values() if job.epoch)
-        ctx.send(pool.address, AssignJobs(self._next(), jobs))
+        ctx.send(pool.address, AssignJobs(self._next_sequence(), jobs))
 
     def _fence(self, ctx: Context, job: Assignment, problem: str) -> None:
         """Take the job away from its scheduler, whose later messages are refused."""
@@ -190,29 +195,35 @@ class SchedulerPools:
         if job.framework.connected:
             self.frameworks.disconnect(ctx, job.framework)
 
-    def _start(self, ctx: Context, pool: Pool) -> None:
+    def _start_process(self, ctx: Context, pool: Pool) -> bool:
+        """Start the pool's process. Returns False if the master runs too many already."""
         if len(self._by_token) >= MAX_PROCESSES:
             for job in pool.jobs.values():
                 job.framework.scheduler_problem = f"the master runs {MAX_PROCESSES} scheduler processes, its limit"
-            return
-        pool.token = hashlib.blake2b(b"pool %d" % self._next(), digest_size=16, key=self.term.id_key).hexdigest()
+            return False
+
+        # Whoever polls with the token is given the pool's jobs, so it must not be guessable.
+        pool.token = hashlib.blake2b(
+            b"pool %d" % self._next_sequence(), digest_size=16, key=self.term.id_key
+        ).hexdigest()
         pool.polled_us = ctx.now_us
         self._by_token[pool.token] = pool
         ctx.send(PORT, StartSchedulers(pool.token, pool.principal, pool.kind))
+        return True
 
-    def _stop(self, ctx: Context, pool: Pool) -> None:
+    def _stop_process(self, ctx: Context, pool: Pool) -> None:
         if self._by_token.pop(pool.token, None) is not None:
             ctx.send(PORT, StopSchedulers(pool.token))
         pool.token = ""
         pool.address = Address("")
 
-    def _fail(self, ctx: Context, pool: Pool, text: str) -> None:
+    def _fail_process(self, ctx: Context, pool: Pool, text: str) -> None:
         ctx.warn("scheduler_process_failed", principal=pool.principal, kind=pool.kind, text=text)
-        self._stop(ctx, pool)
+        self._stop_process(ctx, pool)
         pool.restart.postpone(ctx.now_us)
         for job in pool.jobs.values():
             self._fence(ctx, job, f"the scheduler process {text}")
 
-    def _next(self) -> int:
+    def _next_sequence(self) -> int:
         self._sequence += 1
         return self._sequence

@@ -40,19 +40,27 @@ class Jobs:
     @handles(SubmitJob, sender=Sender.ANYBODY)
     def on_submit(self, ctx: Context, sender: Address, message: SubmitJob) -> None:
         request = request_of(ctx, sender, message)
-        if refusal := self._refusal(request, message):
+        refusal = self._refusal(request, message)
+        if refusal:
             self.replies.refuse(ctx, sender, message, *refusal)
             return
+
         owner = request.principal
+        max_frameworks = self.tables.settings.max_frameworks_per_principal
+        if owner in TRUSTED:
+            max_frameworks = 0  # no limit
+
         admit = AdmitFramework(
             self.cluster.access.owned_by(owner, message.info),
             message.operation_id,
             ctx.now_us,
             id_token(self.tables.term.id_key, self.registry.proposals),
-            0 if owner in TRUSTED else self.tables.settings.max_frameworks_per_principal,
+            max_frameworks,
             self._max_bytes(owner),
             message.numbers,
         )
+
+        # Only the first chunk goes with the creation. `_continue_submission` appends the others, one for each commit.
         job = Job(message.kind, message.digest, len(message.chunks), message.chunks[:1], 1)
         command = CreateJob(admit, job, _size_bytes(message))
         self.registry.propose(ctx, _subject(request, message), command, request)
@@ -65,12 +73,18 @@ class Jobs:
             return "invalid", "SubmitJob.operation_id is empty; choose one, and repeat it on a retry"
         if not 0 <= message.numbers <= MAX_ALL:
             return "invalid", f"SubmitJob.numbers is {message.numbers}; reserve from 0 to {MAX_ALL}"
-        if problem := framework_error(message.info, (), request.principal):
+
+        problem = framework_error(message.info, (), request.principal)
+        if problem:
             return "invalid", problem
+
         subject = _subject(request, message)
-        if problem := self.frameworks.admission_error(subject, request.principal, message.info, message.operation_id):
+        problem = self.frameworks.admission_error(subject, request.principal, message.info, message.operation_id)
+        if problem:
             return "unauthorized", problem
-        if problem := self.frameworks.room_error(subject, request.principal, message.operation_id):
+
+        problem = self.frameworks.room_error(subject, request.principal, message.operation_id)
+        if problem:
             return "full", problem
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:
             return "full", f"Over {MAX_PENDING_BYTES} bytes of jobs of '{request.principal}' wait; submit again later"
@@ -83,17 +97,21 @@ class Jobs:
         return sum(_size_bytes(message) for message in messages if isinstance(message, SubmitJob))
 
     def _max_bytes(self, owner: Principal) -> int:
-        return self.tables.settings.max_registry_bytes_per_principal * (OPERATOR_FACTOR if owner in TRUSTED else 1)
+        max_bytes = self.tables.settings.max_registry_bytes_per_principal
+        if owner in TRUSTED:
+            return max_bytes * OPERATOR_FACTOR
+        return max_bytes
 
     @after_commit(CreateJob, AppendToJob)
     def job_written(self, ctx: Context, operation: Operation, committed: Committed) -> None:
-        record = next(one for one in committed.records if isinstance(one, FrameworkRecord))
+        record = next(record for record in committed.records if isinstance(record, FrameworkRecord))
         if not record.removed:
             if record.framework_id not in self.cluster.frameworks:
                 self.frameworks.framework_recovered(ctx, record)
             framework = self.cluster.frameworks[record.framework_id]
             framework.job = record.job
             self.pools.add(ctx, framework)
+
         for request in operation.requests:
             if isinstance(request.message, SubmitJob):
                 self._continue_submission(ctx, request, request.message, record)
@@ -104,9 +122,9 @@ class Jobs:
         """Propose the next chunk, or confirm the submission if none is left."""
         job = record.job
         if job is None or job.is_complete or record.removed:
-            is_own = record.operation_id == message.operation_id
+            reason = "" if record.operation_id == message.operation_id else "exists"
             data = record.framework_id.encode()
-            ctx.send(request.sender, OperationResult(message.operation_id, True, "" if is_own else "exists", data=data))
+            ctx.send(request.sender, OperationResult(message.operation_id, ok=True, reason=reason, data=data))
         elif job.submitted_chunks != len(message.chunks):
             text = f"SubmitJob.digest {message.digest!r} belongs to other chunks; send the hash of these chunks"
             self.replies.refuse(ctx, request.sender, message, "invalid", text)
@@ -125,24 +143,26 @@ class Jobs:
         elif message.index < framework.job.next_index:
             ctx.send(sender, OperationResult(message.operation_id, ok=True))  # a retry: there is only one writer
         else:
-            name = framework.framework_id
+            framework_id = framework.framework_id
             max_bytes = self._max_bytes(framework.info.principal)
             command = AppendToJob(
-                name, framework.job.digest, message.index, message.chunk, message.first_index, max_bytes
+                framework_id, framework.job.digest, message.index, message.chunk, message.first_index, max_bytes
             )
-            self.registry.propose(ctx, ("job", name), command, request_of(ctx, sender, message))
+            self.registry.propose(ctx, ("job", framework_id), command, request_of(ctx, sender, message))
 
     @handles(ReadJob, sender=Sender.ANYBODY)
     def on_read(self, ctx: Context, sender: Address, message: ReadJob) -> None:
-        name = message.framework_id
-        framework = self.cluster.frameworks.get(name) or self.cluster.removed.get(name)
+        framework_id = message.framework_id
+        framework = self.cluster.frameworks.get(framework_id) or self.cluster.removed.get(framework_id)
         if framework is None or framework.job is None:
-            self.replies.refuse(ctx, sender, message, "unknown-framework", f"The cluster has no job {name}")
+            self.replies.refuse(ctx, sender, message, "unknown-framework", f"The cluster has no job {framework_id}")
         elif not self.cluster.access.may_read(ctx.principal, framework.info):
-            self.replies.refuse(ctx, sender, message, "unauthorized", f"Job {name} belongs to another principal")
-        elif self.registry.pending.about(("job", name)) is not None:
+            self.replies.refuse(
+                ctx, sender, message, "unauthorized", f"Job {framework_id} belongs to another principal"
+            )
+        elif self.registry.pending.about(("job", framework_id)) is not None:
             # A new scheduler must see the last write of its predecessor.
-            self.replies.refuse(ctx, sender, message, "unavailable", f"Job {name} is being written; ask again")
+            self.replies.refuse(ctx, sender, message, "unavailable", f"Job {framework_id} is being written; ask again")
         else:
             page = msgspec.msgpack.encode(_page(framework.job, message.index))
             ctx.send(sender, OperationResult(message.operation_id, ok=True, data=page))
@@ -155,7 +175,7 @@ def _page(job: Job, index: int) -> JobPage:
     while end < len(job.chunks) and size_bytes < MAX_CHUNK_BYTES:
         size_bytes += len(job.chunks[end])
         end += 1
-    return JobPage(job.chunks[start:end], job.first_index + end, end < len(job.chunks))
+    return JobPage(job.chunks[start:end], job.first_index + end, has_more=end < len(job.chunks))
 
 
 def _subject(request: Request, message: SubmitJob) -> tuple[str, ...]:

@@ -45,6 +45,7 @@ class Submission(msgspec.Struct, frozen=True):
                 f"{self.kind} {scheduler.name}: has {sum(map(len, chunks))} bytes with its files, and at most "
                 f"{MAX_SUBMITTED_CHUNKS * MAX_CHUNK_BYTES} are accepted; split it, or put the files on the agents"
             )
+
         digest = hashlib.blake2b(b"".join(chunks), digest_size=16).hexdigest()
         info = self.info(scheduler.info())
         return SubmitJob(OperationId(operation_id), self.kind, info, chunks, digest, numbers)

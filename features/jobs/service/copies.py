@@ -1,16 +1,17 @@
 """The copies of a service: which version each one runs, and since when. Pure.
 
-A copy is a numbered slot (`place` in the code) that holds one task. When the task ends, the slot is refilled with the
+A copy is a numbered slot that holds one task. When the task ends, the slot is refilled with the
 same version after a back-off. Operators' orders are in `desired.py`, rolling updates in `state.py`.
 
-Every change of a slot goes through `_keep`, which also files it in a few sets. A step of an update reads only those, so
-its cost does not depend on the number of copies.
+Every change of a slot goes through `_persist`, which also indexes it in a few sets. A step of an update reads only
+those, so its cost does not depend on the number of copies.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from itertools import count, islice
+from itertools import islice
+from typing import TypeVar
 
 import msgspec
 
@@ -26,6 +27,7 @@ from ..scoring import Sites
 from ..specs.jobs import STOP_FIRST, ServiceSpec
 from .version import MAIN, Version
 
+T = TypeVar("T")
 Kills = list[tuple[TaskId, AgentId]]
 
 GONE_FOR_US = frozenset({TaskState.UNREACHABLE, TaskState.UNKNOWN})
@@ -102,8 +104,21 @@ def is_ready(copy: Copy) -> bool:
     return bool(copy.running_since_us) and not copy.ending
 
 
+def holder_of(copy: Copy, task_id: TaskId) -> Copy | Successor:
+    """Return the record that has this task of the slot: its successor, or the slot itself."""
+    if copy.successor is not None and copy.successor.task_id == task_id:
+        return copy.successor
+    return copy
+
+
 def _serves(copy: Copy) -> bool:
-    return is_ready(copy) or any(one and one.running_since_us for one in (copy.successor, copy.predecessor))
+    return is_ready(copy) or any(holder and holder.running_since_us for holder in (copy.successor, copy.predecessor))
+
+
+def _uptime_us(copy: Copy, now_us: int) -> int:
+    if not copy.running_since_us:
+        return 0
+    return now_us - copy.running_since_us
 
 
 class Desired(msgspec.Struct, array_like=True, frozen=True):
@@ -157,21 +172,33 @@ class Trial(msgspec.Struct, array_like=True):
 _encoder = msgspec.msgpack.Encoder()
 
 
+def _load(records: Mapping[str, bytes], key: str, kind: type[T]) -> T | None:
+    """Return the persisted record under `key`; None if it is missing, or was persisted as None."""
+    if key not in records:
+        return None
+    record: T | None = msgspec.msgpack.decode(records[key], type=kind | None)
+    return record
+
+
 class ServiceCopies:
     """The copies, and the versions that they run. `changed` collects the records to persist."""
 
     def __init__(self, spec: ServiceSpec, kept: Mapping[str, bytes] | None = None) -> None:
         kept = kept or {}
-        desired = msgspec.msgpack.decode(kept["desired"], type=Desired) if "desired" in kept else Desired(spec, 0)
+        desired = _load(kept, "desired", Desired) or Desired(spec, version=0)
         self.removing = desired.removing
         self.wanted = Version(desired.version, desired.spec)
         self.is_proven = desired.is_proven
         self.newest = max(desired.newest, desired.version)
         self.kept_instances = desired.kept_instances
+        self.trial = _load(kept, "trial", Trial) or Trial()
+
         #: The rollback target: the last version whose rollout ended well.
-        former = msgspec.msgpack.decode(kept["former"], type=Former | None) if "former" in kept else None
-        self.former = None if former is None else Version(former.version, former.spec)
-        self.trial = msgspec.msgpack.decode(kept["trial"], type=Trial) if "trial" in kept else Trial()
+        self.former: Version | None = None
+        former = _load(kept, "former", Former)
+        if former is not None:
+            self.former = Version(former.version, former.spec)
+
         #: index -> slot. Slots beyond `instances` are retained, so that no task id is ever used twice.
         self.copies: dict[int, Copy] = {}
         #: Task or successor -> its slot.
@@ -202,9 +229,10 @@ class ServiceCopies:
         for key, data in kept.items():
             if key.startswith("copy/"):
                 self._restore(msgspec.msgpack.decode(data, type=Copy))
-        self._use(desired.spec)
+
+        self._apply_settings(desired.spec)
         if "desired" not in kept:
-            self._keep_desired()
+            self._persist_desired()
 
     def _restore(self, copy: Copy) -> None:
         # After a restart it is unknown whether a kill arrived, so kills are sent again.
@@ -216,22 +244,29 @@ class ServiceCopies:
                 if not holder.running_since_us:  # older records name no parts
                     holder.unready_parts = holder.unready_parts or (MAIN,)
 
-    def _use(self, spec: ServiceSpec) -> None:
+    def _apply_settings(self, spec: ServiceSpec) -> None:
         """Apply the service-level settings of `spec`."""
         where = f"service ({spec.name})"
         self.backoff_us = duration_ms(spec.backoff, where) * 1_000
         self.backoff_max_us = duration_ms(spec.backoff_max, where) * 1_000
         self.healthy_us = duration_ms(spec.update.healthy_after, where) * 1_000
         self.start_within_us = duration_ms(spec.update.start_within, where) * 1_000
-        slots = (self.copies.setdefault(index, Copy(index, version=self.version)) for index in count())
-        wanted = islice((copy.index for copy in slots if not copy.is_skipped), 0 if self.removing else spec.instances)
-        self.members = set(wanted)
+
+        self.members = set()
+        index = 0
+        while not self.removing and len(self.members) < spec.instances:
+            copy = self.copies.setdefault(index, Copy(index, version=self.version))
+            if not copy.is_skipped:
+                self.members.add(index)
+            index += 1
+
         for copy in self.copies.values():
-            self._file(copy)
+            self._index_slot(copy)
         for index in sorted(self.surplus):
             self._drop_successor(self.copies[index])
 
-    def _file(self, copy: Copy) -> None:
+    def _index_slot(self, copy: Copy) -> None:
+        """Put the slot into the sets that it belongs to now, and take it out of the others."""
         is_member = copy.index in self.members
         is_surplus = not is_member and bool(copy.task_id or copy.successor)
         for indexes, belongs in (
@@ -240,7 +275,11 @@ class ServiceCopies:
             (self.surplus, is_surplus),
             (self._serving, (is_member or is_surplus) and _serves(copy)),
         ):
-            (indexes.add if belongs else indexes.discard)(copy.index)
+            if belongs:
+                indexes.add(copy.index)
+            else:
+                indexes.discard(copy.index)
+
         self.uncounted.add(copy.index)
         if copy.index in self.behind:
             self._first_behind = min(self._first_behind, copy.index)
@@ -249,8 +288,9 @@ class ServiceCopies:
         """The slots in `behind`, in order. Taking the first few does not cost more if there are many."""
         while self.behind and self._first_behind not in self.behind:
             self._first_behind += 1
-        indexes = filter(self.behind.__contains__, range(self._first_behind, len(self.copies)))
-        return map(self.copies.__getitem__, islice(indexes, len(self.behind)))
+
+        indexes = (index for index in range(self._first_behind, len(self.copies)) if index in self.behind)
+        return (self.copies[index] for index in islice(indexes, len(self.behind)))
 
     def watched(self) -> list[Copy]:
         """The wanted slots that may need attention. Each of the others has a healthy task and no successor."""
@@ -276,7 +316,7 @@ class ServiceCopies:
     def finished(self) -> bool:
         return self.removing and not self.by_task and not self.leaving
 
-    def places(self) -> list[Copy]:
+    def slots(self) -> list[Copy]:
         """The slots that should have a task."""
         return [self.copies[index] for index in sorted(self.members)]
 
@@ -306,8 +346,12 @@ class ServiceCopies:
     @property
     def running(self) -> int:
         """How many copies run now, ready or not."""
-        waiting = (copy for task in self.unready if (copy := self.by_task.get(task)) and copy.task_id == task)
-        return self.ready + sum(not _serves(copy) and not copy.ending for copy in waiting)
+        running = self.ready
+        for task_id in self.unready:
+            copy = self.by_task.get(task_id)
+            if copy is not None and copy.task_id == task_id and not _serves(copy) and not copy.ending:
+                running += 1
+        return running
 
     @property
     def ready(self) -> int:
@@ -316,11 +360,11 @@ class ServiceCopies:
 
     # -- ending -----------------------------------------------------------------------------------------------------
 
-    def _end(self, copy: Copy) -> None:
+    def _kill_task(self, copy: Copy) -> None:
         """Kill the slot's task. It keeps the slot until it has ended."""
         if copy.task_id and not copy.ending:
             copy.ending = True
-            self._keep(copy)
+            self._persist(copy)
             self._kills.append((copy.task_id, copy.agent_id))
 
     def _remove_and_kill(self, task_id: TaskId, agent_id: AgentId) -> None:
@@ -330,17 +374,24 @@ class ServiceCopies:
         self._kills.append((task_id, agent_id))
 
     def _drop_successor(self, copy: Copy) -> None:
-        successor, copy.successor = copy.successor, None
-        if successor is not None:
-            self._keep(copy)
-            if successor.task_id and self.spec.at_most_one and not copy.task_id:
-                version = copy.version
-                self._take_over(copy, successor)  # so that the slot stays taken until the task has ended
-                copy.version = version
-                copy.is_stale = True
-                self._end(copy)
-            elif successor.task_id:
-                self._remove_and_kill(successor.task_id, successor.agent_id)
+        successor = copy.successor
+        if successor is None:
+            return
+
+        copy.successor = None
+        self._persist(copy)
+        if not successor.task_id:
+            return
+
+        if self.spec.at_most_one and not copy.task_id:
+            # The slot must stay taken until the task has ended, and is then refilled with its own version.
+            version = copy.version
+            self._take_over(copy, successor)
+            copy.version = version
+            copy.is_stale = True
+            self._kill_task(copy)
+        else:
+            self._remove_and_kill(successor.task_id, successor.agent_id)
 
     def _take_over(self, copy: Copy, successor: Successor) -> None:
         """Make the successor the slot's task."""
@@ -357,11 +408,11 @@ class ServiceCopies:
         copy.given_up = ""
         copy.successor = None
         copy.version = self.version
-        self._keep(copy)
+        self._persist(copy)
 
     # -- launching --------------------------------------------------------------------------------------------------
 
-    def empty_places(self, now_us: int) -> list[Copy]:
+    def empty_slots(self, now_us: int) -> list[Copy]:
         """Slots that may be filled now."""
         return [
             copy
@@ -382,7 +433,7 @@ class ServiceCopies:
         copy.running_since_us = 0
         copy.is_stale = False
         copy.unready_parts = version.parts
-        self._keep(copy)
+        self._persist(copy)
         return task
 
     def _next_task(self, copy: Copy, version: Version, resources: Resources) -> tuple[Task, tuple[int, ...]]:
@@ -393,77 +444,86 @@ class ServiceCopies:
 
     def last_task_id(self, copy: Copy) -> TaskId:
         """The task that was last launched for this slot; empty if there was none."""
-        return TaskId(f"{self.spec.name}.{copy.index}.{copy.generation}" if copy.generation else "")
+        if not copy.generation:
+            return TaskId("")
+        return TaskId(f"{self.spec.name}.{copy.index}.{copy.generation}")
 
-    # -- news -------------------------------------------------------------------------------------------------------
+    # -- status updates ---------------------------------------------------------------------------------------------
 
     def _on_returned(self, status: Status) -> None:
-        was = self.away.pop(status.task_id, None) if status.state not in GONE_FOR_US else None
-        if was is not None and was.agent_losses:
-            was.agent_losses -= 1
-            was.given_up = ""
-            self._keep(was)
+        """If a lost agent is back with this task, stop blaming the task's copy for the loss."""
+        if status.state in GONE_FOR_US:
+            return
+
+        copy = self.away.pop(status.task_id, None)
+        if copy is not None and copy.agent_losses:
+            copy.agent_losses -= 1
+            copy.given_up = ""
+            self._persist(copy)
 
     def failures(self, copy: Copy, now_us: int) -> int:
         """The copy's consecutive failures; none count once it has run for a long time."""
-        lived_us = now_us - copy.running_since_us if copy.running_since_us else 0
-        return 0 if lived_us > self.backoff_max_us else copy.failures
+        if not copy.failures or _uptime_us(copy, now_us) > self.backoff_max_us:
+            return 0
+        return copy.failures
 
     def backoff(self, failures: int) -> int:
         """The back-off after this many consecutive failures, in microseconds."""
         return Backoff(self.backoff_us, self.backoff_max_us, failures).wait
 
-    def _ended(self, copy: Copy, status: Status, now_us: int) -> None:
-        asked = copy.ending
-        own_fault = is_own_fault(status) and not asked
-        copy.failures = self.failures(copy, now_us) if own_fault else 0
+    def _task_ended(self, copy: Copy, status: Status, now_us: int) -> None:
+        """Empty the slot, and decide when it may be refilled."""
+        earlier_failures = self.failures(copy, now_us)
+        copy.failures = 0
         copy.not_before_us = 0
-        if own_fault:
-            copy.not_before_us = now_us + self.backoff(copy.failures)
-            copy.failures += 1
+        if is_own_fault(status) and not copy.ending:
+            copy.not_before_us = now_us + self.backoff(earlier_failures)
+            copy.failures = earlier_failures + 1
         elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volume is not None):
             copy.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
+
         if status.state is not TaskState.UNREACHABLE:
             copy.agent_losses = 0
-        elif not asked:
-            lived_us = now_us - copy.running_since_us if copy.running_since_us else 0
-            copy.agent_losses = 1 if lived_us > HARMLESS_US else copy.agent_losses + 1
+        elif not copy.ending:
+            if _uptime_us(copy, now_us) > HARMLESS_US:
+                copy.agent_losses = 0
+            copy.agent_losses += 1
             remember(self.away, copy.task_id, copy)
             if 0 < self.spec.max_agent_losses <= copy.agent_losses:
                 copy.given_up = agents_lost(f"copy {copy.index}", copy.agent_losses, status.agent_id)
+
         copy.task_id = TaskId("")
         copy.agent_id = AgentId("")
         copy.running_since_us = 0
         copy.ending = False
         copy.ports = ()
         copy.is_stale = False
-        self._keep(copy)
+        self._persist(copy)
 
-    # -- what is kept -----------------------------------------------------------------------------------------------
+    # -- persistence ------------------------------------------------------------------------------------------------
 
-    def _keep(self, copy: Copy) -> None:
+    def _persist(self, copy: Copy) -> None:
         self.changed[f"copy/{copy.index}"] = _encoder.encode(copy)
-        self._file(copy)
+        self._index_slot(copy)
 
-    def _keep_desired(self) -> None:
+    def _persist_desired(self) -> None:
         desired = Desired(self.spec, self.version, self.removing, self.newest, self.is_proven, self.kept_instances)
         self.changed["desired"] = _encoder.encode(desired)
-        former = None if self.former is None else Former(self.former.spec, self.former.number)
+
+        former = None
+        if self.former is not None:
+            former = Former(self.former.spec, self.former.number)
         self.changed["former"] = _encoder.encode(former)
 
-    def _keep_trial(self) -> None:
+    def _persist_trial(self) -> None:
         self.changed["trial"] = _encoder.encode(self.trial)
 
     def take_changes(self) -> Iterator[tuple[str, bytes]]:
         """The records changed since the last call. Persist them before sending anything that depends on them."""
-        changed, self.changed = self.changed, {}
+        changed = self.changed
+        self.changed = {}
         return iter(changed.items())
 
     def launched(self) -> list[tuple[TaskId, AgentId]]:
         """The tasks believed to be alive, each with its agent."""
-        found = []
-        for task_id, copy in self.by_task.items():
-            successor = copy.successor
-            is_successor = successor is not None and successor.task_id == task_id
-            found.append((task_id, successor.agent_id if successor is not None and is_successor else copy.agent_id))
-        return found
+        return [(task_id, holder_of(copy, task_id).agent_id) for task_id, copy in self.by_task.items()]

@@ -47,17 +47,23 @@ class DesiredService(ServiceCopies):
         self.now_us = 0
         #: With `every_host`, the agents that should have a copy; empty until they are known.
         self.hosts: set[AgentId] = set()
-        records = (data for key, data in (kept or {}).items() if key.startswith("revision/"))
-        self.history = {one.number: one for one in (msgspec.msgpack.decode(data, type=Revision) for data in records)}
+        #: The latest versions, by number.
+        self.history: dict[int, Revision] = {}
+        for key, data in (kept or {}).items():
+            if key.startswith("revision/"):
+                revision = msgspec.msgpack.decode(data, type=Revision)
+                self.history[revision.number] = revision
+
         if not self.history:
             if self.former is not None:
-                self._record(self.former, GOOD)
-            self._record(self.wanted, GOOD if self.is_proven else "")
+                self._record_revision(self.former, GOOD)
+            self._record_revision(self.wanted, GOOD if self.is_proven else "")
 
-    def _record(self, version: Version, outcome: str, why: str = "") -> None:
+    def _record_revision(self, version: Version, outcome: str, why: str = "") -> None:
         self.history.pop(self.newest - MAX_REVISIONS, None)
         if version.number > self.newest - MAX_REVISIONS:
-            self.history[version.number] = revision = Revision(version.number, version.spec, outcome, self.now_us, why)
+            revision = Revision(version.number, version.spec, outcome, self.now_us, why)
+            self.history[version.number] = revision
             self.changed[f"revision/{version.number % MAX_REVISIONS}"] = msgspec.msgpack.encode(revision)
 
     # -- versions ---------------------------------------------------------------------------------------------------
@@ -67,9 +73,9 @@ class DesiredService(ServiceCopies):
         InvalidInput if it could replace no copy."""
         asked = Version(self.newest + 1, spec)
         earlier = (Version(number, self.history[number].spec) for number in sorted(self.history, reverse=True))
-        known = next(
-            (one for one in (self.wanted, self.former, *earlier) if one and one.runs_the_same_as(asked)), asked
-        )
+        candidates = filter(None, (self.wanted, self.former, *earlier))
+        known = next((version for version in candidates if version.runs_the_same_as(asked)), asked)
+
         if known is not self.wanted:
             self._check_minimum(spec)
         return Version(known.number, spec)
@@ -90,13 +96,16 @@ class DesiredService(ServiceCopies):
         if asked.number == before:
             self._change_service(spec)
         else:
+            # Applying the last good version again cancels the update, and needs no canaries.
             cancels = not self.is_proven and self.former is not None and asked.number == self.former.number
-            self._switch(asked, Trial(needs_promotion=bool(spec.update.canary) and not cancels), is_proven=cancels)
+            self._begin_rollout(
+                asked, Trial(needs_promotion=bool(spec.update.canary) and not cancels), is_proven=cancels
+            )
         # Copies of the previous version keep their back-off.
         self._retry_now([copy for copy in self.copies.values() if self.version_for(copy) is self.wanted])
         return asked.number != before
 
-    def _switch(self, version: Version, trial: Trial, is_proven: bool) -> None:
+    def _begin_rollout(self, version: Version, trial: Trial, is_proven: bool) -> None:
         """Begin the rollout of another version."""
         before = self.spec.instances
         fallback = self._fallback()
@@ -104,68 +113,86 @@ class DesiredService(ServiceCopies):
             if copy.successor is not None and copy.successor.running_since_us and not is_ready(copy):
                 self._take_over(copy, copy.successor)  # it is all that serves
             self._drop_successor(copy)
+
         trial.ready_before = self.ready
         unwell = (copy for copy in self.watched() if copy.version == version.number and not is_ready(copy))
         trial.excused = tuple(copy.index for copy in islice(unwell, MAX_EXCUSED))
-        trial.needs_promotion &= fallback is not None
+        if fallback is None:
+            trial.needs_promotion = False  # there is no working version for canaries to protect
+
         self.kept_instances = max(self.kept_instances, before)
         self.newest = max(self.newest, version.number)
-        self.former = None if trial.is_rollback or (fallback and fallback.number == version.number) else fallback
+        self.former = fallback
+        if trial.is_rollback or (fallback and fallback.number == version.number):
+            self.former = None
+
         self.wanted = version
         self.trial = trial
         self.is_proven = is_proven
-        self._record(version, GOOD if is_proven else "")
-        self._keep_trial()
+        self._record_revision(version, GOOD if is_proven else "")
+        self._persist_trial()
         self._resize()
 
     def _fallback(self) -> Version | None:
         """The version to return to if the next one fails. One that broke down soon after its rollout is not good."""
-        ready = [copy for copy in self.places() if copy.version == self.version and is_ready(copy)]
+        ready = [copy for copy in self.slots() if copy.version == self.version and is_ready(copy)]
         works = not all(self.failures(copy, self.now_us) for copy in ready)
         revision = self.history.get(self.version)
         is_seasoned = revision is None or self.now_us - revision.at_us > HARMLESS_US
         if self.is_proven and (works or is_seasoned or not self.members):
             return self.wanted
-        return self.former or self._earlier_good() or (self.wanted if works or self.is_proven else None)
+
+        earlier = self.former or self._earlier_good()
+        if earlier is None and (works or self.is_proven):
+            return self.wanted
+        return earlier
 
     def _earlier_good(self) -> Version | None:
-        good = [number for number, one in self.history.items() if one.outcome == GOOD and number < self.version]
-        return Version(max(good), self.history[max(good)].spec) if good else None
+        for number, revision in sorted(self.history.items(), reverse=True):
+            if revision.outcome == GOOD and number < self.version:
+                return Version(number, revision.spec)
+        return None
 
     def rollback_target(self) -> Version | None:
         """Where `roll_back` goes by default. Never to a version that an operator has rolled back from."""
-        left = self.former and self.history.get(self.former.number)
-        return self.former if self.former and not (left and left.outcome == ROLLED_BACK) else self._earlier_good()
+        if self.former is not None:
+            revision = self.history.get(self.former.number)
+            if revision is None or revision.outcome != ROLLED_BACK:
+                return self.former
+        return self._earlier_good()
 
     def roll_back(self, to: int | None = None) -> None:
         """Return to version `to`, by default the last good one, without canaries. Raises InvalidInput."""
         if to == self.version or (to is None and self.trial.failure):  # it has gone back by itself
             self.retry()
             return
+
         target = self.rollback_target()
         name = self.spec.name
         if to in self.history:
             target = Version(to, self.history[to].spec)
         elif to is not None and (target is None or target.number != to):
             raise InvalidInput(f"{name} keeps no version {to}; see: mesos-actor service history {name}")
+
         if target is None:
             raise InvalidInput(
                 f"no other version of {name} has run well, so there is none to go back to; correct the service's file "
                 "and apply it"
             )
-        left = self.wanted
+
+        abandoned = self.wanted
         is_good = target.number not in self.history or self.history[target.number].outcome == GOOD
         self._return_to(target, Trial(), is_good)
-        self._record(left, ROLLED_BACK)
+        self._record_revision(abandoned, ROLLED_BACK)
 
     def _return_to(self, target: Version, trial: Trial, is_proven: bool) -> None:
         """The number of copies is no part of a version. Only copies that the undone update was to remove stay."""
         spec = replace(target.spec, instances=max(self.spec.instances, self.kept_instances))
-        self._switch(Version(target.number, spec), trial, is_proven)
-        for copy in self.places():
+        self._begin_rollout(Version(target.number, spec), trial, is_proven)
+        for copy in self.slots():
             if not copy.task_id:
                 copy.failures = copy.not_before_us = 0
-                self._keep(copy)
+                self._persist(copy)
 
     # -- the number of copies ---------------------------------------------------------------------------------------
 
@@ -173,10 +200,11 @@ class DesiredService(ServiceCopies):
         """Have a slot for each of these agents. Without any there is one, so that the service says why it waits."""
         self.hosts = hosts
         kept = self.kept_instances
-        if (instances := max(1, len(hosts))) != self.spec.instances:
+        instances = max(1, len(hosts))
+        if instances != self.spec.instances:
             self._change_service(replace(self.spec, instances=instances))
             self.kept_instances = kept  # the copies that an update's constraints exclude stay until it has succeeded
-            self._keep_desired()
+            self._persist_desired()
 
     def scale(self, instances: int) -> None:
         if self.spec.every_host:
@@ -188,8 +216,8 @@ class DesiredService(ServiceCopies):
     def remove(self) -> None:
         """End every copy; `finished` is True when the last one has gone."""
         self.removing = True
-        self._use(self.spec)
-        self._keep_desired()
+        self._apply_settings(self.spec)
+        self._persist_desired()
 
     def _change_service(self, spec: ServiceSpec) -> None:
         """Change service-level settings without replacing tasks. The change also applies after a rollback."""
@@ -202,22 +230,23 @@ class DesiredService(ServiceCopies):
 
     def staying(self, spec: ServiceSpec) -> list[Copy]:
         """The wanted slots that remain if `spec` is applied."""
-        places = self.places()
+        slots = self.slots()
         if spec.every_host:
-            first = {copy.agent_id: copy.index for copy in reversed(places) if copy.agent_id in self.hosts}
-            places.sort(key=lambda copy: first.get(copy.agent_id) != copy.index)
-        elif spec.instances < len(places) and spec.scale_down == spec.placement == SPREAD and spec.volume is None:
-            places = [*self._spread(filter(is_ready, places)), *(copy for copy in places if not is_ready(copy))]
-        return places[: spec.instances]
+            # One copy on each host that should have one comes before all others.
+            first_on_host = {copy.agent_id: copy.index for copy in reversed(slots) if copy.agent_id in self.hosts}
+            slots.sort(key=lambda copy: first_on_host.get(copy.agent_id) != copy.index)
+        elif spec.instances < len(slots) and spec.scale_down == spec.placement == SPREAD and spec.volume is None:
+            slots = [*self._spread(filter(is_ready, slots)), *(copy for copy in slots if not is_ready(copy))]
+        return slots[: spec.instances]
 
     def _spread(self, copies: Iterable[Copy]) -> list[Copy]:
         """Order copies so that every prefix is spread: zones take turns, and within a zone its hosts do."""
-        names = ["zone", *(one.name for one in self.wanted.constraints if one.operator is Operator.GROUP_BY)]
+        names = ["zone", *(rule.name for rule in self.wanted.constraints if rule.operator is Operator.GROUP_BY)]
         turns: Counter[object] = Counter()
 
-        def next_turn(of: object) -> int:
-            turns[of] += 1
-            return turns[of]
+        def next_turn(domain: object) -> int:
+            turns[domain] += 1
+            return turns[domain]
 
         by_host = sorted(copies, key=lambda copy: next_turn(copy.agent_id))
         return sorted(by_host, key=lambda copy: next_turn(tuple(map(self.sites[copy.agent_id].get, names))))
@@ -229,20 +258,23 @@ class DesiredService(ServiceCopies):
         chosen = staying | set(islice(free, self.spec.instances - len(staying)))
         # While the desired version is in doubt, more copies must not mean more of it.
         is_in_doubt = not self.is_proven and (self.trial.stopped or self.trial.needs_promotion or self.trial.is_paused)
-        first = self.former if is_in_doubt and self.former is not None else self.wanted
+        initial_version = self.wanted
+        if is_in_doubt and self.former is not None:
+            initial_version = self.former
+
         last = max(chosen, default=0)
         for index in sorted(chosen | self.copies.keys()):
             copy = self.copies.setdefault(index, Copy(index, version=self.version))
             before = (copy.is_skipped, copy.version, copy.failures, copy.not_before_us)
             copy.is_skipped = index < last and index not in chosen
             if index in chosen and not copy.task_id and (index not in staying or not copy.generation):
-                copy.version = first.number
+                copy.version = initial_version.number
                 copy.failures = 0
                 copy.not_before_us = 0
             if not copy.generation or before != (copy.is_skipped, copy.version, copy.failures, copy.not_before_us):
-                self._keep(copy)
-        self._use(self.spec)
-        self._keep_desired()
+                self._persist(copy)
+        self._apply_settings(self.spec)
+        self._persist_desired()
 
     # -- the course of an update ------------------------------------------------------------------------------------
 
@@ -257,14 +289,14 @@ class DesiredService(ServiceCopies):
 
     def _retry_now(self, copies: Iterable[Copy]) -> None:
         self.trial = replace(self.trial, failures=0, not_before_us=0, stopped="", since_us=0, setbacks=0, failure="")
-        self._keep_trial()
+        self._persist_trial()
         for copy in copies:
             if copy.failures or copy.not_before_us or copy.given_up:
                 copy.failures = copy.not_before_us = 0
                 if copy.given_up:
                     copy.given_up = ""
                     copy.agent_losses = 0
-                self._keep(copy)
+                self._persist(copy)
 
     def restart(self) -> None:
         """Replace every task by one of the same version, as in an update. Raises InvalidInput."""
@@ -277,7 +309,7 @@ class DesiredService(ServiceCopies):
         for copy in self.copies.values():
             if copy.task_id:
                 copy.is_stale = True
-                self._keep(copy)
+                self._persist(copy)
         self.retry()
 
     def pause(self, is_paused: bool) -> None:
@@ -285,21 +317,22 @@ class DesiredService(ServiceCopies):
         if not self.behind:
             raise InvalidInput(f"{self.spec.name} has no copy left to update; see: mesos-actor service list")
         self.trial.is_paused = is_paused
-        self._keep_trial()
+        self._persist_trial()
 
 
 def differences(old: ServiceSpec, new: ServiceSpec) -> list[tuple[str, Any, Any]]:
     """(key, old value, new value) for each key of a job file that differs. None stands for a key that is not set."""
-    before, after = (dict(_flat("", msgspec.to_builtins(spec))) for spec in (old, new))
+    before = dict(_flatten("", msgspec.to_builtins(old)))
+    after = dict(_flatten("", msgspec.to_builtins(new)))
     return [(key, before.get(key), after.get(key)) for key in before | after if before.get(key) != after.get(key)]
 
 
-def _flat(key: str, value: Any) -> Iterator[tuple[str, Any]]:
+def _flatten(key: str, value: Any) -> Iterator[tuple[str, Any]]:
     if isinstance(value, dict):
         for name, inner in value.items():
-            yield from _flat(f"{key}.{name}" if key else name, inner)
+            yield from _flatten(f"{key}.{name}" if key else name, inner)
     elif isinstance(value, list | tuple) and value and isinstance(value[0], dict):
         for number, inner in enumerate(value):
-            yield from _flat(f"{key}[{number}]", inner)
+            yield from _flatten(f"{key}[{number}]", inner)
     elif value != ():
         yield key, value

@@ -30,25 +30,31 @@ class MovableService(ServiceState):
         #: The `stop-first` task for which an offer had room.
         self.has_room = TaskId("")
         #: a predecessor's task -> the predecessor
-        self.moving = {old.task_id: old for copy in self.copies.values() if (old := copy.predecessor) is not None}
+        self.moving = {copy.predecessor.task_id: copy.predecessor for copy in self.copies.values() if copy.predecessor}
 
     @property
     def finished(self) -> bool:
         return super().finished and not self.moving
 
     def launched(self) -> list[tuple[TaskId, AgentId]]:
-        return [*super().launched(), *((old.task_id, old.agent_id) for old in self.moving.values())]
+        return [
+            *super().launched(),
+            *((predecessor.task_id, predecessor.agent_id) for predecessor in self.moving.values()),
+        ]
 
     def stranded(self) -> list[Copy]:
         """The tasks on draining agents for which no replacement has been placed."""
-        slots = (copy for copy in self.places() if not copy.ending) if self.draining else ()
-        tasks = (copy if copy.task_id else copy.predecessor for copy in slots)
-        return [task for task in tasks if task is not None and task.agent_id in self.draining]
+        if not self.draining:
+            return []
+
+        holders = [copy if copy.task_id else copy.predecessor for copy in self.slots() if not copy.ending]
+        return [holder for holder in holders if holder is not None and holder.agent_id in self.draining]
 
     def seeking_room(self) -> list[Missing]:
         """The next `stop-first` copy to move. It is only tried on offers, not launched."""
         if self._replaces_first() or self.spec.volume is not None:
             return []
+
         seekers = [
             copy for copy in self.stranded() if copy.task_id in self.by_task and not self.draining[copy.agent_id]
         ]
@@ -59,83 +65,88 @@ class MovableService(ServiceState):
     def _step(self, now_us: int) -> None:
         super()._step(now_us)
         if self.draining or self.moving:
-            for old in list(self.moving.values()):
-                self._settle(old, now_us)
-            for copy in self.places():
+            for predecessor in list(self.moving.values()):
+                self._settle_predecessor(predecessor, now_us)
+            for copy in self.slots():
                 if copy.successor is not None and copy.successor.agent_id in self.draining and copy.task_id:
                     self._drop_successor(copy)  # a canary would never leave
                 if copy.agent_id in self.draining and not copy.ending:
                     self._vacate(copy, now_us)
             self._stop_above_minimum(now_us)
 
-    def _settle(self, old: Copy, now_us: int) -> None:
+    def _settle_predecessor(self, predecessor: Copy, now_us: int) -> None:
         """Kill a predecessor that is no longer needed, or return it to its slot if the drain was cancelled."""
-        copy = self.copies[old.index]
-        if old.index not in self.members or self._works(copy, now_us) or not old.running_since_us:
-            self._dismiss(old)
-        elif old.agent_id not in self.draining and not copy.task_id:
-            self._forget(old)
-            _move_task(old, copy)
+        copy = self.copies[predecessor.index]
+        if predecessor.index not in self.members or self._works(copy, now_us) or not predecessor.running_since_us:
+            self._kill_predecessor(predecessor)
+        elif predecessor.agent_id not in self.draining and not copy.task_id:
+            self._forget_predecessor(predecessor)
+            _move_task(predecessor, copy)
             self.by_task[copy.task_id] = copy
-            self._keep(copy)
+            self._persist(copy)
 
     def _vacate(self, copy: Copy, now_us: int) -> None:
         if not is_ready(copy):
             if self._replaces_first() or self._must_go(copy):
-                self._end(copy)
+                self._kill_task(copy)
         elif copy.predecessor is None and self._replaces_first():
-            copy.predecessor = old = Copy(copy.index, not_before_us=now_us + PLACEMENT_US)
+            predecessor = Copy(copy.index, not_before_us=now_us + PLACEMENT_US)
+            copy.predecessor = predecessor
             copy.failures = self.failures(copy, now_us)
-            _move_task(copy, old)
-            del self.by_task[old.task_id]
-            self.moving[old.task_id] = old
-            self._keep(copy)
+            _move_task(copy, predecessor)
+            del self.by_task[predecessor.task_id]
+            self.moving[predecessor.task_id] = predecessor
+            self._persist(copy)
 
     def _stop_above_minimum(self, now_us: int) -> None:
         """Stop copies that have no replacement, as far as the minimum allows."""
-        places = self.places()
-        spare = sum(self._works(copy.predecessor or copy, now_us) for copy in places) - self.spec.minimum
-        for copy in places:
+        slots = self.slots()
+        spare = sum(self._works(copy.predecessor or copy, now_us) for copy in slots) - self.spec.minimum
+        for copy in slots:
             if spare <= 0:
                 return
-            if (old := copy.predecessor) is not None:
-                if self.draining.get(old.agent_id) and not copy.task_id and now_us >= old.not_before_us:
-                    self._dismiss(old)
+
+            predecessor = copy.predecessor
+            if predecessor is not None:
+                is_overdue = self.draining.get(predecessor.agent_id)
+                if is_overdue and not copy.task_id and now_us >= predecessor.not_before_us:
+                    self._kill_predecessor(predecessor)
                     spare -= 1
             elif self._must_go(copy) and not copy.ending:  # stop-first: two tasks of a copy never overlap
-                self._end(copy)
+                self._kill_task(copy)
                 spare -= 1
 
     def _must_go(self, copy: Copy) -> bool:
         return copy.agent_id in self.draining and (self.draining[copy.agent_id] or copy.task_id == self.has_room)
 
-    def _dismiss(self, old: Copy) -> None:
-        self._forget(old)
-        self._remove_and_kill(old.task_id, old.agent_id)
+    def _kill_predecessor(self, predecessor: Copy) -> None:
+        self._forget_predecessor(predecessor)
+        self._remove_and_kill(predecessor.task_id, predecessor.agent_id)
 
-    def _forget(self, old: Copy) -> None:
-        del self.moving[old.task_id]
-        self.copies[old.index].predecessor = None
-        self._keep(self.copies[old.index])
+    def _forget_predecessor(self, predecessor: Copy) -> None:
+        del self.moving[predecessor.task_id]
+        self.copies[predecessor.index].predecessor = None
+        self._persist(self.copies[predecessor.index])
 
     def next_wake_us(self, now_us: int) -> int:
         times = [super().next_wake_us(now_us)]
         if self.draining or self.moving:
-            times += (old.not_before_us for old in self.moving.values())
-            times += (copy.running_since_us + self.healthy_us for copy in (*self.places(), *self.moving.values()))
+            times += (predecessor.not_before_us for predecessor in self.moving.values())
+            times += (copy.running_since_us + self.healthy_us for copy in (*self.slots(), *self.moving.values()))
         return min((time for time in times if time > now_us), default=0)
 
-    def note(self, status: Status, now_us: int) -> bool:
+    def apply_status(self, status: Status, now_us: int) -> bool:
         task_id, part = part_of(status.task_id)
-        old = self.moving.get(task_id)
-        if old is None:
-            return super().note(status, now_us)
+        predecessor = self.moving.get(task_id)
+        if predecessor is None:
+            return super().apply_status(status, now_us)
+
         self.unconfirmed.discard(status.task_id)
         if part == MAIN and is_over(status):
             self.unready.pop(task_id, None)
-            self._forget(old)
+            self._forget_predecessor(predecessor)
         else:
-            self._note_readiness(old, old, status, now_us)
+            self._update_readiness(predecessor, predecessor, status, now_us)
         return True
 
 

@@ -27,20 +27,21 @@ class MatchingHosts:
         """The cursor of the page to ask for."""
         self._found: set[AgentId] = set()
 
-    def question(self, now_us: int) -> str:
+    def next_query_id(self, now_us: int) -> str:
         """Return the id of the query to send now; empty if it is too early."""
         if now_us < self.ask_at_us:
             return ""
         self.ask_at_us = now_us + ASK_AGAIN_US
         return f"hosts-{self.after}"
 
-    def learn(
+    def apply_rows(
         self, result: QueryResult, constraints: Sequence[Constraint], occupied: Collection[AgentId]
     ) -> set[AgentId] | None:
         """Take in a page. Returns the agents that should have a copy once the last page is in. A cordoned agent counts
         only while it has one."""
         if result.operation_id != f"hosts-{self.after}":
             return None
+
         for row in map(json.loads, result.rows):
             agent_id = AgentId(row["agent_id"])
             mode = row["mode"]
@@ -50,8 +51,11 @@ class MatchingHosts:
             )
             if is_open and all(constraint.holds_at(site) for constraint in constraints):
                 self._found.add(agent_id)
+
         self.after = result.next
         if result.next:
             return None
-        found, self._found = self._found, set()
+
+        found = self._found
+        self._found = set()
         return found

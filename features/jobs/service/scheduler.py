@@ -9,6 +9,7 @@ questions `{"do": "plan", "spec": {…}}` and `{"do": "history"}` have replies o
 from __future__ import annotations
 
 import json
+import math
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
@@ -26,7 +27,7 @@ from ....protocol.ids import AgentId, FrameworkId, Role, TaskId, is_sidecar
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.hosts import InverseOffer
 from ....protocol.messages.scheduler import Instruction, OperationResult
-from ....protocol.messages.values import Demand, Offer, Status, Task
+from ....protocol.messages.values import Demand, Launch, Offer, Status, Task
 from ....protocol.task_state import NEVER_RAN, TaskState, must_be_killed
 from ..placement import HostPorts, named_ports, take_from
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement, has_zone
@@ -62,7 +63,10 @@ class SpreadWait:
         if contended and state.spec.placement == SPREAD:
             self.until_us = self.until_us or now_us + SPREAD_WAIT_US
             self._agents = max(self._agents, len(offers) + contended)
-        return -(-state.spec.instances // self._agents) if now_us < self.until_us else 0
+
+        if now_us >= self.until_us:
+            return 0
+        return math.ceil(state.spec.instances / self._agents)
 
 
 class CopyCounts:
@@ -75,11 +79,12 @@ class CopyCounts:
         self.state = state
         self._homes = homes
         self._placements: dict[tuple[Constraint, ...], Placement] = {}
+        #: The versions for which the counts hold; None: count again.
         self._basis: object = None
         #: The sites at which copies were counted.
         self._counted: dict[AgentId, Site] = {}
 
-    def note(self, offer: Offer) -> None:
+    def remember_site(self, offer: Offer) -> None:
         """Remember the site of an offer. If copies were counted at another for that agent, all are counted again."""
         self.state.sites.note(offer)
         site = self.state.sites[offer.agent_id]
@@ -89,10 +94,12 @@ class CopyCounts:
     def refresh(self) -> None:
         """Bring the counts up to date."""
         state = self.state
-        if self._basis != (basis := (state.wanted, state.former)):
+        basis = (state.wanted, state.former)
+        if self._basis != basis:
             self._basis = basis
             self._placements = {}
             self._counted = {}
+
         for constraints, placement in self._placements.items():
             self._count(placement, constraints, state.uncounted)
         state.uncounted = set()
@@ -106,17 +113,31 @@ class CopyCounts:
 
     def _count(self, placement: Placement, constraints: tuple[Constraint, ...], indexes: Iterable[int]) -> None:
         state = self.state
-        others = [one.number for one in (state.wanted, state.former) if one and one.constraints != constraints]
-        for copy in map(state.copies.__getitem__, indexes):
-            own = copy.agent_id or (self._homes.get(copy.index) if copy.index in state.members else None)
-            tasks = ((copy.version, own), (state.version, copy.successor and copy.successor.agent_id))
-            sites = {agent: state.sites[agent] for number, agent in tasks if agent and number not in others}
-            self._counted |= sites
-            placement.remove(f"{copy.index}.0")
-            placement.remove(f"{copy.index}.1")
-            known = (site for site in sites.values() if all(one.name in site for one in placement.relations))
-            for nth, site in enumerate(known):
-                placement.add(f"{copy.index}.{nth}", site)
+        versions = filter(None, (state.wanted, state.former))
+        ignored_versions = [version.number for version in versions if version.constraints != constraints]
+        attributes = [relation.name for relation in placement.relations]
+
+        for index in indexes:
+            agents = self._agents_of(state.copies[index], ignored_versions)
+            sites = {agent_id: state.sites[agent_id] for agent_id in agents}
+            self._counted.update(sites)
+
+            placement.remove(f"{index}.0")
+            placement.remove(f"{index}.1")
+            countable = (site for site in sites.values() if all(name in site for name in attributes))
+            for number, site in enumerate(countable):
+                placement.add(f"{index}.{number}", site)
+
+    def _agents_of(self, copy: Copy, ignored_versions: Sequence[int]) -> Iterator[AgentId]:
+        """Yield the agent of the slot's task, or else of its volume; and that of its successor."""
+        agent_id: AgentId | None = copy.agent_id
+        if not agent_id and copy.index in self.state.members:
+            agent_id = self._homes.get(copy.index)
+        if agent_id and copy.version not in ignored_versions:
+            yield agent_id
+
+        if copy.successor and copy.successor.agent_id and self.state.version not in ignored_versions:
+            yield copy.successor.agent_id
 
 
 class ServicePlan:
@@ -134,59 +155,68 @@ class ServicePlan:
         self._counts = counts
         self._free = [offer.resources for offer in offers]
         counts.refresh()
-        for one in missing:
-            self._plan(one, counts.of(one.version))
-            counts.state.uncounted.update(copy.index for copy in one.copies)  # what is planned may not be launched
+        for group in missing:
+            self._plan(group, counts.of(group.version))
+            counts.state.uncounted.update(copy.index for copy in group.copies)  # what is planned may not be launched
 
-    def _take(self, placement: Placement, reserve: Callable[[int], bool], at: int) -> bool:
-        if 0 < self._max_per_agent <= placement.count_on(self._offers[at].agent_id):
-            self.deferred.add(at)
+    def _take(self, placement: Placement, reserve: Callable[[int], bool], position: int) -> bool:
+        if 0 < self._max_per_agent <= placement.count_on(self._offers[position].agent_id):
+            self.deferred.add(position)
             return False
-        return reserve(at)
+        return reserve(position)
 
-    def _reserve(self, version: Version, at: int) -> bool:
+    def _reserve(self, version: Version, position: int) -> bool:
         """Take the resources of one copy, with the disk of its new volume, from an offer if they fit."""
         spec = version.spec
-        free = [self._free[at]]
+        free = [self._free[position]]
         if spec.volume is not None:
             try:
                 plan = creation(free[0], spec.role, "new", spec.volume.size_milli, "new", root=spec.volume.disk)
             except InvalidInput as error:
-                self.refusals[at] = f"volume.{error}"
+                self.refusals[position] = f"volume.{error}"
                 return False
             free[0] -= plan[0].consumed
-        if fits := take_from(free, version.resources, spec.picked_ports, spec.fixed_ports(), 0):
-            self._free[at] = free[0]
-        elif taken := [port for port in spec.fixed_ports() if named_ports(free[0], (port,)) is None]:
-            self.refusals[at] = f"port {taken[0]} is in use there, or closed to this service"
-        return fits
+
+        if take_from(free, version.resources, spec.picked_ports, spec.fixed_ports(), index=0):
+            self._free[position] = free[0]
+            return True
+
+        taken = [port for port in spec.fixed_ports() if named_ports(free[0], (port,)) is None]
+        if taken:
+            self.refusals[position] = f"port {taken[0]} is in use there, or closed to this service"
+        return False
 
     def _plan(self, missing: Missing, placement: Placement) -> None:
         version = missing.version
         offers = self._offers
         take = partial(self._take, placement, partial(self._reserve, version))
+
+        # Empty slots are placed together. Successors go one at a time, because each ignores the task that it replaces.
         rounds = [[copy for copy in missing.copies if copy.successor is None]]
         rounds += ([copy] for copy in missing.copies if copy.successor is not None)
         chosen: dict[int, list[Copy]] = {}
         for copies in filter(None, rounds):
             key = f"{copies[0].index}.0"
-            own = placement.remove(key)
-            found = placement.choose(offers, len(copies), take)
-            for copy, at in zip(copies, found, strict=False):
-                site = site_of(offers[at])
-                chosen.setdefault(at, []).append(copy)
+            present_site = placement.remove(key)
+            positions = placement.choose(offers, len(copies), take)
+            for copy, position in zip(copies, positions, strict=False):
+                site = site_of(offers[position])
+                chosen.setdefault(position, []).append(copy)
                 placement.add(f"{copy.index}.{int(copy.successor is not None)}", site)
-                own = None if own is None or own["agent"] == site["agent"] else own
-            if own is not None and (copies[0].successor is not None or not found):
-                placement.add(key, own)
-            if not found and not placement.relations and not self.deferred:
+                if present_site is not None and present_site["agent"] == site["agent"]:
+                    present_site = None  # a slot counts only once on an agent
+
+            if present_site is not None and (copies[0].successor is not None or not positions):
+                placement.add(key, present_site)
+            if not positions and not placement.relations and not self.deferred:
                 break  # the offers are used up
-        for at, offer in enumerate(offers):
-            self.refusals[at] = self.refusals[at] or placement.refusal(offer) or ""
-            if at in chosen:
-                self.shares[at].append(missing._replace(copies=chosen[at]))
+
+        for position, offer in enumerate(offers):
+            self.refusals[position] = self.refusals[position] or placement.refusal(offer) or ""
+            if position in chosen:
+                self.shares[position].append(missing._replace(copies=chosen[position]))
                 if placement.relations or has_zone(offer):
-                    self._counts.note(offer)
+                    self._counts.remember_site(offer)
 
 
 _WAKE = "wake"
@@ -194,6 +224,13 @@ MAX_DEMAND_HOMES = 10
 """Agents of volumes that one demand names. The other copies follow once those run."""
 TOGETHER_US = 10_000
 """Copies that end within this interval are handled together."""
+
+
+def _volume_identity(spec: ServiceSpec) -> tuple[str, str] | None:
+    """The keys of `volume` that cannot change."""
+    if spec.volume is None:
+        return None
+    return spec.volume.name, spec.volume.disk
 
 
 class Service(Framework):
@@ -239,7 +276,8 @@ class Service(Framework):
         self.counts = CopyCounts(self.state, self.volumes.homes)
 
     def on_registered(self, framework_id: FrameworkId) -> None:
-        if launched := self.state.doubt_all():
+        launched = self.state.doubt_all()
+        if launched:
             self.reconcile(launched)
         self.declared = None
         self.volumes.ask_at_us = self.hosts.ask_at_us = 0
@@ -251,46 +289,73 @@ class Service(Framework):
     def on_rows(self, result: QueryResult) -> None:
         if self.state.spec.every_host:
             occupied = {agent_id for _, agent_id in self.state.launched()}
-            if (hosts := self.hosts.learn(result, self.state.wanted.constraints, occupied)) is not None:
+            hosts = self.hosts.apply_rows(result, self.state.wanted.constraints, occupied)
+            if hosts is not None:
                 self.state.cover(hosts)
                 self._proceed()
-        elif self.state.spec.volume is not None and self.volumes.learn(result, self.state.spec.volume):
+        elif self.state.spec.volume is not None and self.volumes.apply_rows(result, self.state.spec.volume):
             self.state.uncounted.update(copy.index for copy in self.state.watched())
             self.declared = None
             self._proceed()
 
     def on_operation(self, result: OperationResult) -> None:
-        self.volumes.note(result)
+        self.volumes.apply_result(result)
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         offers = self.host_ports.usable(offers, self.now_s)
         now_us = self._now_us()
         max_per_agent = self.spread_wait.max_per_agent(self.state, offers, now_us)
-        has_volume = self.state.spec.volume is not None
         missing = self.state.missing(now_us)
-        at_home, new = self.volumes.split(missing, offers) if has_volume else ([], missing)
+
+        # A copy that has a volume can run only where that is. The plan slots the others.
+        at_home: list[list[Missing]] = [[] for _ in offers]
+        unbound = missing
+        if self.state.spec.volume is not None:
+            at_home, unbound = self.volumes.split(missing, offers)
+
         homes = set(self.volumes.homes.values())
-        for offer in (one for one in offers if one.agent_id in homes):
-            self.counts.note(offer)  # no plan chose the agent of an adopted volume, but constraints count it
-        for seeker in () if missing else self.state.seeking_room():
-            if any(ServicePlan(self.counts, offers, 0, [seeker]).shares):
-                self.state.has_room = seeker.copies[0].task_id
-        plan = ServicePlan(self.counts, offers, max_per_agent, new)
-        for at, (offer, share, refusal) in enumerate(zip(offers, plan.shares, plan.refusals, strict=True)):
-            refuse_s = (self.spread_wait.until_us - now_us) / 1_000_000 if at in plan.deferred else DEFAULT_REFUSE_S
-            if has_volume:
-                operations = list(self.volumes.place(offer, [*at_home[at], *share]))
-                refusal = refusal or next(filter(None, map(self.volumes.waits_for, self.state.watched())), "")
-            else:
-                operations = list(launches(tasks)) if (tasks := self.state.place(offer, now_us, share)) else []
-            self._keep()
+        for offer in offers:
+            if offer.agent_id in homes:
+                self.counts.remember_site(
+                    offer
+                )  # no plan chose the agent of an adopted volume, but constraints count it
+        if not missing:
+            self._look_for_room(offers)
+
+        plan = ServicePlan(self.counts, offers, max_per_agent, unbound)
+        for position, offer in enumerate(offers):
+            refuse_s = DEFAULT_REFUSE_S
+            if position in plan.deferred:
+                refuse_s = (self.spread_wait.until_us - now_us) / 1_000_000
+
+            operations = self._place(offer, [*at_home[position], *plan.shares[position]], now_us)
+            self._persist_changes()
             if operations:
                 self.accept(offer, operations=operations, refuse_s=refuse_s)
                 self.on_launched([task for launch in operations for task in launch.tasks], offer)
             else:
-                self.decline(offer, refuse_s, why=refusal)
+                self.decline(offer, refuse_s, why=plan.refusals[position] or self._volume_refusal())
         self.state.sites.save(self.persist, self._occupied)
         self._proceed()
+
+    def _look_for_room(self, offers: Sequence[Offer]) -> None:
+        """Try whether a `stop-first` copy on a draining agent would fit elsewhere, so that it may be stopped."""
+        for seeker in self.state.seeking_room():
+            plan = ServicePlan(self.counts, offers, max_per_agent=0, missing=[seeker])
+            if any(plan.shares):
+                self.state.has_room = seeker.copies[0].task_id
+
+    def _place(self, offer: Offer, share: Sequence[Missing], now_us: int) -> list[Launch]:
+        if self.state.spec.volume is not None:
+            return list(self.volumes.place(offer, share))
+        return launches(self.state.place(offer, now_us, share))
+
+    def _volume_refusal(self) -> str:
+        """Why the first copy that is held up by its volume waits; empty if none is."""
+        if self.state.spec.volume is None:
+            return ""
+        reasons = (self.volumes.waits_for(copy) for copy in self.state.watched())
+        return next(filter(None, reasons), "")
 
     def _occupied(self) -> list[tuple[TaskId, AgentId]]:
         """The tasks with their agents, and the agents of the volumes."""
@@ -301,16 +366,20 @@ class Service(Framework):
         if status.outdated:
             self._replace_outdated(status)
         was_in_doubt = bool(self.state.unconfirmed)
-        known = self.state.note(status, self._now_us())
-        self._keep()
+        known = self.state.apply_status(status, self._now_us())
+        self._persist_changes()
         if known and not is_sidecar(status.task_id):
-            self.refusal = status.message if status.state is TaskState.ERROR or status.reason in NEVER_RAN else ""
+            self.refusal = ""
+            if status.state is TaskState.ERROR or status.reason in NEVER_RAN:
+                self.refusal = status.message
             self.on_progress(status)
         elif not known and status.agent_id and must_be_killed(status.state):
             self.kill(status.task_id, status.agent_id)
+
         # Thousands of copies may start together, and they are not all looked at for each update.
         is_urgent = is_over(status) or self.state.relapsed or (was_in_doubt and not self.state.unconfirmed)
-        self._wake_by(self._now_us() + (TOGETHER_US if is_urgent else self.state.healthy_us))
+        delay_us = TOGETHER_US if is_urgent else self.state.healthy_us
+        self._wake_by(self._now_us() + delay_us)
 
     def _replace_outdated(self, status: Status) -> None:
         """Restart the service, unless an update is under way. The agent repeats its report."""
@@ -332,58 +401,66 @@ class Service(Framework):
 
     def on_instruction(self, instruction: Instruction) -> None:
         try:
-            wanted = json.loads(instruction.data)
-            if not isinstance(wanted, dict):
+            request = json.loads(instruction.data)
+            if not isinstance(request, dict):
                 raise InvalidInput("an instruction is a JSON object")
             self.state.now_us = self._now_us()
-            reply = self._execute(wanted)
+            reply = self._execute(request)
         except (ValueError, InvalidInput) as error:
             self.answer(instruction, ok=False, reason="invalid", text=str(error))
             return
+
         if reply is not None:
             self.answer(instruction, ok=True, data=json.dumps(reply).encode())
             return
+
         self._advance()
-        shown = self.show(self._now_us(), brief=wanted.get("brief") is True)
+        shown = self.show(self._now_us(), brief=request.get("brief") is True)
         self.answer(instruction, ok=True, data=json.dumps(shown).encode())
         self._proceed()
 
-    def _execute(self, wanted: dict[str, Any]) -> dict[str, Any] | None:
+    def _execute(self, request: dict[str, Any]) -> dict[str, Any] | None:
         """Carry out an instruction. Returns the reply if it was a question. Raises InvalidInput."""
-        match wanted:
+        match request:
             case {"do": "plan", "spec": spec}:
-                return self._plan(self._parsed(spec))
+                return self._plan(self._parse_spec(spec))
             case {"do": "history"}:
                 return {"versions": list(self._history())}
+            case {"do": "show"}:
+                return None
+            case _:
+                self._change(request)
+                self.declared = None  # declined offers may be useful now
+                self.hosts = MatchingHosts()
+                self.host_ports = HostPorts()  # and the operator may have freed a port
+                return None
+
+    def _change(self, request: dict[str, Any]) -> None:
+        """Carry out an instruction that changes the desired state. Raises InvalidInput."""
+        match request:
             case {"do": "apply", "spec": spec}:
-                self.state.apply(self._parsed(spec))
+                self.state.apply(self._parse_spec(spec))
             case {"do": "scale", "instances": int(instances)}:
                 self.state.scale(instances)
             case {"do": "restart"}:
                 self.state.restart()
             case {"do": "retry"}:
                 self.state.retry()
-            case {"do": "rollback"} if isinstance(to := wanted.get("to"), int | None):
-                self.state.roll_back(to)
+            case {"do": "rollback"} if isinstance(request.get("to"), int | None):
+                self.state.roll_back(request.get("to"))
             case {"do": "promote"}:
                 self.state.promote()
             case {"do": "pause" | "resume" as verb}:
-                self.state.pause(verb == "pause")
+                self.state.pause(is_paused=verb == "pause")
             case {"do": "remove"}:
                 self.state.remove()
-            case {"do": "show"}:
-                return None
             case _:
                 raise InvalidInput(
-                    f"do: {wanted.get('do')!r} is not one of apply, plan, scale, restart, retry, rollback, promote, "
+                    f"do: {request.get('do')!r} is not one of apply, plan, scale, restart, retry, rollback, promote, "
                     "pause, resume, remove, show, history"
                 )
-        self.declared = None  # declined offers may be useful now
-        self.hosts = MatchingHosts()
-        self.host_ports = HostPorts()  # and the operator may have freed a port
-        return None
 
-    def _parsed(self, data: Any) -> ServiceSpec:
+    def _parse_spec(self, data: Any) -> ServiceSpec:
         """The spec that applying `data` asks for. Raises InvalidInput if this service cannot become that."""
         if isinstance(data, dict):
             data = {"instances": self.state.spec.instances, **data}
@@ -393,12 +470,13 @@ class Service(Framework):
                 f"name and role of a service stay as they are ({self.name!r}, {self.spec.role!r}); "
                 "remove it and apply the new one"
             )
-        before, after = (one and (one.name, one.disk) for one in (self.state.spec.volume, parsed.volume))
-        if before != after:
+
+        if _volume_identity(parsed) != _volume_identity(self.state.spec):
             raise InvalidInput(
                 "volume: only its size and path can change; remove the service, which keeps the volumes, and "
                 "apply the new one"
             )
+
         if parsed.priority != self.priority:
             raise InvalidInput(f"priority: a service keeps its own ({self.priority}); remove it and apply the new one")
         return parsed
@@ -408,36 +486,38 @@ class Service(Framework):
         state = self.state
         version = state.version_of(spec)
         staying = {copy.index for copy in state.staying(spec)}
-        tasks = [copy for copy in state.places() if copy.task_id]
+        occupied = [copy for copy in state.slots() if copy.task_id]
         return {
             "version": version.number,
             "changes": differences(state.spec, spec),
-            "replaces": [one.task_id for one in tasks if one.index in staying and one.version != version.number],
-            "stops": [one.task_id for one in tasks if one.index not in staying],
+            "replaces": [copy.task_id for copy in occupied if copy.index in staying and copy.version != version.number],
+            "stops": [copy.task_id for copy in occupied if copy.index not in staying],
             "starts": spec.instances - len(staying),
         }
 
     def _history(self) -> Iterator[dict[str, Any]]:
         state = self.state
         previous: ServiceSpec | None = None
-        for number, one in sorted(state.history.items()):
-            changes = differences(previous, one.spec) if previous else []
+        for number, revision in sorted(state.history.items()):
+            changes = differences(previous or revision.spec, revision.spec)
             yield {
                 "version": number,
                 "current": number == state.version,
-                "outcome": one.outcome or ("updating" if number == state.version else "superseded"),
-                "time_us": one.at_us,
+                "outcome": revision.outcome or ("updating" if number == state.version else "superseded"),
+                "time_us": revision.at_us,
                 "changed": [key for key, _, _ in changes if key.partition(".")[0] not in ServiceSpec.of_the_service],
-                "why": one.why,
+                "why": revision.why,
             }
-            previous = one.spec
+            previous = revision.spec
 
     def show(self, now_us: int, brief: bool = False) -> dict[str, Any]:
         """The service's current state, as rows for display and for programs. `brief` omits the settled copies."""
         target = self.state.rollback_target()
-        listed = (
-            sorted(self.state.members | self.state.surplus) if not brief else [c.index for c in self.state.watched()]
-        )
+        if brief:
+            copies = self.state.watched()
+        else:
+            copies = [self.state.copies[index] for index in sorted(self.state.members | self.state.surplus)]
+
         return {
             "name": self.name,
             "framework_id": self.framework_id,
@@ -467,7 +547,7 @@ class Service(Framework):
                     "volume_agent_id": self.volumes.homes.get(copy.index, ""),
                     "waits_for": "" if self.state.spec.volume is None else self.volumes.waits_for(copy),
                 }
-                for copy in map(self.state.copies.__getitem__, listed)
+                for copy in copies
             ],
         }
 
@@ -479,32 +559,51 @@ class Service(Framework):
         if self.state.finished:
             self.stop(outcome="removed")
             return
+
         now_us = self._now_us()
+        needs_offers = self._declare_demand(now_us)
+        if not needs_offers:
+            self.spread_wait = SpreadWait()
+
+        self.wake_us = 0
+        wake_us = self.state.next_wake_us(now_us)
+        if wake_us:
+            self._wake_by(wake_us)
+
+        if needs_offers and self.state.spec.volume is not None:
+            self._poll_volumes(self.state.spec.volume.name, now_us)
+        if self.state.spec.every_host:
+            self._poll_hosts(now_us)
+
+    def _declare_demand(self, now_us: int) -> bool:
+        """Tell the master which offers are needed, if that has changed. Returns whether any are."""
         missing = self.state.missing(now_us)
-        wanted = [(one.version.number, len(one.copies)) for one in missing]
-        missing = missing or self.state.seeking_room()
-        if self.state.spec.volume is not None or not wanted:  # it matters which copies they are
-            wanted += [(one.version.number, -1 - copy.index) for one in missing for copy in one.copies]
-        if wanted != self.declared:
-            if missing:
-                self.request_demand(with_constraints(pair for one in missing for pair in self._demands(one)))
+        summary = [(group.version.number, len(group.copies)) for group in missing]
+        groups = missing or self.state.seeking_room()
+        if self.state.spec.volume is not None or not missing:
+            # Here it matters which copies they are. Their indexes are made negative, to differ from any count.
+            summary += [(group.version.number, -1 - copy.index) for group in groups for copy in group.copies]
+
+        if summary != self.declared:
+            if groups:
+                self.request_demand(with_constraints(demand for group in groups for demand in self._demands(group)))
                 self.revive()
             else:
                 self.suppress()
-        self.declared = wanted
-        if not missing:
-            self.spread_wait = SpreadWait()
-        self.wake_us = 0
-        if wake_us := self.state.next_wake_us(now_us):
-            self._wake_by(wake_us)
-        if missing and (volume := self.state.spec.volume) is not None:
-            if question := self.volumes.question(now_us):
-                self.query("volumes", {"role": self.spec.role, "prefix": f"{self.name}.{volume.name}."}, question)
-            self._wake_by(self.volumes.ask_at_us)
-        if self.state.spec.every_host:
-            if question := self.hosts.question(now_us):
-                self.query("agents", {}, question, self.hosts.after)
-            self._wake_by(self.hosts.ask_at_us)
+        self.declared = summary
+        return bool(groups)
+
+    def _poll_volumes(self, volume_name: str, now_us: int) -> None:
+        query_id = self.volumes.next_query_id(now_us)
+        if query_id:
+            self.query("volumes", {"role": self.spec.role, "prefix": f"{self.name}.{volume_name}."}, query_id)
+        self._wake_by(self.volumes.ask_at_us)
+
+    def _poll_hosts(self, now_us: int) -> None:
+        query_id = self.hosts.next_query_id(now_us)
+        if query_id:
+            self.query("agents", {}, query_id, self.hosts.after)
+        self._wake_by(self.hosts.ask_at_us)
 
     def _demands(self, missing: Missing) -> Iterator[tuple[Demand, Iterable[Constraint]]]:
         """The demands for the missing copies of one version. A copy with a volume preempts only on that agent."""
@@ -512,7 +611,10 @@ class Service(Framework):
         version = missing.version
         anywhere = len(missing.copies)
         role = Role(self.spec.role)
-        count = anywhere + (EXTRA_CANDIDATES if spec.instances > 1 else 0)
+        count = anywhere
+        if spec.instances > 1:
+            count += EXTRA_CANDIDATES
+
         if spec.volume is not None:
             homes = Counter(self.volumes.homes.get(copy.index) for copy in missing.copies)
             anywhere = homes.pop(None, 0)
@@ -530,9 +632,9 @@ class Service(Framework):
     def _advance(self) -> None:
         for task_id, agent_id in self.state.advance(self._now_us()):
             self.kill(task_id, agent_id)
-        self._keep()
+        self._persist_changes()
 
-    def _keep(self) -> None:
+    def _persist_changes(self) -> None:
         for key, data in self.state.take_changes():
             self.persist(key, data)
 

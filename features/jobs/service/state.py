@@ -11,7 +11,7 @@ If they fail too often, or the deadline passes without progress, the service ret
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import Any, NamedTuple
 
@@ -24,7 +24,7 @@ from ....protocol.messages.values import Offer, Status, Task
 from ....protocol.resources.bundle import Resources
 from ....protocol.task_state import Source, TaskState, is_terminal
 from ..specs.jobs import ServiceSpec
-from .copies import Copy, Kills, Successor, Trial, is_over, is_own_fault, is_ready, is_refused
+from .copies import Copy, Kills, Successor, Trial, holder_of, is_over, is_own_fault, is_ready, is_refused
 from .desired import FAILED, GOOD, DesiredService
 from .version import MAIN, Version
 
@@ -54,12 +54,22 @@ class ServiceState(DesiredService):
     def doubt_all(self) -> dict[TaskId, AgentId]:
         """Stop trusting what is known of the tasks. Returns those to reconcile."""
         tasks = dict(self.launched())
-        for copy in self.places() if self.is_updating else ():
-            for holder in (copy if copy.version == self.version else None, copy.successor):
-                if holder is not None and holder.task_id:
-                    tasks |= {TaskId(f"{holder.task_id}:{name}"): holder.agent_id for name in self.wanted.parts[1:]}
+        if self.is_updating:
+            # The new version is judged by its sidecars too.
+            sidecars = [part for part in self.wanted.parts if part != MAIN]
+            for holder in self._holders_of_new_tasks():
+                for name in sidecars:
+                    tasks[TaskId(f"{holder.task_id}:{name}")] = holder.agent_id
+
         self.unconfirmed = set(tasks)
         return tasks
+
+    def _holders_of_new_tasks(self) -> Iterator[Copy | Successor]:
+        for copy in self.slots():
+            if copy.task_id and copy.version == self.version:
+                yield copy
+            if copy.successor is not None and copy.successor.task_id:
+                yield copy.successor
 
     def promote(self) -> None:
         """Let the update go on past its canaries. Raises InvalidInput unless they are all healthy now."""
@@ -73,7 +83,7 @@ class ServiceState(DesiredService):
                 f"mesos-actor service rollback {name}"
             )
         self.trial.needs_promotion = self.trial.is_paused = False
-        self._keep_trial()
+        self._persist_trial()
 
     # -- the health of the new version ------------------------------------------------------------------------------
 
@@ -94,15 +104,15 @@ class ServiceState(DesiredService):
                 yield copy.successor
 
     def _unhealthy(self, now_us: int) -> list[Copy | Successor]:
-        return [one for one in self._updated() if not self.is_healthy(one.running_since_us, now_us)]
+        return [holder for holder in self._updated() if not self.is_healthy(holder.running_since_us, now_us)]
 
-    def _begun(self) -> int:
+    def _count_begun(self) -> int:
         """How many slots have the desired version, or a successor."""
-        succeeded = sum(isinstance(one, Successor) for one in self._updated())
-        return len(self.members) - len(self.behind) + succeeded
+        successors = sum(isinstance(holder, Successor) for holder in self._updated())
+        return len(self.members) - len(self.behind) + successors
 
     def _healthy_updated(self, now_us: int) -> int:
-        return self._begun() - len(self._unhealthy(now_us))
+        return self._count_begun() - len(self._unhealthy(now_us))
 
     def _is_suspect(self, now_us: int) -> bool:
         """Whether a slot of the desired version has a task that is not healthy, or has lately lost one by its fault."""
@@ -118,7 +128,8 @@ class ServiceState(DesiredService):
         """Advance the replacement of copies by one step. Returns the replaced and surplus tasks to kill, each once."""
         self.now_us = now_us
         self._step(now_us)
-        kills, self._kills = self._kills, []
+        kills = self._kills
+        self._kills = []
         return kills
 
     def _step(self, now_us: int) -> None:
@@ -127,107 +138,155 @@ class ServiceState(DesiredService):
         trial = self.trial
         for copy in self.watched():
             if copy.successor is not None:
-                self._follow(copy, copy.successor, now_us)
+                self._advance_successor(copy, copy.successor, now_us)
+
         if was_updating and not self.unconfirmed:
-            self._judge(now_us)
+            self._judge_rollout(now_us)
         elif not was_updating and self.is_proven and (trial.since_us or trial.is_paused or trial.is_rollback):
-            self._succeed()  # the last outdated copies have ended by themselves
+            self._complete_rollout()  # the last outdated copies have ended by themselves
         elif not was_updating and trial.since_us:  # scaled to 0
             self.trial.since_us = 0
-            self._keep_trial()
+            self._persist_trial()
+
         if self.trial.stopped and self.is_updating:
             self._give_up()
         if self.trial.stopped or self.trial.is_rollback or not self.is_updating:
             self.relapsed.clear()
         if self.behind and not self.trial.stopped and not self.trial.is_paused:
-            self._begin(now_us)
-        self._end_surplus(now_us)
+            self._start_replacements(now_us)
+        self._kill_surplus(now_us)
 
     def _may_stop_ready(self, now_us: int) -> bool:
         return not (self.unconfirmed or self._is_suspect(now_us))
 
-    def _follow(self, copy: Copy, successor: Successor, now_us: int) -> None:
+    def _advance_successor(self, copy: Copy, successor: Successor, now_us: int) -> None:
+        """Let a successor take over its slot once it may, or drop one that is no longer needed."""
         if copy.index not in self.behind:
             self._drop_successor(copy)
         elif not self.is_healthy(successor.running_since_us, now_us):
             if successor.is_alone and not self.unconfirmed:
-                self._end(copy)  # again, after a restart of the scheduler
+                self._kill_task(copy)  # again, after a restart of the scheduler
         elif not copy.task_id or (not self._is_held and not self.trial.stopped and self._may_swap(copy, now_us)):
             self._take_over(copy, successor)
             self.trial.failures = self.trial.not_before_us = 0
-            self._keep_trial()
+            self._persist_trial()
 
     def _may_swap(self, copy: Copy, now_us: int) -> bool:
         """A swap keeps the number of ready copies, so only a minimum that was declared and is not met forbids it."""
         is_short = self.spec.min_instances is not None and self.ready < self.spec.minimum
         return not is_ready(copy) or (not is_short and self._may_stop_ready(now_us))
 
-    def _begin(self, now_us: int) -> None:
+    def _start_replacements(self, now_us: int) -> None:
         """Choose the copies to replace next: empty slots first, then those that are not ready."""
         watched = self.watched()
         stop_first = not self._replaces_first()
         down = [copy for copy in watched if copy.index in self.behind and not is_ready(copy)]
-        if self.trial.is_rollback:
-            for copy in down if not self.unconfirmed else ():
-                self._end(copy)  # it serves nobody, and its room may be needed
-            down = []
-        room = self.spec.update.parallel - sum(bool(one.successor and (stop_first or one.task_id)) for one in watched)
-        canaries = self._canaries - self._begun() if self.trial.needs_promotion else len(self.behind)
-        if self.trial.needs_promotion and not stop_first:
-            room = canaries
-        # What is down anyway may be replaced all at once, as soon as the new version is known to run.
-        is_free = stop_first and (self.is_proven or self._healthy_updated(now_us) > 0)
-        # A task of the new version counts towards the minimum only once it is healthy.
-        untried = sum(bool(one.running_since_us) for one in self._unhealthy(now_us))
-        leaving = sum(is_ready(self.copies[index]) for index in self.surplus) if stop_first else 0
-        spare = self.ready - untried - leaving - self.spec.minimum
-        up = self.outdated() if room > 0 and self._may_stop_ready(now_us) else ()
         down.sort(key=lambda copy: bool(copy.task_id))
-        for copy in chain(down, filter(is_ready, up)):
-            if copy.successor is not None or (self.spec.volume is not None and copy.agent_id in self.draining):
-                continue  # with its volume there, it could not start again
-            takes_room = stop_first or bool(copy.task_id)
-            if canaries <= 0 or (room <= 0 and takes_room and (is_ready(copy) or not is_free)):
-                break
-            if stop_first and is_ready(copy) and (spare := spare - 1) < 0:
-                break
-            room = room - takes_room
-            canaries = canaries - 1
-            copy.successor = Successor(since_us=now_us, is_alone=stop_first)
-            self._keep(copy)
-            if stop_first:
-                self._end(copy)
+        if self.trial.is_rollback:
+            self._kill_unready(down)
+            down = []
 
-    def _end_surplus(self, now_us: int) -> None:
+        # Three budgets apply: of replacements at a time, of replacements in all, and of ready copies that may stop.
+        parallel_left, total_left = self._replacement_budgets(watched)
+        spare = self._spare_copies(now_us)
+        # What is down anyway may be replaced all at once, as soon as the new version is known to run.
+        may_replace_all_down = stop_first and (self.is_proven or self._healthy_updated(now_us) > 0)
+
+        candidates: Iterable[Copy] = down
+        if parallel_left > 0 and self._may_stop_ready(now_us):
+            candidates = chain(down, filter(is_ready, self.outdated()))
+
+        for copy in filter(self._can_get_successor, candidates):
+            counts_as_parallel = stop_first or bool(copy.task_id)
+            is_exempt = may_replace_all_down and not is_ready(copy)
+            if total_left <= 0 or (parallel_left <= 0 and counts_as_parallel and not is_exempt):
+                break
+            if stop_first and is_ready(copy):
+                if spare <= 0:
+                    break
+                spare -= 1
+
+            total_left -= 1
+            if counts_as_parallel:
+                parallel_left -= 1
+
+            copy.successor = Successor(since_us=now_us, is_alone=stop_first)
+            self._persist(copy)
+            if stop_first:
+                self._kill_task(copy)
+
+    def _kill_unready(self, copies: Sequence[Copy]) -> None:
+        """Kill unready tasks of a version that is rolled back: they serve nobody, and their room may be needed."""
+        if not self.unconfirmed:
+            for copy in copies:
+                self._kill_task(copy)
+
+    def _replacement_budgets(self, watched: Sequence[Copy]) -> tuple[int, int]:
+        """Return how many more replacements may run at a time, and how many more may begin before promotion."""
+        stop_first = not self._replaces_first()
+        in_progress = sum(1 for copy in watched if copy.successor and (stop_first or copy.task_id))
+        parallel_left = self.spec.update.parallel - in_progress
+        if not self.trial.needs_promotion:
+            return parallel_left, len(self.behind)
+
+        canaries_left = self._canaries - self._count_begun()
+        if stop_first:
+            return parallel_left, canaries_left
+        # These canaries stay successors until they are promoted, so `parallel` would keep some from ever starting.
+        return canaries_left, canaries_left
+
+    def _spare_copies(self, now_us: int) -> int:
+        """How many ready copies `stop-first` may stop without falling below the minimum."""
+        if self._replaces_first():
+            return 0
+
+        # A task of the new version counts towards the minimum only once it is healthy.
+        untried = sum(1 for holder in self._unhealthy(now_us) if holder.running_since_us)
+        leaving = sum(is_ready(self.copies[index]) for index in self.surplus)
+        return self.ready - untried - leaving - self.spec.minimum
+
+    def _can_get_successor(self, copy: Copy) -> bool:
+        # With its volume on a draining agent, it could not start again.
+        is_stuck = self.spec.volume is not None and copy.agent_id in self.draining
+        return copy.successor is None and not is_stuck
+
+    def _kill_surplus(self, now_us: int) -> None:
         """Kill the copies beyond the desired number. During an update they stay until it is done. One healthy surplus
         copy also stays for each slot without a healthy task, so that scaling down does not lose the working copies."""
-        kept = self.kept_instances - len(self.members) if self._replaces_first() and self.is_updating else 0
-        if len(self.surplus) <= max(0, kept):
+        retained = 0
+        if self._replaces_first() and self.is_updating:
+            retained = max(0, self.kept_instances - len(self.members))
+        if len(self.surplus) <= retained:
             return
-        # With stop-first, a replacement may need the resources of the surplus copies.
-        has_room = self._replaces_first() or not self.behind
-        short = sum(not self._works(copy, now_us) for copy in self.watched()) if has_room else 0
+
+        # With stop-first none stands in, because a replacement may need the resources of the surplus copies.
+        stand_ins = 0
+        if self._replaces_first() or not self.behind:
+            stand_ins = sum(not self._works(copy, now_us) for copy in self.watched())
+
         for copy in [self.copies[index] for index in sorted(self.surplus)]:
-            if kept > 0:
-                kept -= 1
-            elif short and self._works(copy, now_us):
-                short -= 1
+            if retained > 0:
+                retained -= 1
+            elif stand_ins and self._works(copy, now_us):
+                stand_ins -= 1
             else:
-                self._end(copy)
+                self._kill_task(copy)
 
     # -- the end of a rollout ---------------------------------------------------------------------------------------
 
-    def _judge(self, now_us: int) -> None:
+    def _judge_rollout(self, now_us: int) -> None:
         """End the rollout if it has succeeded or failed, and keep the time of its deadline."""
         trial = self.trial
         unhealthy = self._unhealthy(now_us)
-        healthy = self._begun() - len(unhealthy)
+        healthy = self._count_begun() - len(unhealthy)
         before = (trial.since_us, trial.most_healthy)
         if not self.behind and not unhealthy:
-            self._succeed()
+            self._complete_rollout()
             return
         if trial.stopped or trial.is_rollback:
             return
+
+        # The deadline does not run while a healthy update waits, and starts anew with each step of progress.
         is_waiting = (
             trial.is_paused or (trial.needs_promotion and healthy >= self._canaries) or self._is_suspect(now_us)
         )
@@ -235,57 +294,70 @@ class ServiceState(DesiredService):
             trial.since_us = 0
         elif healthy > trial.most_healthy or not trial.since_us:
             trial.since_us = now_us
+
         trial.most_healthy = max(trial.most_healthy, healthy)
         if before != (trial.since_us, trial.most_healthy):
-            self._keep_trial()
-        self.relapsed = {one.task_id: self.relapsed[one.task_id] for one in unhealthy if one.task_id in self.relapsed}
-        if late := [task_id for task_id, since_us in self.relapsed.items() if now_us - since_us >= RELAPSE_US]:
-            self._stop(f"{late[0]} is no longer ready: {self.unready.get(late[0], 'Its checks do not pass')}")
+            self._persist_trial()
+        self.relapsed = {
+            holder.task_id: self.relapsed[holder.task_id] for holder in unhealthy if holder.task_id in self.relapsed
+        }
+        late = [task_id for task_id, since_us in self.relapsed.items() if now_us - since_us >= RELAPSE_US]
+        if late:
+            self._fail_rollout(f"{late[0]} is no longer ready: {self.unready.get(late[0], 'Its checks do not pass')}")
         elif trial.since_us and now_us >= self._deadline_us(unhealthy):
             self._miss_deadline(healthy, unhealthy)
 
     def _deadline_us(self, unhealthy: Sequence[Copy | Successor]) -> int:
         """A task that is ready in time may still become healthy."""
-        is_warming = any(one.running_since_us for one in unhealthy)
-        return self.trial.since_us + self.start_within_us + (self.healthy_us if is_warming else 0)
+        deadline_us = self.trial.since_us + self.start_within_us
+        if any(holder.running_since_us for holder in unhealthy):
+            deadline_us += self.healthy_us
+        return deadline_us
 
     def _miss_deadline(self, healthy: int, unhealthy: Sequence[Copy | Successor]) -> None:
         limit = f"within {self.spec.update.start_within} (update.start_within)"
-        if task_id := next((one.task_id for one in unhealthy if one.task_id), None):
-            why = self.unready.get(task_id)
-            self._stop(f"{task_id} was not ready {limit}: {why}" if why else f"{task_id} did not run {limit}")
-        elif healthy >= max(1, self.trial.ready_before) and not any(self.copies[at].task_id for at in self.behind):
-            self._succeed()  # the copies that find no room had none before either
-        elif unhealthy:
-            self._stop(f"a copy of version {self.version} did not run {limit}: no host took it")
-        else:
-            self._stop(f"no copy could be stopped {limit}: too few are ready, or its volume's host is draining")
+        task_id = next((holder.task_id for holder in unhealthy if holder.task_id), None)
+        has_outdated_tasks = any(self.copies[index].task_id for index in self.behind)
 
-    def _succeed(self) -> None:
+        if task_id in self.unready:
+            self._fail_rollout(f"{task_id} was not ready {limit}: {self.unready[task_id]}")
+        elif task_id:
+            self._fail_rollout(f"{task_id} did not run {limit}")
+        elif healthy >= max(1, self.trial.ready_before) and not has_outdated_tasks:
+            self._complete_rollout()  # the copies that find no room had none before either
+        elif unhealthy:
+            self._fail_rollout(f"a copy of version {self.version} did not run {limit}: no host took it")
+        else:
+            self._fail_rollout(f"no copy could be stopped {limit}: too few are ready, or its volume's host is draining")
+
+    def _complete_rollout(self) -> None:
         for copy in [self.copies[index] for index in sorted(self.behind)]:
             copy.version = self.version
-            self._keep(copy)
+            self._persist(copy)
         if not self.is_proven:
-            self._record(self.wanted, GOOD)
+            self._record_revision(self.wanted, GOOD)
+
         self.is_proven = True
         self.kept_instances = 0
         self.trial = Trial(failed_version=self.trial.failed_version, failure=self.trial.failure)
-        self._keep_desired()
-        self._keep_trial()
+        self._persist_desired()
+        self._persist_trial()
 
-    def _stop(self, why: str) -> None:
+    def _fail_rollout(self, why: str) -> None:
         if not self.trial.stopped and not self.trial.is_rollback:
             self.trial.stopped = why
-            self._keep_trial()
+            self._persist_trial()
 
     def _give_up(self) -> None:
         """Return to the last good version or, if that is not wanted or there is none, replace nothing more."""
         if self.former is not None and not self.is_proven and self.spec.update.auto_rollback:
             failed = self.wanted
             why = self.trial.stopped
-            self._return_to(self.former, Trial(is_rollback=True, failed_version=failed.number, failure=why), True)
-            self._record(failed, FAILED, why)
+            rollback = Trial(is_rollback=True, failed_version=failed.number, failure=why)
+            self._return_to(self.former, rollback, is_proven=True)
+            self._record_revision(failed, FAILED, why)
             return
+
         for copy in self.watched():
             self._drop_successor(copy)
             has_failed = copy.failures and not copy.task_id and copy.version == self.version
@@ -293,13 +365,15 @@ class ServiceState(DesiredService):
                 copy.version = self.former.number
                 copy.failures = 0
                 copy.not_before_us = 0
-                self._keep(copy)
+                self._persist(copy)
 
     def next_wake_us(self, now_us: int) -> int:
         """The next deadline: a back-off ends, a copy becomes healthy, or the update times out. 0 if there is none."""
         times = [self.trial.not_before_us]
         if self.is_updating and self.trial.since_us and not self.trial.stopped:
-            times += [self._deadline_us(self._unhealthy(now_us)), *(at + RELAPSE_US for at in self.relapsed.values())]
+            times.append(self._deadline_us(self._unhealthy(now_us)))
+            times.extend(since_us + RELAPSE_US for since_us in self.relapsed.values())
+
         healthy_at = []
         for copy in self.watched():
             if not copy.task_id:
@@ -310,8 +384,11 @@ class ServiceState(DesiredService):
                     times.append(copy.running_since_us + self.backoff_max_us + 1)
             if copy.successor is not None and copy.successor.running_since_us:
                 times.append(copy.successor.running_since_us + self.healthy_us)
-        # With nothing left to replace, only the last copy to become healthy changes anything.
-        times += healthy_at if self.behind or self.surplus else [max(healthy_at, default=0)]
+
+        if self.behind or self.surplus:
+            times += healthy_at
+        else:  # with nothing left to replace, only the last copy to become healthy changes anything
+            times.append(max(healthy_at, default=0))
         return min((time for time in times if time > now_us), default=0)
 
     def progress(self, now_us: int) -> dict[str, Any]:
@@ -323,9 +400,9 @@ class ServiceState(DesiredService):
         return {
             "done": not self.is_updating,
             "behind": len(self.behind),
-            "healthy": len(self.members) - sum(not self.is_healthy(one.running_since_us, now_us) for one in watched),
-            "waiting": sum(map(_waits_for_successor, watched)) if trial.not_before_us <= now_us else 0,
-            "missing": len(self.empty_places(now_us)),
+            "healthy": len(self.members) - sum(not self.is_healthy(copy.running_since_us, now_us) for copy in watched),
+            "waiting": len(self._due_successors(now_us)),
+            "missing": len(self.empty_slots(now_us)),
             "failures": trial.failures,
             "stopped": trial.stopped if self.behind else "",
             "overdue": trial.stopped if self.is_updating and not self.behind else "",
@@ -342,21 +419,31 @@ class ServiceState(DesiredService):
     def missing(self, now_us: int) -> list[Missing]:
         """The tasks that may be launched now: first for empty slots, then successors."""
         empty: dict[int, Missing] = {}
-        for copy in self.empty_places(now_us):
+        for copy in self.empty_slots(now_us):
             version = self.version_for(copy)
             empty.setdefault(version.number, Missing(version, [], self._launch)).copies.append(copy)
-        found = list(empty.values())
-        if self.trial.not_before_us <= now_us:
-            waiting = [copy for copy in self.watched() if _waits_for_successor(copy)]
-            found += [Missing(self.wanted, waiting, self._launch_successor)] if waiting else []
-        return found
+        groups = list(empty.values())
+
+        waiting = self._due_successors(now_us)
+        if waiting:
+            groups.append(Missing(self.wanted, waiting, self._launch_successor))
+        return groups
+
+    def _due_successors(self, now_us: int) -> list[Copy]:
+        """The slots whose successors may be launched now."""
+        if now_us < self.trial.not_before_us:
+            return []
+        return [copy for copy in self.watched() if _waits_for_successor(copy)]
 
     def place(self, offer: Offer, now_us: int, share: Sequence[Missing] | None = None) -> list[Task]:
         """The tasks to launch on this offer: those of `share`, by default all that are missing and fit."""
         tasks: list[Task] = []
         available = offer.resources
         room_bytes = MAX_TASKS_BYTES
-        for version, copies, launch in self.missing(now_us) if share is None else share:
+        if share is None:
+            share = self.missing(now_us)
+
+        for version, copies, launch in share:
             if version.refusal(offer) is None:
                 bundles, available, room_bytes = version.fit(available, len(copies), room_bytes)
                 for copy, bundle in zip(copies, bundles, strict=False):
@@ -370,18 +457,19 @@ class ServiceState(DesiredService):
         successor.task_id = task.task_id
         successor.agent_id = agent_id
         successor.unready_parts = version.parts
-        self._keep(copy)
+        self._persist(copy)
         return task
 
-    # -- news -------------------------------------------------------------------------------------------------------
+    # -- status updates ---------------------------------------------------------------------------------------------
 
-    def note(self, status: Status, now_us: int) -> bool:
+    def apply_status(self, status: Status, now_us: int) -> bool:
         """Process an update of a task or a sidecar. Returns False if the task has no slot and should not run."""
         self.unconfirmed.discard(status.task_id)
         task_id, part = part_of(status.task_id)
         if self.spec.at_most_one and status.state is TaskState.UNREACHABLE:  # it keeps its slot, and serves nobody
             text = CUT_OFF.format(status.agent_id)
             status = replace(status, state=TaskState.RUNNING, healthy=False, source=Source.AGENT, message=text)
+
         has_ended = part == MAIN and is_over(status)
         if has_ended:
             self.unready.pop(task_id, None)
@@ -390,59 +478,86 @@ class ServiceState(DesiredService):
             if has_ended:
                 del self.leaving[task_id]
             return True
+
         copy = self.by_task.get(task_id)
         if copy is None:
             self._on_returned(status)
             return part != MAIN  # a sidecar ends with its main task
-        successor = copy.successor
-        holder = successor if successor is not None and successor.task_id == task_id else copy
-        is_judged = self.is_updating and (holder is successor or not self.is_behind(copy))
+
+        # Both are about the time before this update.
+        holder = holder_of(copy, task_id)
+        is_judged = self.is_updating and (holder is copy.successor or not self.is_behind(copy))
         was_healthy = self.is_healthy(holder.running_since_us, now_us) and not (holder is copy and copy.ending)
-        if not has_ended:
-            self._note_readiness(copy, holder, status, now_us)
+
+        if has_ended:
+            self._apply_end(copy, holder, status, now_us, is_judged)
+            is_unwell = is_own_fault(status)
         else:
-            del self.by_task[task_id]
-            if successor is not None and holder is successor:
-                self._successor_ended(copy, successor, status, now_us)
-            else:
-                self._ended(copy, status, now_us)
-                if is_judged and self.former is not None and copy.failures >= self.spec.update.max_failures:
-                    self._stop(_told(status))
-                if successor is not None and not self.is_behind(copy):
-                    self._fill_with(copy, successor)
-        is_unwell = is_own_fault(status) if has_ended else not holder.running_since_us and _is_to_blame(status)
+            self._update_readiness(copy, holder, status, now_us)
+            is_unwell = not holder.running_since_us and _is_to_blame(status)
+
         if is_judged and was_healthy and is_unwell:
-            self._set_back(task_id, status, now_us)
+            self._count_setback(task_id, status, now_us)
         return True
 
-    def _note_readiness(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
+    def _apply_end(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int, is_judged: bool) -> None:
+        """Process the end of a main task. `is_judged` says whether it counts against the rollout."""
+        del self.by_task[status.task_id]
+        if isinstance(holder, Successor):
+            self._successor_ended(copy, holder, status, now_us)
+            return
+
+        self._task_ended(copy, status, now_us)
+        if is_judged and self.former is not None and copy.failures >= self.spec.update.max_failures:
+            self._fail_rollout(_describe(status))
+        if copy.successor is not None and not self.is_behind(copy):
+            self._fill_with(copy, copy.successor)
+
+    def _update_readiness(self, copy: Copy, holder: Copy | Successor, status: Status, now_us: int) -> None:
         """A copy is ready while all its parts are. Its running time restarts when it recovers."""
         _, part = part_of(status.task_id)
         if status.state not in (TaskState.RUNNING, TaskState.KILLING) and not is_terminal(status.state):
             return
+
         fails_check = status.state is TaskState.RUNNING and status.healthy is False
         is_up = status.state in (TaskState.RUNNING, TaskState.FINISHED) and not fails_check
-        parts = tuple(sorted({*holder.unready_parts} - {part} if is_up else {*holder.unready_parts, part}))
-        if fails_check and (status.source is not Source.MASTER or holder.task_id not in self.unready):
-            why = (status.source is not Source.MASTER and status.message) or "Its checks do not pass"
-            self.unready[holder.task_id] = f"its sidecar {part}: {why}" if part else why
-        elif not parts:
+        others = set(holder.unready_parts) - {part}
+        if is_up:
+            unready_parts = tuple(sorted(others))
+        else:
+            unready_parts = tuple(sorted({*others, part}))
+
+        # The master's answer to a reconciliation does not say why a check fails, so it replaces no known reason.
+        is_from_master = status.source is Source.MASTER
+        if fails_check and not (is_from_master and holder.task_id in self.unready):
+            why = "Its checks do not pass"
+            if status.message and not is_from_master:
+                why = status.message
+            if part != MAIN:
+                why = f"its sidecar {part}: {why}"
+            self.unready[holder.task_id] = why
+        elif not unready_parts:
             self.unready.pop(holder.task_id, None)
             self.relapsed.pop(holder.task_id, None)
-        if parts != holder.unready_parts or bool(parts) == bool(holder.running_since_us):
-            copy.failures = self.failures(copy, now_us)
-            holder.unready_parts = parts
-            holder.running_since_us = 0 if parts else now_us
-            self._keep(self.copies[copy.index])
 
-    def _set_back(self, task_id: TaskId, status: Status, now_us: int) -> None:
+        was_ready = bool(holder.running_since_us)
+        is_now_ready = not unready_parts
+        if unready_parts != holder.unready_parts or is_now_ready != was_ready:
+            copy.failures = self.failures(copy, now_us)
+            holder.unready_parts = unready_parts
+            holder.running_since_us = now_us if is_now_ready else 0
+            self._persist(self.copies[copy.index])
+
+    def _count_setback(self, task_id: TaskId, status: Status, now_us: int) -> None:
         """Count that a healthy task of the new version has ended or turned unready."""
         self.relapsed[task_id] = now_us
         self.trial.setbacks += 1
-        self._keep_trial()
+        self._persist_trial()
         if self.trial.setbacks >= self.spec.update.max_failures + len(self.members) // 10:
-            why = self.unready.get(task_id)
-            self._stop(f"{task_id} is no longer ready: {why}" if why else _told(status))
+            if task_id in self.unready:
+                self._fail_rollout(f"{task_id} is no longer ready: {self.unready[task_id]}")
+            else:
+                self._fail_rollout(_describe(status))
 
     def _fill_with(self, copy: Copy, successor: Successor) -> None:
         """Fill an empty slot with the successor without waiting for its health: the slot needs that version anyway."""
@@ -450,35 +565,38 @@ class ServiceState(DesiredService):
             self._take_over(copy, successor)
         else:
             copy.successor = None
-            self._keep(copy)
+            self._persist(copy)
 
     def _successor_ended(self, copy: Copy, successor: Successor, status: Status, now_us: int) -> None:
         """Relaunch an ended successor. If it exited or lost its agent, it failed to start, so back off first."""
         copy.successor = Successor(since_us=successor.since_us, is_alone=successor.is_alone)
-        self._keep(copy)
+        self._persist(copy)
         if is_refused(status):
             self.trial.not_before_us = max(self.trial.not_before_us, now_us + self.backoff_us)
-            self._keep_trial()
+            self._persist_trial()
         if not is_own_fault(status) and status.state is not TaskState.UNREACHABLE:
             return
+
         self.trial.not_before_us = now_us + self.backoff(self.trial.failures)
         self.trial.failures += 1
-        self._keep_trial()
+        self._persist_trial()
         if self.trial.failures >= self.spec.update.max_failures:
-            self._stop(_told(status))
+            self._fail_rollout(_describe(status))
 
 
 def part_of(task_id: TaskId) -> tuple[TaskId, str]:
     """The main task of a task's group, and the task's name in it."""
+    if not is_sidecar(task_id):
+        return task_id, MAIN
     main, _, name = task_id.rpartition(":")
-    return (TaskId(main), name) if is_sidecar(task_id) else (task_id, MAIN)
+    return TaskId(main), name
 
 
 def _is_to_blame(status: Status) -> bool:
     return status.healthy is False or is_own_fault(status)
 
 
-def _told(status: Status) -> str:
+def _describe(status: Status) -> str:
     return f"{status.task_id} {status.state}: {status.message or status.reason}"
 
 

@@ -37,24 +37,45 @@ class Version:
         self.shutdown_delay_ms = spec.shutdown_delay_ms(where)
         self.command = spec.to_command()
         self.resources = spec.total_resources(where)
-        self.constraints = (*spec.parsed_constraints(where), *([ONE_PER_AGENT] if spec.every_host else []))
+        self.constraints = spec.parsed_constraints(where)
+        if spec.every_host:
+            self.constraints += (ONE_PER_AGENT,)
+
         self.limits = spec.task_limits(where)
         self.checks = spec.checks(where)
         self.sidecars = spec.sample_sidecars()
         #: The tasks that must all be ready for a copy to be.
-        self.parts = (MAIN, *(one.name for one in spec.sidecar))
+        self.parts = (MAIN, *(sidecar.name for sidecar in spec.sidecar))
         self.grace_ms = duration_ms(spec.kill_grace, where)
 
     def runs_the_same_as(self, other: Version) -> bool:
         """Whether both versions run identical tasks. Notation (`1GiB`, `1024`) and service-level settings (number of
         copies, update policy) are ignored."""
-        return self._of_the_task() == other._of_the_task()
+        return self.task_identity() == other.task_identity()
 
-    def _of_the_task(self) -> tuple[Any, ...]:
-        publish = self.spec.container.publish if self.spec.container is not None else ()
-        plain = (self.command, self.resources, self.constraints, self.limits, self.grace_ms, self.sidecars)
-        volume = self.spec.volume and (self.spec.volume.size_milli, self.spec.mounts(0))
-        return (*plain, volume, self.spec.port_list(), publish, self.checks, self.shutdown_delay_ms)
+    def task_identity(self) -> tuple[Any, ...]:
+        """Everything that cannot change without replacing the tasks."""
+        published: tuple[str, ...] = ()
+        if self.spec.container is not None:
+            published = self.spec.container.publish
+
+        volume = None
+        if self.spec.volume is not None:
+            volume = (self.spec.volume.size_milli, self.spec.mounts(0))
+
+        return (
+            self.command,
+            self.resources,
+            self.constraints,
+            self.limits,
+            self.grace_ms,
+            self.sidecars,
+            volume,
+            self.spec.port_list(),
+            published,
+            self.checks,
+            self.shutdown_delay_ms,
+        )
 
     def with_service_of(self, spec: ServiceSpec) -> ServiceSpec:
         """This version's spec, with the service-level settings of `spec`."""
@@ -64,33 +85,36 @@ class Version:
         """Why the agent of `offer` cannot run a task of this version, or None."""
         return first_unmet(self.constraints, offer)
 
-    def fit(self, available: Resources, most: int, room_bytes: int) -> tuple[list[Resources], Resources, int]:
+    def fit(self, available: Resources, limit: int, room_bytes: int) -> tuple[list[Resources], Resources, int]:
         """Return the resources of up to `most` tasks that fit in `available` and in `room_bytes` of a message, and the
         remainder of both."""
-        most = min(most, MAX_GROUPS_PER_VERSION) if self.sidecars else most
-        if most <= 0:
+        if self.sidecars:
+            limit = min(limit, MAX_GROUPS_PER_VERSION)
+        if limit <= 0:
             return [], available, room_bytes
-        bundles, rest = fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
+
+        bundles, rest = fill(available, self.resources, self.spec.picked_ports, limit, self.spec.fixed_ports())
         if not bundles:
             return [], available, room_bytes
-        size = self._most_bytes(bundles)
-        if size * len(bundles) > room_bytes:
-            most = room_bytes // size
-            bundles, rest = fill(available, self.resources, self.spec.picked_ports, most, self.spec.fixed_ports())
-        return bundles, rest, room_bytes - size * len(bundles)
 
-    def _most_bytes(self, bundles: Sequence[Resources]) -> int:
+        size_bytes = self._max_task_bytes(bundles)
+        if size_bytes * len(bundles) > room_bytes:
+            limit = room_bytes // size_bytes
+            bundles, rest = fill(available, self.resources, self.spec.picked_ports, limit, self.spec.fixed_ports())
+        return bundles, rest, room_bytes - size_bytes * len(bundles)
+
+    def _max_task_bytes(self, bundles: Sequence[Resources]) -> int:
         """The maximum encoded size of a task with any of these bundles."""
         nothing = Resources(())
         plain = Task(TaskId(""), nothing, self.command, name=self.spec.name, limits=self.limits)
-        size = (
+        size_bytes = (
             task_bytes(msgspec.structs.replace(plain, **self.checks))
             + NUMBERS_BYTES
             + len(self.spec.name)
             + (self.spec.picked_ports + len(self.spec.fixed_ports())) * PORT_BYTES
         )
-        size += sum(task_bytes(one) + 2 * NUMBERS_BYTES for one in self.sidecars)
-        return size + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
+        size_bytes += sum(task_bytes(sidecar) + 2 * NUMBERS_BYTES for sidecar in self.sidecars)
+        return size_bytes + max(task_bytes(Task(task_id=TaskId(""), resources=bundle)) for bundle in bundles)
 
     def task(self, task_id: TaskId, index: int, resources: Resources) -> tuple[Task, tuple[int, ...]]:
         """The task of this version for copy `index`, and the numbers of its ports."""
@@ -98,6 +122,7 @@ class Version:
         command.env[INDEX] = str(index)
         if self.spec.volume is not None:
             command = msgspec.structs.replace(command, mounts=self.spec.mounts(index))
+
         task = Task(
             task_id=task_id,
             name=self.spec.name,

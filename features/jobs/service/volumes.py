@@ -47,7 +47,8 @@ class ServiceVolumes:
         """The copies for which the leader has listed no volume, when it had heard from all agents that it expects."""
         self.ask_at_us = 0
         #: the id of the latest query, and the generations of the copies that had no task then
-        self._asked: tuple[str, dict[int, int]] = ("", {})
+        self._query_id = ""
+        self._idle_generations: dict[int, int] = {}
         #: index -> why the copy did not fit the last offer of its home
         self._obstacles: dict[int, str] = {}
         #: index -> why the leader refused the last operation for the copy
@@ -55,48 +56,56 @@ class ServiceVolumes:
         #: index -> why a copy without a home may not create its volume
         self._doubts: dict[int, str] = {}
 
-    def _set_home(self, index: int, agent_id: AgentId | None) -> None:
-        if agent_id is None:
-            del self.homes[index]
-        else:
-            self.homes[index] = agent_id
-        self._persist(f"{_HOME}{index}", None if agent_id is None else agent_id.encode())
+    def _set_home(self, index: int, agent_id: AgentId) -> None:
+        self.homes[index] = agent_id
+        self._persist(f"{_HOME}{index}", agent_id.encode())
+
+    def _forget_home(self, index: int) -> None:
+        del self.homes[index]
+        self._persist(f"{_HOME}{index}", None)
 
     # -- where the volumes are
 
-    def question(self, now_us: int) -> str:
+    def next_query_id(self, now_us: int) -> str:
         """The id of a query to send now; empty if none is due."""
         idle = {copy.index: copy.generation for copy in self._state.watched() if _is_idle(copy)}
-        if now_us < self.ask_at_us and idle.items() <= self._asked[1].items():
+        if now_us < self.ask_at_us and idle.items() <= self._idle_generations.items():
             return ""
         self.ask_at_us = now_us + ASK_AGAIN_US
-        self._asked = (f"volumes-{now_us}", idle)
-        return self._asked[0]
+        self._query_id = f"volumes-{now_us}"
+        self._idle_generations = idle
+        return self._query_id
 
-    def learn(self, result: QueryResult, table: VolumeTable) -> bool:
-        """Correct the homes by the answer to `question`. Returns whether a copy may now be placed differently."""
-        if result.operation_id != self._asked[0]:
+    def apply_rows(self, result: QueryResult, table: VolumeTable) -> bool:
+        """Correct the homes by the answer to the latest query. Returns whether a copy may now be placed differently."""
+        if result.operation_id != self._query_id:
             return False
+
         before = (self.may_create, dict(self.homes))
-        listed = [json.loads(row) for row in result.rows]
-        is_whole = not result.next and any(row["state"] == "visible" for row in listed)
-        silent = {row["agent_id"]: row["hostname"] for row in listed if row["agent_id"] and "volume_id" not in row}
-        found: dict[str, list[AgentId]] = {}
-        for row in listed:
-            found.setdefault(row.get("volume_id", ""), []).append(AgentId(row["agent_id"]))
+        rows = [json.loads(row) for row in result.rows]
+        is_whole = not result.next and any(row["state"] == "visible" for row in rows)
+        silent = {row["agent_id"]: row["hostname"] for row in rows if row["agent_id"] and "volume_id" not in row}
+        agents_by_volume: dict[str, list[AgentId]] = {}
+        for row in rows:
+            agents_by_volume.setdefault(row.get("volume_id", ""), []).append(AgentId(row["agent_id"]))
+
         self._doubts = {}
-        for index, generation in self._asked[1].items():
-            agents = found.get(table.id_of(self._state.spec.name, index), [])
+        for index, generation in self._idle_generations.items():
+            agents = agents_by_volume.get(table.id_of(self._state.spec.name, index), [])
             home = self.homes.get(index)
+            # A launch since the query may have created a volume that the answer lacks.
             is_current = self._state.copies[index].generation == generation and is_whole
-            if is_current and home not in (*agents, *silent) and (len(agents) == 1 or home):
-                self._set_home(index, agents[0] if len(agents) == 1 else None)
+            if is_current and home not in (*agents, *silent):
+                if len(agents) == 1:
+                    self._set_home(index, agents[0])
+                elif home:
+                    self._forget_home(index)
             if agents or silent or not is_whole:
                 self._doubts[index] = _doubt(agents, [*silent.values()])
-        self.may_create = self._asked[1].keys() - self.homes.keys() - self._doubts.keys()
+        self.may_create = self._idle_generations.keys() - self.homes.keys() - self._doubts.keys()
         return before != (self.may_create, self.homes)
 
-    def note(self, result: OperationResult) -> None:
+    def apply_result(self, result: OperationResult) -> None:
         """Remember the outcome of the first operation before a launch."""
         index = int(result.operation_id.partition("/")[0])
         self._refusals.pop(index, None)
@@ -112,16 +121,25 @@ class ServiceVolumes:
         if copy.failures:
             return ""
         if copy.index not in self.homes:
-            return "" if copy.index in self.may_create else self._doubts.get(copy.index, _doubt((), ()))
-        obstacle = self._obstacles.get(copy.index)
-        return f"its volume is on {self.homes[copy.index]}" + (f": {obstacle}" if obstacle else "")
+            if copy.index in self.may_create:
+                return ""
+            return self._doubts.get(copy.index, _doubt((), ()))
+
+        reason = f"its volume is on {self.homes[copy.index]}"
+        if copy.index in self._obstacles:
+            reason += f": {self._obstacles[copy.index]}"
+        return reason
 
     # -- launching
 
     def split(self, missing: Sequence[Missing], offers: Sequence[Offer]) -> tuple[list[list[Missing]], list[Missing]]:
         """Return (for each offer, the missing copies whose home it is; the copies that may be placed anywhere)."""
-        at_home = [_only(missing, lambda copy, at=offer.agent_id: self.homes.get(copy.index) == at) for offer in offers]  # type: ignore[misc]
-        return at_home, _only(missing, lambda copy: copy.index in self.may_create and copy.index not in self.homes)
+        at_home = [self._at_home_on(offer.agent_id, missing) for offer in offers]
+        anywhere = _filter_copies(missing, lambda copy: copy.index in self.may_create and copy.index not in self.homes)
+        return at_home, anywhere
+
+    def _at_home_on(self, agent_id: AgentId, missing: Sequence[Missing]) -> list[Missing]:
+        return _filter_copies(missing, lambda copy: self.homes.get(copy.index) == agent_id)
 
     def place(self, offer: Offer, share: Sequence[Missing]) -> Iterator[Launch]:
         """Launch the copies of `share` that fit, each after the operations that create or resize its volume."""
@@ -137,6 +155,7 @@ class ServiceVolumes:
                 except InvalidInput as error:
                     self._obstacles[copy.index] = str(error)
                     continue
+
                 free = rest
                 self._obstacles.pop(copy.index, None)
                 is_early = bool(plan) and BEING_MEASURED in self._refusals.get(copy.index, "")
@@ -144,7 +163,9 @@ class ServiceVolumes:
                     self._refusals.pop(copy.index, None)
                 if copy.index not in self.homes:
                     self._set_home(copy.index, offer.agent_id)
-                named = [replace(one, operation_id=f"{copy.index}/{copy.generation}") for one in plan[:1]]
+
+                # Only the first operation gets an id, and so an answer.
+                named = [replace(first, operation_id=f"{copy.index}/{copy.generation}") for first in plan[:1]]
                 yield from (Launch((), preceded_by=operation) for operation in (*named, *plan[1:]))
                 if is_early:
                     continue  # the task would fail with the operation, and count against the update
@@ -156,17 +177,20 @@ class ServiceVolumes:
         spec = version.spec
         table = version.spec.volume
         assert table is not None
-        if refusal := version.refusal(offer):
+        refusal = version.refusal(offer)
+        if refusal:
             raise InvalidInput(refusal)
+
         volume_id = table.id_of(spec.name, index)
+        offered = free.reserved(spec.role).volumes(volume_id)
         if index not in self.homes:
             plan = plans.creation(free, spec.role, volume_id, table.size_milli, table.name, root=table.disk)
-        elif not (found := free.reserved(spec.role).volumes(volume_id)):
+        elif not offered:
             raise InvalidInput("it is in use, or on offer to another framework")
-        elif found.entries[0].details is not None and found.entries[0].details.is_mount:
+        elif offered.entries[0].details is not None and offered.entries[0].details.is_mount:
             plan = []  # it has the size of its disk
         else:
-            plan = plans.resizing(free, found.entries[0], table.size_milli)
+            plan = plans.resizing(free, offered.entries[0], table.size_milli)
         return plan, plans.after(plan, free).reserved(spec.role).volumes(volume_id)
 
 
@@ -183,6 +207,6 @@ def _is_idle(copy: Copy) -> bool:
     return not copy.task_id and not (copy.successor is not None and copy.successor.task_id)
 
 
-def _only(missing: Sequence[Missing], wanted: Callable[[Copy], bool]) -> list[Missing]:
-    chosen = (one._replace(copies=list(filter(wanted, one.copies))) for one in missing)
-    return [one for one in chosen if one.copies]
+def _filter_copies(missing: Sequence[Missing], wanted: Callable[[Copy], bool]) -> list[Missing]:
+    chosen = (group._replace(copies=list(filter(wanted, group.copies))) for group in missing)
+    return [group for group in chosen if group.copies]

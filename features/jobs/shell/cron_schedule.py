@@ -25,14 +25,17 @@ _DAYS = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT", "SUN")
 
 def _unwrap(field: str, names: tuple[str, ...], least: int) -> str:
     """Split each range that passes the end of the week or year, such as SAT-SUN, because cronsim refuses those."""
-    numbers = {name: names.index(name) + least for name in names} | {
-        str(n): n for n in range(least, least + len(names))
-    }
+    most = least + len(names) - 1
+    numbers = {name: least + names.index(name) for name in names}
+    numbers.update((str(number), number) for number in range(least, most + 1))
+
     terms = []
     for term in field.upper().split(","):
         first, _, last = term.partition("-")
-        wraps = first in numbers and last in numbers and numbers[first] > numbers[last]
-        terms.append(f"{first}-{least + len(names) - 1},{least}-{last}" if wraps else term)
+        if first in numbers and last in numbers and numbers[first] > numbers[last]:
+            terms += [f"{first}-{most}", f"{least}-{last}"]
+        else:
+            terms.append(term)
     return ",".join(terms)
 
 
@@ -47,11 +50,13 @@ class CronSchedule:
             raise InvalidInput(
                 f"time_zone: {shown(time_zone)} is not known; write an IANA name, such as 'Europe/Berlin' or 'UTC'"
             ) from None
+
         if len(self._expression.split()) != 5 or len(expression) > MAX_EXPRESSION_CHARS:
             raise InvalidInput(f"schedule: {shown(expression)} is not a cron expression; {_FIX}")
+
         *others, months, days = self._expression.split()
         self._unwrapped = " ".join((*others, _unwrap(months, _MONTHS, 1), _unwrap(days, _DAYS, 0)))
-        self.next_s(0)
+        self.next_s(0)  # raises if cronsim refuses the expression
 
     def next_s(self, after_s: int) -> int:
         """Return the first time after `after_s`. Raises InvalidInput if there is none."""

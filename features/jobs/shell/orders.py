@@ -47,11 +47,12 @@ def signal_number(name: str) -> int:
     """Return the number of a signal such as `HUP`, `sigusr1` or `15`. Raises InvalidInput."""
     known = {str(number): number for number in range(1, signal.NSIG)}
     known |= {full.removeprefix("SIG"): int(number) for full, number in signal.Signals.__members__.items()}
-    if (found := known.get(name.upper().removeprefix("SIG"))) is None:
+    number = known.get(name.upper().removeprefix("SIG"))
+    if number is None:
         raise InvalidInput(
             f"signal: {name!r} is no signal; give a name such as HUP, or a number from 1 to {signal.NSIG - 1}"
         )
-    return found
+    return number
 
 
 def moment_s(text: str, is_future: bool = True) -> int | None:
@@ -60,9 +61,13 @@ def moment_s(text: str, is_future: bool = True) -> int | None:
     try:
         if "-" in text:
             return int(datetime.fromisoformat(text).timestamp())
-        today = datetime.fromisoformat(f"{now.date()}T{text.zfill(5)}")
-        is_tomorrow = is_future and today.timestamp() < now.timestamp()
-        return int((today + timedelta(days=is_tomorrow)).timestamp()) if ":" in text else None
+        if ":" not in text:
+            return None
+
+        moment = datetime.fromisoformat(f"{now.date()}T{text.zfill(5)}")  # ISO 8601 needs 09:30 for 9:30
+        if is_future and moment.timestamp() < now.timestamp():
+            moment += timedelta(days=1)
+        return int(moment.timestamp())
     except (ValueError, OverflowError):
         return None
 
@@ -71,6 +76,7 @@ def unix_time_s(text: str, option: str) -> int:
     """Return the time that a date, the next such time of day, or a delay names. Raises InvalidInput."""
     if "-" not in text and ":" not in text:
         return int(time.time()) + duration_ms(text, option) // 1_000
-    if (found := moment_s(text)) is None:
+    time_s = moment_s(text)
+    if time_s is None:
         raise InvalidInput(f"{option}: cannot read {text!r}; write 2030-01-31T22:00, 22:00, or a delay such as 2h")
-    return found
+    return time_s

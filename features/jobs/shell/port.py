@@ -83,10 +83,15 @@ class SchedulersPort:
 
     def _spawn(self, message: StartSchedulers) -> None:
         public, secret = zmq.curve_keypair()
-        own = self._transport().keys
+        master_keys = self._transport().keys
         master = address(self._outlet.node, "master")
-        keys = None if own is None else (own.server_public, public, secret)
-        published = str(own.directory / "cluster.pub") if own and own.directory else ""
+        keys = None
+        published = ""
+        if master_keys is not None:
+            keys = (master_keys.server_public, public, secret)
+            if master_keys.directory:
+                published = str(master_keys.directory / "cluster.pub")
+
         config = ProcessConfig(master, message.token, message.kind, message.principal, keys, self._log_json, published)
         connection = self._fork()
         self._transport().set_temporary_key(public, message.principal)
@@ -103,8 +108,9 @@ class SchedulersPort:
             except (ConnectionError, BlockingIOError) as error:
                 self._outlet.log("scheduler_zygote_lost", "warning", text=f"{error}; starting another")
                 self._end_zygote()
+
         self._zygote, theirs = socket.socketpair()
-        self._zygote.setblocking(False)
+        self._zygote.settimeout(0)  # the master must never wait for it
         with theirs:
             command = [sys.executable, "-P", "-m", self._program]  # -P keeps the working directory out of sys.path
             self._executed = subprocess.Popen(command, stdin=theirs.fileno())
@@ -128,6 +134,9 @@ class SchedulersPort:
         text = "ended without a status"
         with contextlib.suppress(ConnectionError, ValueError):  # its zygote or its parent was killed
             status = int(self._children[token].connection.recv(32))
-            text = f"was killed by signal {-status}" if status < 0 else f"exited with status {status}"
+            if status < 0:
+                text = f"was killed by signal {-status}"
+            else:
+                text = f"exited with status {status}"
         self._kill(token)
         self._outlet.send(local("master"), SchedulersExited(token, text))

@@ -42,6 +42,7 @@ class Watchdog:
         )
         if code == self._code:
             return
+
         self.close()
         command = ["/bin/sh", "-c", 'read -r _; exec "$@"', "mesos-actor-watchdog", sys.executable, "-P", "-c", code]
         try:
@@ -66,12 +67,15 @@ class Watchdog:
         self._code = ""
         if shell is None or shell.stdin is None or os.getpid() != self._pid:
             return
-        if not is_work_left:
+
+        # Closing the pipe is what makes the shell call the function.
+        if is_work_left:
+            shell.stdin.close()
+            threading.Thread(target=shell.wait, name="watchdog", daemon=True).start()
+        else:
             shell.kill()
             shell.wait()
-        shell.stdin.close()
-        if is_work_left:
-            threading.Thread(target=shell.wait, name="watchdog", daemon=True).start()
+            shell.stdin.close()
 
 
 def tear_down(cluster: Connection, framework_id: FrameworkId) -> None:

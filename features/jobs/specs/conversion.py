@@ -25,7 +25,7 @@ _NOUNS = {
     list: "list",
     dict: "table",
 }
-_OTHERS_WORDS = {
+_SYNONYMS = {
     "replicas": "instances",
     "count": "instances",
     "timeout": "time_limit",
@@ -43,18 +43,38 @@ def convert(data: Any, kind: type[T]) -> T:
     try:
         return msgspec.convert(data, kind)
     except msgspec.ValidationError as error:
-        raise InvalidInput(next(_problems(data, kind, "", kind), str(error)).lstrip(".: ")) from None
+        problem = next(_problems(data, kind, where="", top=kind), str(error))
+        raise InvalidInput(problem.lstrip(".: ")) from None
 
 
 def _alternatives(kind: Any) -> tuple[Any, ...]:
-    members = get_args(kind) if get_origin(kind) in (Union, UnionType) else (kind,)
-    return tuple(one for one in members if one is not NoneType)
+    """Return the members of a union but None; for any other type, itself."""
+    members = (kind,)
+    if get_origin(kind) in (Union, UnionType):
+        members = get_args(kind)
+    return tuple(member for member in members if member is not NoneType)
+
+
+def _meant_alternative(value: Any, kind: Any) -> Any:
+    """Return the member of a union that is a list or a table like `value`, or else the first."""
+    alternatives = _alternatives(kind)
+    for member in alternatives:
+        origin = get_origin(member)
+        if origin is type(value) or (origin is tuple and isinstance(value, list)):
+            return member
+    return alternatives[0]
 
 
 def table_in(kind: Any) -> type[msgspec.Struct] | None:
     """Return the struct that a key of this type holds, alone or in a list."""
-    first = get_args(kind)[0] if get_origin(kind) is tuple else _alternatives(kind)[0]
-    return first if hasattr(first, "__struct_fields__") else None
+    first: type[msgspec.Struct]
+    if get_origin(kind) is tuple:
+        first = get_args(kind)[0]
+    else:
+        first = _alternatives(kind)[0]
+    if hasattr(first, "__struct_fields__"):
+        return first
+    return None
 
 
 def noun(kind: Any, plural: str = "") -> str:
@@ -62,14 +82,18 @@ def noun(kind: Any, plural: str = "") -> str:
     origin = get_origin(kind)
     inner = get_args(kind)
     if origin in (Union, UnionType):
-        return " or ".join(noun(one, plural) for one in _alternatives(kind) if not (one is int and float in inner))
+        # "number" includes "whole number".
+        members = [member for member in _alternatives(kind) if not (member is int and float in inner)]
+        return " or ".join(noun(member, plural) for member in members)
     if origin in (tuple, list):
         return f"list of {noun(inner[0], 's')}"
     if origin is dict and inner[1] is not Any:
         return f"table of {noun(inner[1], 's')}"
     if origin is Literal:
         return json.dumps(inner[0])
-    return (str(kind.__metadata__[0].title) if origin is Annotated else _NOUNS.get(kind, "table")) + plural
+    if origin is Annotated:
+        return f"{kind.__metadata__[0].title}{plural}"
+    return _NOUNS.get(kind, "table") + plural
 
 
 def _problems(value: Any, kind: Any, where: str, top: Any) -> Iterator[str]:
@@ -77,64 +101,86 @@ def _problems(value: Any, kind: Any, where: str, top: Any) -> Iterator[str]:
     with suppress(msgspec.ValidationError):
         msgspec.convert(value, kind)
         return
-    shapes = (tuple, list) if isinstance(value, list) else (type(value),)
-    first = next((one for one in _alternatives(kind) if get_origin(one) in shapes), _alternatives(kind)[0])
-    if get_origin(first) in (tuple, list) and isinstance(value, list):
+
+    meant = _meant_alternative(value, kind)
+    if get_origin(meant) in (tuple, list) and isinstance(value, list):
         for index, item in enumerate(value):
-            yield from _problems(item, get_args(first)[0], f"{where}[{index}]", top)
-    elif get_origin(first) is dict and isinstance(value, dict):
+            yield from _problems(item, get_args(meant)[0], f"{where}[{index}]", top)
+    elif get_origin(meant) is dict and isinstance(value, dict):
         for key, item in value.items():
-            yield from _problems(item, get_args(first)[1], f"{where}.{key}", top)
-    elif hasattr(first, "__struct_fields__") and isinstance(value, dict):
-        fields = {field.name: field for field in msgspec.structs.fields(first)}
-        for key in (key for key in value if key not in fields):
-            yield f"{where}.{key}: unknown key{_home(str(key), value, first, top)}"
-        for key, field in fields.items():
-            if key in value:
-                yield from _problems(value[key], field.type, f"{where}.{key}", top)
-            elif field.required:
-                yield f"{where}.{key}: is missing; add it, as a {noun(field.type)}"
+            yield from _problems(item, get_args(meant)[1], f"{where}.{key}", top)
+    elif hasattr(meant, "__struct_fields__") and isinstance(value, dict):
+        yield from _table_problems(value, meant, where, top)
     else:
-        given = shown(value) if isinstance(value, str | int | float) else f"a {_NOUNS.get(type(value), 'value')}"
-        given = given.lower() if isinstance(value, bool) else given
-        yield f"{where}: needs a {noun(kind)}, not {given}; {_remedy(value, first, where.rpartition('.')[2])}"
+        key = where.rpartition(".")[2]
+        yield f"{where}: needs a {noun(kind)}, not {_describe(value)}; {_remedy(value, meant, key)}"
 
 
-def _home(key: str, table: dict[str, Any], kind: Any, top: Any) -> str:
+def _table_problems(table: dict[str, Any], kind: Any, where: str, top: Any) -> Iterator[str]:
+    # Unknown keys come first: a key that seems to be missing is often only misspelt.
+    fields = {field.name: field for field in msgspec.structs.fields(kind)}
+    for key in table:
+        if key not in fields:
+            yield f"{where}.{key}: unknown key{_unknown_key_advice(str(key), table, kind, top)}"
+
+    for key, field in fields.items():
+        if key in table:
+            yield from _problems(table[key], field.type, f"{where}.{key}", top)
+        elif field.required:
+            yield f"{where}.{key}: is missing; add it, as a {noun(field.type)}"
+
+
+def _describe(value: Any) -> str:
+    if isinstance(value, bool):
+        return shown(value).lower()
+    if isinstance(value, str | int | float):
+        return shown(value)
+    return f"a {_NOUNS.get(type(value), 'value')}"
+
+
+def _unknown_key_advice(key: str, table: dict[str, Any], kind: Any, top: Any) -> str:
     """Return the advice for a key that `table`, of type `kind`, cannot have."""
     fields = {field.name: field.type for field in msgspec.structs.fields(kind)}
-    sign = next((sign for sign in _COMMANDS if sign in table), "")
-    if kind is top and sign and sign not in fields:
-        return f"; a file with `{sign}` at its top is for: mesos-actor {_COMMANDS[sign]}"
+    telltale = next((telltale for telltale in _COMMANDS if telltale in table), "")
+    if kind is top and telltale and telltale not in fields:
+        return f"; a file with `{telltale}` at its top is for: mesos-actor {_COMMANDS[telltale]}"
+
     for name, header in (("task", "below [[task]]"), ("container", "in the table `container`")):
         if key in getattr(table_in(fields.get(name)), "__struct_fields__", ()):
             return f"; it belongs {header}"
     if key in top.__struct_fields__ or key == "schedule":
         return "; it belongs at the top of the file, before the first [table]"
-    word = _OTHERS_WORDS[key] if _OTHERS_WORDS.get(key) in fields else key
-    return nearest(word, list(fields)) or "; docs/reference/job-files.md lists all keys"
+
+    if _SYNONYMS.get(key) in fields:
+        key = _SYNONYMS[key]
+    return nearest(key, list(fields)) or "; docs/reference/job-files.md lists all keys"
 
 
 def _remedy(value: Any, kind: Any, key: str) -> str:
     is_list = get_origin(kind) in (tuple, list)
     if is_list and isinstance(value, str) and key == "command":
-        as_list = f", or command = {_toml(value.split())}" if re.fullmatch(r"[\w ./=:-]+", value) else ""
-        return f"write shell = {_toml(value)} for a line that /bin/sh runs{as_list}"
+        advice = f"write shell = {_toml(value)} for a line that /bin/sh runs"
+        if re.fullmatch(r"[\w ./=:-]+", value):  # nothing in it needs a shell
+            advice += f", or command = {_toml(value.split())}"
+        return advice
+
     if is_list and noun(kind).endswith("tables"):
         return f"begin each with a header in double brackets, like [[{key}]]"
     if is_list and isinstance(value, str):
         return f"write {key} = {_toml([value])}"
-    if (
-        kind in (int, bool)
-        and isinstance(value, str)
-        and re.fullmatch(r"-?\d+" if kind is int else "true|false", value)
-    ):
+
+    literals = {int: r"-?\d+", bool: "true|false"}
+    if kind in (int, bool) and isinstance(value, str) and re.fullmatch(literals[kind], value):
         return "leave out the quotes"
     if value is not None and not isinstance(value, str | list | dict) and (kind is str or hasattr(value, "isoformat")):
         return "put it in quotes"
-    return "write true or false" if kind is bool else "docs/reference/job-files.md has an example"
+    if kind is bool:
+        return "write true or false"
+    return "docs/reference/job-files.md has an example"
 
 
 def _toml(value: str | list[str]) -> str:
     text = json.dumps(value, ensure_ascii=False)
-    return text if len(text) <= 80 else f"{text[:60]}…"
+    if len(text) <= 80:
+        return text
+    return f"{text[:60]}…"

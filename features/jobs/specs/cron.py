@@ -66,17 +66,33 @@ class CronSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
 
     def batch(self, env: dict[str, str]) -> dict[str, Any]:
         """Return the spec of one run, whose tasks have the additional environment variables `env`."""
-        groups = [{**group, "env": group.get("env", {}) | env} if env else group for group in self.task]
-        return {"name": self.name, "role": self.role, "task": groups} | (
-            {"priority": self.priority} if self.priority else {}
-        )
+        groups = list(self.task)
+        if env:
+            groups = [{**group, "env": group.get("env", {}) | env} for group in groups]
+
+        spec: dict[str, Any] = {"name": self.name, "role": self.role, "task": groups}
+        if self.priority:
+            spec["priority"] = self.priority
+        return spec
+
+
+def _check_misplaced_keys(table: dict[str, Any]) -> None:
+    for key in table:
+        if key in TaskSpec.__struct_fields__ and key not in CronSpec.__struct_fields__:
+            raise InvalidInput(f"{key}: unknown key; it belongs below [[task]]")
+
+
+def _check_saves_no_files(group: TaskSpec, where: str) -> None:
+    for key in ("stdout", "stderr", "output_files"):
+        if getattr(group, key) not in ("", (), DISCARD):
+            raise InvalidInput(f"{where}.{key}: a cron job saves no files; read output with: mesos-actor logs")
 
 
 def cron_spec(data: Any) -> CronSpec:
     """Build a cron spec from parsed TOML or JSON, and validate all but its schedule. Raises InvalidInput."""
-    for key in data if isinstance(data, dict) and "schedule" in data else ():
-        if key in TaskSpec.__struct_fields__ and key not in CronSpec.__struct_fields__:
-            raise InvalidInput(f"{key}: unknown key; it belongs below [[task]]")
+    if isinstance(data, dict) and "schedule" in data:
+        _check_misplaced_keys(data)
+
     spec = convert(data, CronSpec)
     check_plain(spec.name, "cron")
     batch = batch_spec(spec.batch({}))
@@ -84,12 +100,11 @@ def cron_spec(data: Any) -> CronSpec:
     check_text(spec.schedule, "schedule")
     check_text(spec.time_zone, "time_zone")
     for number, group in enumerate(batch.task):
-        for key in (
-            key for key in ("stdout", "stderr", "output_files") if getattr(group, key) not in ("", (), DISCARD)
-        ):
-            raise InvalidInput(f"task[{number}].{key}: a cron job saves no files; read output with: mesos-actor logs")
+        _check_saves_no_files(group, f"task[{number}]")
+
     if spec.overlap not in OVERLAP_POLICIES:
         raise InvalidInput(f"overlap: {shown(spec.overlap)} is not one of {', '.join(OVERLAP_POLICIES)}")
+
     check_range(spec.history, 1, MAX_HISTORY, "history")
     if spec.starting_deadline_s * 1000 < MIN_STARTING_DEADLINE_MS:
         least = f"{MIN_STARTING_DEADLINE_MS // 1000}s"

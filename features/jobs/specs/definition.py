@@ -32,19 +32,25 @@ def _written(value: Any) -> Any:
     if isinstance(value, msgspec.Struct):
         fields = sorted(msgspec.structs.fields(value), key=lambda field: field.name != "name")
         given = [(field, getattr(value, field.name)) for field in fields]
-        value = {field.encode_name: one for field, one in given if not _is_default(one, field)}
+        value = {field.encode_name: item for field, item in given if not _is_default(item, field)}
     if isinstance(value, dict):
-        written = {key: _written(one) for key, one in value.items() if one is not None}
+        written = {key: _written(item) for key, item in value.items() if item is not None}
         written.pop("item_files", None)
-        if isinstance(files := value.get("files"), list | tuple):
+        files = value.get("files")
+        if isinstance(files, list | tuple):
             written["files"] = [{"name": file["name"]} for file in msgspec.to_builtins(files[:MAX_ITEMS])]
         return written
+
     if isinstance(value, list | tuple):
-        more = [f"... and {len(value) - MAX_ITEMS:,} more"] if len(value) > MAX_ITEMS else []
-        return [*map(_written, value[:MAX_ITEMS]), *more]
+        items = [_written(item) for item in value[:MAX_ITEMS]]
+        if len(value) > MAX_ITEMS:
+            items.append(f"... and {len(value) - MAX_ITEMS:,} more")
+        return items
     return value
 
 
 def _is_default(value: Any, field: msgspec.structs.FieldInfo) -> bool:
-    default = field.default_factory() if callable(field.default_factory) else field.default
+    default = field.default
+    if callable(field.default_factory):
+        default = field.default_factory()
     return value in (default, f"{default}", f"{default}s")  # the command line gives its defaults as texts

@@ -46,17 +46,24 @@ def parse_dependency(text: str, field: str) -> Dependency:
 def verdict(dependencies: Collection[Dependency], results: Mapping[str, str]) -> str:
     """Evaluate the dependencies of a group that has not started: empty while it must wait, FINISHED if it may run,
     else the result with which it never will. `same-index` dependencies are evaluated per instance, not here."""
-    found = {_met(dependency, results[dependency.name]) for dependency in dependencies}
-    return next((one for one in ("", FAILED, CANCELLED, SKIPPED) if one in found), FINISHED)
+    verdicts = {_single_verdict(dependency, results[dependency.name]) for dependency in dependencies}
+    for obstacle in ("", FAILED, CANCELLED, SKIPPED):  # in the order of precedence
+        if obstacle in verdicts:
+            return obstacle
+    return FINISHED
 
 
-def _met(dependency: Dependency, result: str) -> str:
+def _single_verdict(dependency: Dependency, result: str) -> str:
     if dependency.condition == SAME_INDEX:
-        return SKIPPED if result == SKIPPED else FINISHED
+        if result == SKIPPED:
+            return SKIPPED
+        return FINISHED
     if not result:
         return ""
     if dependency.condition == ENDED:
         return FINISHED
     if dependency.condition == FAILED:
-        return FINISHED if result == FAILED else SKIPPED
+        if result == FAILED:
+            return FINISHED
+        return SKIPPED
     return result

@@ -19,23 +19,30 @@ from ....protocol.resources.text import shown
 def parse_indexes(items: tuple[int | str, ...], field: str) -> Sequence[int]:
     """Return the sorted numbers of `items`, which are numbers or inclusive ranges with an optional step. Raises
     InvalidInput for anything else, an empty range, or too many numbers."""
-    found: list[range] = []
+    spans: list[range] = []
     count = 0
     for item in items:
         match = re.fullmatch(r"([0-9]{1,18})(?:-([0-9]{1,18})(?::([0-9]{1,18}))?)?", str(item).strip())
         if match is None:
             advice = "write numbers and ranges such as 3, 20-29 and 0-100:5"
-            limit = ", and set max_running in place of %" if "%" in str(item) else ""
-            raise InvalidInput(f"{field}: cannot read {shown(str(item))}; {advice}{limit}")
+            if "%" in str(item):  # Slurm's throttle
+                advice += ", and set max_running in place of %"
+            raise InvalidInput(f"{field}: cannot read {shown(str(item))}; {advice}")
+
         first = int(match[1])
         last = int(match[2] or match[1])
         step = int(match[3] or 1)
         if first > last or not step:
             raise InvalidInput(f"{field}: {item} is an empty range; put the lower number first, and step by 1 or more")
-        found.append(range(first, last + 1, step))
-        if (count := count + len(found[-1])) > MAX_INSTANCES:
+
+        spans.append(range(first, last + 1, step))
+        count += len(spans[-1])
+        if count > MAX_INSTANCES:
             raise InvalidInput(f"{field}: has more than {MAX_INSTANCES} numbers; split it")
-    return found[0] if len(found) == 1 else tuple(sorted(set[int]().union(*found)))
+
+    if len(spans) == 1:
+        return spans[0]
+    return tuple(sorted(set[int]().union(*spans)))
 
 
 def index_texts(indexes: Iterable[int]) -> list[str]:
@@ -57,7 +64,9 @@ MAX_COPIES = 100_000
 
 def check_name(name: str, where: str) -> None:
     """Refuse a name that cannot be part of an id."""
-    problem = id_error(name) or (f"{name!r} is longer than 64 characters" if len(name) > 64 else None)
+    problem = id_error(name)
+    if not problem and len(name) > 64:
+        problem = f"{name!r} is longer than 64 characters"
     if problem:
         raise InvalidInput(f"{where}.name: {problem}; use letters, digits, '_', '.' and '-'")
 
@@ -90,7 +99,9 @@ def nearest(word: str, known: list[str]) -> str:
     import difflib  # only for errors
 
     close = difflib.get_close_matches(word, known, n=1)
-    return f"; did you mean {close[0]!r}?" if close else ""
+    if not close:
+        return ""
+    return f"; did you mean {close[0]!r}?"
 
 
 def check_text(text: str, field: str) -> None:

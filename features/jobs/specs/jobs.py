@@ -10,7 +10,7 @@ import re
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from operator import ne
-from typing import Any, ClassVar, Literal
+from typing import Any, ClassVar, Literal, NamedTuple
 
 import msgspec
 
@@ -117,21 +117,24 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         check_range(self.instances, 1, MAX_INSTANCES, f"{where}.instances")
         if self.array and (self.each or self.gang or self.instances != len(self.all_indexes(where))):
             raise InvalidInput(f"{where}.array: says which instances there are; leave out instances, each and gang")
+
         self.chosen(where)
         self._check_each(where)
         check_range(self.retries, 0, 1_000, f"{where}.retries")
         for field in ("max_running", "max_failures"):
             check_range(getattr(self, field), 0, MAX_INSTANCES, f"{where}.{field}")
+
         check_range(self.requeues, 0, 100_000, f"{where}.requeues")
         self.warning(where)
         if self.exclusive and (self.revocable or self.limits.keys() & {"cpus", "mem"}):
             raise InvalidInput(
                 f"{where}.exclusive: it gets the whole host; leave out revocable, and limits of cpus and mem"
             )
+
         self._check_outputs(where)
         if self.revocable and self.members():
             raise InvalidInput(f"{where}.revocable: a task with sidecars cannot be revocable; leave out one of them")
-        if any(one.on_change == RESTART for shape in (self, *self.sidecar) for one in shape.template):
+        if any(template.on_change == RESTART for shape in (self, *self.sidecar) for template in shape.template):
             raise InvalidInput(f"{where}.template: only a service has on_change = '{RESTART}'; give a signal, or none")
         if self.gang:
             self._check_gang(where)
@@ -140,10 +143,10 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def warning(self, where: str) -> LimitWarning | None:
         """The signal before its time limit, if any. Raises InvalidInput."""
-        limit_ms, before_ms = (
-            duration_ms(getattr(self, key), f"{where}.{key}") for key in ("time_limit", "warn_before")
-        )
-        if (number := SIGNALS.get(self.warn_signal.upper().removeprefix("SIG"))) is None:
+        limit_ms = duration_ms(self.time_limit, f"{where}.time_limit")
+        before_ms = duration_ms(self.warn_before, f"{where}.warn_before")
+        number = SIGNALS.get(self.warn_signal.upper().removeprefix("SIG"))
+        if number is None:
             raise InvalidInput(f"{where}.warn_signal: {shown(self.warn_signal)} is not one of {', '.join(SIGNALS)}")
         if number != SIGNALS["USR1"] and not before_ms:
             raise InvalidInput(f"{where}.warn_signal: would never be sent; say when with warn_before")
@@ -151,19 +154,24 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             raise InvalidInput(
                 f"{where}.warn_before: needs a time limit of more than {shown(self.warn_before)}; set one"
             )
-        return LimitWarning(number, before_ms) if before_ms else None
+        if not before_ms:
+            return None
+        return LimitWarning(number, before_ms)
 
     def _check_gang(self, where: str) -> None:
         if len(self.chosen()) not in (0, self.instances):
             raise InvalidInput(f"{where}.indexes: a gang runs as a whole; leave them out")
         if not duration_ms(self.start_timeout, f"{where}.start_timeout"):
             raise InvalidInput(f"{where}.start_timeout: 0 is too short; write a time such as 5m")
-        if (tasks := self.instances * (1 + len(self.members()))) > MAX_GANG_TASKS:
+
+        tasks = self.instances * (1 + len(self.members()))
+        if tasks > MAX_GANG_TASKS:
             raise InvalidInput(f"{where}.instances: a gang has at most {MAX_GANG_TASKS} tasks, this one {tasks}")
         if self.max_running or self.max_failures or any(text.endswith(f":{SAME_INDEX}") for text in self.after):
             raise InvalidInput(
                 f"{where}.gang: a gang runs as a whole; leave out max_running, max_failures, {SAME_INDEX}"
             )
+
         for constraint in self.parsed_constraints(where):
             if constraint.is_relation and not is_one_per_agent(constraint):
                 raise InvalidInput(
@@ -176,35 +184,59 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                 f"{where}.instances: {self.instances} is not the number of items in `each`, {len(self.each)}; "
                 "leave it out"
             )
+
         for item in self.each:
             check_text(item, f"{where}.each")
         if not self.each:
             return
-        try:
-            computed = shell_line(self.shell)[1]
-        except InvalidInput as error:
-            raise InvalidInput(f"{where}.shell: {error}") from None
-        for index, item in enumerate(self.each if computed or self.uris != self.common_uris() else ()):
-            values = values_of(item, index)
-            if not all(re.fullmatch(r"-?[0-9]+", values[name]) for name in computed):
-                raise InvalidInput(f"{where}.shell: $(( )) needs whole numbers; leave out the item {shown(item)}")
-            if problem := next(filter(None, map(uri_error, self._item_uris(values))), None):
-                raise InvalidInput(f"{where}.uris: for the item {shown(item)}, {problem}")
+
+        self._check_filled_items(where)
+
+        # A command's size is bounded, and the longest item gives the largest command.
         longest = max(range(len(self.each)), key=lambda index: len(self.each[index]))
-        if problem := command_error(self.with_item(self.to_command(), longest), "a task"):
+        problem = command_error(self.with_item(self.to_command(), longest), "a task")
+        if problem:
             raise InvalidInput(f"{where}.each: {problem}")
 
+    def _check_filled_items(self, where: str) -> None:
+        """Refuse items that do not suit the arithmetic or the URIs that they are put into."""
+        try:
+            _, in_arithmetic = shell_line(self.shell)
+        except InvalidInput as error:
+            raise InvalidInput(f"{where}.shell: {error}") from None
+        if not in_arithmetic and self.uris == self.common_uris():
+            return
+
+        for index, item in enumerate(self.each):
+            values = values_of(item, index)
+            if not all(re.fullmatch(r"-?[0-9]+", values[name]) for name in in_arithmetic):
+                raise InvalidInput(f"{where}.shell: $(( )) needs whole numbers; leave out the item {shown(item)}")
+            for uri in self._item_uris(values):
+                problem = uri_error(uri)
+                if problem:
+                    raise InvalidInput(f"{where}.uris: for the item {shown(item)}, {problem}")
+
     def _check_outputs(self, where: str) -> None:
-        sources = [("output_files", source, 1) for source, _ in self.fetched_files()]
-        for field, pattern, writers in (*sources, *((*one, self.instances) for one in self.output_patterns())):
-            check_text(pattern, f"{where}.{field}")
-            if self.each:
-                check_supported(pattern, f"{where}.{field}")
-            elif found := PLACEHOLDER.search(pattern):
-                raise InvalidInput(f"{where}.{field}: {found[0]} needs the items of `each`; write %a for the index")
-            if problem := pattern_error(pattern, writers):
-                example = ", as in: model.pt=out/%a.pt" if field == "output_files" and "%a" in problem else ""
-                raise InvalidInput(f"{where}.{field}: {problem}{example}")
+        for source, _ in self.fetched_files():
+            self._check_pattern(source, where, "output_files", writers=1)  # each task has a sandbox of its own
+        for field, pattern in self.output_patterns():
+            self._check_pattern(pattern, where, field, writers=self.instances)
+
+    def _check_pattern(self, pattern: str, where: str, field: str, writers: int) -> None:
+        key = f"{where}.{field}"
+        check_text(pattern, key)
+
+        placeholder = PLACEHOLDER.search(pattern)
+        if self.each:
+            check_supported(pattern, key)
+        elif placeholder:
+            raise InvalidInput(f"{key}: {placeholder[0]} needs the items of `each`; write %a for the index")
+
+        problem = pattern_error(pattern, writers)
+        if problem:
+            if field == "output_files" and "%a" in problem:
+                problem += ", as in: model.pt=out/%a.pt"
+            raise InvalidInput(f"{key}: {problem}")
 
     def check_placeholders(self, where: str) -> None:
         """Raise InvalidInput for a placeholder that would stay as it is."""
@@ -212,18 +244,28 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         for field, texts in replaced.items():
             for text in texts:
                 check_supported(text, f"{where}.{field}")
-        kept = {"container": [self.container.image, *self.container.volumes] if self.container else []}
-        for field in ("init", "sidecar", "health_check", "readiness_check"):
-            tables = value if isinstance(value := getattr(self, field), tuple) else (value,)
-            kept[field] = [text for one in tables if one for text in (one.shell, *one.command)]
-        for field, words in kept.items():
-            if found := PLACEHOLDER.search(" ".join(words)):
+
+        unreplaced = {}
+        if self.container:
+            unreplaced["container"] = [self.container.image, *self.container.volumes]
+        for field, tables in (
+            ("init", self.init),
+            ("sidecar", self.sidecar),
+            ("health_check", [self.health_check]),
+            ("readiness_check", [self.readiness_check]),
+        ):
+            unreplaced[field] = [text for table in tables if table for text in (table.shell, *table.command)]
+
+        for field, words in unreplaced.items():
+            found = PLACEHOLDER.search(" ".join(words))
+            if found:
                 raise InvalidInput(f"{where}.{field}: {found[0]} is not replaced there; let a command read ${ITEM}")
 
     def needs(self, role: str) -> Needs:
         needs = GroupShape.needs(self, role)
-        constraints = (*needs.constraints, "agent:UNIQUE") if self.exclusive else needs.constraints
-        return msgspec.structs.replace(needs, constraints=constraints, together=len(self.chosen()) if self.gang else 1)
+        if self.exclusive:
+            needs = msgspec.structs.replace(needs, constraints=(*needs.constraints, "agent:UNIQUE"))
+        return msgspec.structs.replace(needs, together=len(self.chosen()) if self.gang else 1)
 
     def common_uris(self) -> tuple[str, ...]:
         return tuple(text for text in self.uris if not (self.each and PLACEHOLDER.search(text)))
@@ -237,15 +279,21 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
         """The command of the instance of this index."""
         if not self.each:
             return command
+
         plain = values_of(self.each[index], index)
+        values = plain
+        if command.expands:  # the agent must not take a part of the item for a variable
+            values = {name: value.replace("{{", ESCAPE) for name, value in plain.items()}
+
         argv = command.argv
-        values = {name: value.replace("{{", ESCAPE) for name, value in plain.items()} if command.expands else plain
         if self.shell:
-            argv = (*argv[:-1], shell_line(self.shell)[0])
+            line, _ = shell_line(self.shell)
+            argv = (*argv[:-1], line)
         elif any(map(PLACEHOLDER.search, argv)):
             argv = tuple(fill(word, values) for word in argv)
         elif argv:
             argv = (*argv, values["{}"])
+
         env = command.env | {name: fill(text, values) for name, text in self.env.items() if PLACEHOLDER.search(text)}
         env |= {VARIABLES[name]: values[name] for name in ("{}", *PLACEHOLDER.findall(self.shell))}
         uris = (*command.uris, *self._item_uris(plain))
@@ -253,18 +301,22 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     def fetched_files(self) -> list[tuple[str, str]]:
         """For each of `output_files`, the patterns of its path in the sandbox and on the submitting host."""
-        pairs = (text.partition("=") for text in self.output_files)
-        cwd = self.cwd and f"{self.cwd.replace('%', '%%')}/"
-        return [
-            ((path if path.startswith("/") else cwd + path).rstrip("/"), (target or path).rstrip("/"))
-            for path, _, target in pairs
-        ]
+        files = []
+        for text in self.output_files:
+            path, _, target = text.partition("=")
+            source = path
+            if self.cwd and not path.startswith("/"):
+                source = f"{self.cwd.replace('%', '%%')}/{path}"
+            files.append((source.rstrip("/"), (target or path).rstrip("/")))
+        return files
 
     def output_patterns(self) -> list[tuple[str, str]]:
         """The key and the pattern of each file that an instance leaves on the submitting host."""
-        streams = [("stdout", self.stdout), ("stderr", self.stderr)][: 1 if self.stdout == self.stderr else 2]
-        patterns = (*streams, *(("output_files", target) for _, target in self.fetched_files()))
-        return [one for one in patterns if one[1] not in ("", DISCARD)]
+        patterns = [("stdout", self.stdout)]
+        if self.stderr != self.stdout:
+            patterns.append(("stderr", self.stderr))
+        patterns += [("output_files", target) for _, target in self.fetched_files()]
+        return [(key, pattern) for key, pattern in patterns if pattern not in ("", DISCARD)]
 
     def name_values(self, index: int, framework_id: str, task_id: str) -> dict[str, str]:
         """Return what the patterns of output files stand for in one task."""
@@ -273,8 +325,11 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     def output_paths(self, where: str) -> Iterator[tuple[str, int, str]]:
         """Yield the key, the index and the path of each output file, with `%j` left in it. Raises InvalidInput."""
         patterns = self.output_patterns()
+        if not patterns:
+            return
+
         fetched = self.fetched_files()
-        for index in self.chosen() if patterns else ():
+        for index in self.chosen():
             values = self.name_values(index, "%j", f"{self.name}.{index}")
             for path in (file_name(source, values) for source, _ in fetched):
                 if path.startswith("/") or ".." in path.split("/"):
@@ -282,31 +337,73 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
                         f"{where}.output_files: {path!r} is outside the sandbox; use a relative path and cwd, or leave "
                         "it out if the hosts share that directory"
                     )
+
             for field, pattern in patterns:
-                parts = (path := file_name(pattern, values)).split("/")
+                # The user may write `..`, but an item must not add one.
+                path = file_name(pattern, values)
+                parts = path.split("/")
                 if parts.count("..") > pattern.split("/").count("..") or parts[-1] in ("", "."):
                     raise InvalidInput(f"{where}.{field}: {path!r} is no file below its directory; use {{/}} or {{#}}")
                 yield field, index, re.sub(r"/(\.?/)+", "/", path)
 
     def which(self, index: int) -> str:
         """` ('ITEM')`, truncated, to identify an instance in messages; empty without `each`."""
-        return f" ({shown(self.each[index])})" if self.each else ""
+        if not self.each:
+            return ""
+        return f" ({shown(self.each[index])})"
 
     def all_indexes(self, where: str = "task") -> Sequence[int]:
         """The indexes of its instances, ascending. Raises InvalidInput."""
-        return parse_indexes(tuple(self.array.split(",")), f"{where}.array") if self.array else range(self.instances)
+        if self.array:
+            return parse_indexes(tuple(self.array.split(",")), f"{where}.array")
+        return range(self.instances)
 
     def chosen(self, where: str = "task") -> Sequence[int]:
         """The indexes that are to run, ascending. Raises InvalidInput."""
         every = self.all_indexes(where)
         if self.indexes is None:
             return every
+
         chosen = parse_indexes(self.indexes, f"{where}.indexes")
-        is_within = not self.array and (not chosen or chosen[-1] < self.instances)
-        if not is_within and (others := set(chosen).difference(every)):
-            known = f"{self.array or f'0-{self.instances - 1}'}, the indexes of {self.instances} instances"
-            raise InvalidInput(f"{where}.indexes: {min(others)} is not within {known}")
+        if not self.array and (not chosen or chosen[-1] < self.instances):
+            return chosen  # without building a set, which may be large
+
+        unknown = set(chosen).difference(every)
+        if unknown:
+            known = self.array or f"0-{self.instances - 1}"
+            raise InvalidInput(
+                f"{where}.indexes: {min(unknown)} is not within {known}, the indexes of {self.instances} instances"
+            )
         return chosen
+
+
+class _Writer(NamedTuple):
+    """The instance that writes an output file, and the key that names the file."""
+
+    group: TaskSpec
+    instance: int
+    key: str
+
+
+def _collision_text(first: _Writer, second: _Writer) -> str:
+    """Say whose file it is, and what would tell the two apart."""
+    if first.group is not second.group:
+        return f"{first.group.name}; put %x, the group's name, into it"
+
+    whose = f"instance {first.instance}{first.group.which(first.instance)}"
+    if first.key != second.key or first.instance == second.instance:
+        return f"{first.key} of {whose}; put another word into it"
+    return f"{whose}; put %a, the index, into it"
+
+
+def _check_same_indexes(group: TaskSpec, other: TaskSpec, where: str) -> None:
+    if other.instances != group.instances:
+        raise InvalidInput(
+            f"{where}.after: {other.name} has {other.instances} instances and {group.name} {group.instances}; "
+            f"with {SAME_INDEX} give both the same number"
+        )
+    if any(map(ne, other.all_indexes(), group.all_indexes())):  # one by one, since a range never equals a tuple
+        raise InvalidInput(f"{where}.after: with {SAME_INDEX}, give it the same `array` as {other.name}")
 
 
 class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -339,57 +436,53 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         duration_ms(self.failover_timeout, "failover_timeout")
         self.others()
         check_range(self.start_at, 0, 1 << 33, "start_at")
-        if self.output_marker and (problem := id_error(self.output_marker)):
+        problem = self.output_marker and id_error(self.output_marker)
+        if problem:
             raise InvalidInput(f"output_marker: {problem}; leave it out")
         if not 1 <= len(self.task) <= MAX_GROUPS:
             raise InvalidInput(f"task: a batch has from 1 to {MAX_GROUPS} groups of tasks, this one {len(self.task)}")
-        sizes = {group.name: group.instances for group in self.task}
-        numbers = {group.name: number for number, group in reversed(list(enumerate(self.task)))}
+
+        self._check_groups()
+        instances = sum(group.instances for group in self.task)
+        if instances > MAX_INSTANCES:
+            raise InvalidInput(f"task: a batch has at most {MAX_INSTANCES} instances, this one {instances}; split it")
+        self.order()  # raises for a cycle
+
+    def _check_groups(self) -> None:
+        groups = {group.name: group for group in self.task}
         dependencies = self.dependencies()
+        seen_names = set()
         for number, group in enumerate(self.task):
             where = f"task[{number}] ({group.name})"
             group.check(where)
-            if numbers[group.name] < number:
+            if group.name in seen_names:
                 raise InvalidInput(f"{where}.name: used twice; give each group its own")
+            seen_names.add(group.name)
+
             for other, condition in dependencies[group.name]:
-                if other not in sizes:
-                    advice = nearest(other, list(sizes)) or "; write the `name` of another [[task]]"
+                if other not in groups:
+                    advice = nearest(other, list(groups)) or "; write the `name` of another [[task]]"
                     raise InvalidInput(f"{where}.after: there is no group {other!r}{advice}")
-                if condition == SAME_INDEX and sizes[other] != group.instances:
-                    raise InvalidInput(
-                        f"{where}.after: {other} has {sizes[other]} instances and {group.name} {group.instances}; "
-                        f"with {SAME_INDEX} give both the same number"
-                    )
-                if condition == SAME_INDEX and any(
-                    map(ne, self.task[numbers[other]].all_indexes(), group.all_indexes())
-                ):
-                    raise InvalidInput(f"{where}.after: with {SAME_INDEX}, give it the same `array` as {other}")
-        if (instances := sum(sizes.values())) > MAX_INSTANCES:
-            raise InvalidInput(f"task: a batch has at most {MAX_INSTANCES} instances, this one {instances}; split it")
-        self.order()
+                if condition == SAME_INDEX:
+                    _check_same_indexes(group, groups[other], where)
 
     def check_names(self) -> None:
         """Raise InvalidInput for a group name that would need quotes in a shell, doubtful ports or placeholders, or
         an output file with two writers. Only for new batches: a running batch keeps its names."""
-        writers: dict[str, tuple[TaskSpec, int, str]] = {}
+        writers: dict[str, _Writer] = {}
         for number, group in enumerate(self.task):
             check_plain(group.name, f"task[{number}]")
-            group.check_ports(where := f"task[{number}] ({group.name})")
+            where = f"task[{number}] ({group.name})"
+            group.check_ports(where)
             if group.each:
                 group.check_placeholders(where)
+
             for field, index, path in group.output_paths(where):
+                writer = _Writer(group, index, field)
                 if path in writers:
-                    other, its_index, key = writers[path]
-                    whose = f"instance {its_index}{other.which(its_index)}"
-                    part = "%a, the index,"
-                    if other is not group:
-                        whose = other.name
-                        part = "%x, the group's name,"
-                    elif key != field or index == its_index:
-                        whose = f"{key} of {whose}"
-                        part = "another word"
-                    raise InvalidInput(f"{where}.{field}: {path!r} is also the file of {whose}; put {part} into it")
-                writers[path] = (group, index, field)
+                    text = _collision_text(writers[path], writer)
+                    raise InvalidInput(f"{where}.{field}: {path!r} is also the file of {text}")
+                writers[path] = writer
 
     @property
     def saves_output(self) -> bool:
@@ -402,7 +495,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         for name, condition in found:
             if condition == SAME_INDEX:
                 raise InvalidInput(f"after: {SAME_INDEX} is for groups of one batch; wait for {name} as a whole")
-            if problem := id_error(name):
+            problem = id_error(name)
+            if problem:
                 raise InvalidInput(f"after: {problem}; write what submit has printed")
         return found
 
@@ -428,19 +522,28 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         for name, others in dependencies.items():
             for other in others:
                 dependents[other.name].append(name)
+
+        # Kahn's topological sort, a level at a time.
         ordered: list[str] = []
         free = [name for name, count in waits.items() if not count]
         while free:
             level = sorted(free, key=numbers.__getitem__)
             free = []
             ordered += level
-            for name in (name for done in level for name in dependents.get(done, ())):
-                waits[name] -= 1
-                free += [] if waits[name] else [name]
-        if stuck := [name for name, count in waits.items() if count]:
+            for name in level:
+                for dependent in dependents.get(name, ()):
+                    waits[dependent] -= 1
+                    if not waits[dependent]:
+                        free.append(dependent)
+
+        stuck = [name for name, count in waits.items() if count]
+        if stuck:
+            names = ", ".join(sorted(stuck[:20]))
+            if len(stuck) > 20:
+                names += ", …"
             raise InvalidInput(
                 f"task[{numbers[stuck[0]]}] ({stuck[0]}).after: these groups wait for one another: "
-                f"{', '.join(sorted(stuck[:20]))}{', …' * (len(stuck) > 20)}; take one out of an `after`"
+                f"{names}; take one out of an `after`"
             )
         return ordered
 
@@ -486,8 +589,18 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """N copies of one task, kept running."""
 
     of_the_service: ClassVar = (
-        *("instances", "min_instances", "placement", "scale_down", "update", "labels"),
-        *("backoff", "backoff_max", "failover_timeout", "max_agent_losses", "at_most_one", "after"),
+        "instances",
+        "min_instances",
+        "placement",
+        "scale_down",
+        "update",
+        "labels",
+        "backoff",
+        "backoff_max",
+        "failover_timeout",
+        "max_agent_losses",
+        "at_most_one",
+        "after",
     )
     """The service-level fields: changing them replaces no copy."""
 
@@ -533,23 +646,26 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     def mounts(self, index: int) -> tuple[VolumeMount, ...]:
         """Where copy `index` sees its volume."""
         volume = self.volume
-        return (
-            ()
-            if volume is None
-            else (VolumeMount(self.role, volume.id_of(self.name, index), volume.path or volume.name),)
-        )
+        if volume is None:
+            return ()
+        return (VolumeMount(self.role, volume.id_of(self.name, index), volume.path or volume.name),)
 
     @property
     def minimum(self) -> int:
         """The value of `min_instances` in effect; at most `instances`."""
         if self.min_instances is not None:
             return min(self.min_instances, self.instances)
-        return max(0, self.instances - (self.update.parallel if self.update.order == STOP_FIRST else 0))
+        if self.update.order == STOP_FIRST:
+            return max(0, self.instances - self.update.parallel)
+        return self.instances
 
     def shutdown_delay_ms(self, where: str) -> int:
         """The shutdown delay, or its default. Raises InvalidInput."""
         if self.shutdown_delay is None:
-            return SHUTDOWN_DELAY_MS if self.ports or self.fixed_ports() else 0
+            if self.ports or self.fixed_ports():
+                return SHUTDOWN_DELAY_MS
+            return 0
+
         delay_ms = duration_ms(self.shutdown_delay, f"{where}.shutdown_delay")
         if delay_ms > MAX_SHUTDOWN_DELAY_MS:
             raise InvalidInput(
@@ -566,13 +682,15 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
         _check_priority(self.priority)
         for field in ("backoff", "backoff_max", "failover_timeout"):
             duration_ms(getattr(self, field), f"{where}.{field}")
+
         self.shutdown_delay_ms(where)
         self.update.check(f"{where}.update")
-        if any(self.name in one.restarts_with() for one in (self, *self.sidecar)):
+        if any(self.name in shape.restarts_with() for shape in (self, *self.sidecar)):
             raise InvalidInput(
                 f"{where}: it would be restarted whenever its own copies change; name {self.name} only in a template "
                 "whose on_change is a signal or 'nothing'"
             )
+
         check_range(self.min_instances or 0, 0, MAX_COPIES, f"{where}.min_instances")
         for name in self.after:
             check_text(name, f"{where}.after")
@@ -582,7 +700,8 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             raise InvalidInput(f"{where}.every_host: a copy with a volume cannot follow the hosts; give `instances`")
         if self.volume is not None:
             self.volume.check(self.name, self.instances)
-            if problem := mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources()):
+            problem = mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources())
+            if problem:
                 raise InvalidInput(f"{where}.volume: {problem}")
             if self.role == "*" or self.update.order != STOP_FIRST:
                 raise InvalidInput(f"{where}.volume: needs a role other than '*', and update.order = '{STOP_FIRST}'")
@@ -594,20 +713,22 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
 
 
 def _check_priority(priority: int) -> None:
-    if problem := priority_error(priority):
+    problem = priority_error(priority)
+    if problem:
         raise InvalidInput(problem)
 
 
 def batch_spec(data: Any) -> BatchSpec:
     """Build and validate a batch spec from parsed TOML or JSON. Raises InvalidInput."""
     spec = convert(data, BatchSpec)
-    counted = (
-        msgspec.structs.replace(group, instances=len(group.each or group.all_indexes(f"task[{number}] ({group.name})")))
-        if group.instances == 1
-        else group
-        for number, group in enumerate(spec.task)
-    )
-    spec = msgspec.structs.replace(spec, task=tuple(map(_with_master_port, counted)))
+    groups = []
+    for number, group in enumerate(spec.task):
+        if group.instances == 1:  # the default, so `each` or `array` may say how many there are
+            items = group.each or group.all_indexes(f"task[{number}] ({group.name})")
+            group = msgspec.structs.replace(group, instances=len(items))
+        groups.append(_with_master_port(group))
+
+    spec = msgspec.structs.replace(spec, task=tuple(groups))
     spec.check()
     return spec
 
@@ -615,7 +736,9 @@ def batch_spec(data: Any) -> BatchSpec:
 def _with_master_port(group: TaskSpec) -> TaskSpec:
     """Give the ranks of a gang a port each, unless they have some: MASTER_PORT is that of rank 0."""
     needs_port = group.gang and not group.ports and (group.container is None or group.container.network == "host")
-    return msgspec.structs.replace(group, ports=1) if needs_port else group
+    if needs_port:
+        return msgspec.structs.replace(group, ports=1)
+    return group
 
 
 def service_spec(data: Any) -> ServiceSpec:

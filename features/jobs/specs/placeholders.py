@@ -43,14 +43,23 @@ _EXTENSION = re.compile(r"\.[^/.]*\Z")
 def values_of(item: str, index: int) -> dict[str, str]:
     """Return what each placeholder stands for in the instance `index`."""
     root = _EXTENSION.sub("", item)
-    name = item.rpartition("/")[2]
-    directory = item.rstrip("/").rpartition("/")[0].rstrip("/") or ("/" if item.startswith("/") else ".")
-    return dict(zip(VARIABLES, (item, root, name, directory, root.rpartition("/")[2], str(index + 1)), strict=True))
+    directory = item.rstrip("/").rpartition("/")[0].rstrip("/")
+    if not directory:  # as dirname(1) has it
+        directory = "/" if item.startswith("/") else "."
+
+    return {
+        "{}": item,
+        "{.}": root,
+        "{/}": item.rpartition("/")[2],
+        "{//}": directory,
+        "{/.}": root.rpartition("/")[2],
+        "{#}": str(index + 1),
+    }
 
 
 def fill(text: str, values: Mapping[str, str]) -> str:
     """Return `text` with the placeholders that `values` has replaced."""
-    return PLACEHOLDER.sub(lambda found: values.get(found[0], found[0]), text)
+    return PLACEHOLDER.sub(lambda match: values.get(match[0], match[0]), text)
 
 
 def fill_uri(text: str, values: Mapping[str, str]) -> Uri:
@@ -58,15 +67,18 @@ def fill_uri(text: str, values: Mapping[str, str]) -> Uri:
     if text == "{}" and "://" in values[text]:
         return parse_uri(values[text])
     uri = parse_uri(text.replace("{#}", values["{#}"]))
-    in_path = {name: quote(value) for name, value in values.items()} if uri.is_download else values
+    in_path = values
+    if uri.is_download:
+        in_path = {name: quote(value) for name, value in values.items()}
     return replace(uri, path=fill(uri.path, in_path), output_file=fill(uri.output_file, values))
 
 
 def check_supported(text: str, field: str) -> None:
     """Raise InvalidInput if `text` has a placeholder that only GNU parallel knows."""
-    if found := _UNSUPPORTED.search(text):
+    match = _UNSUPPORTED.search(text)
+    if match:
         raise InvalidInput(
-            f"{field}: GNU parallel's {shown(found[0])} is not supported; write one of {' '.join(VARIABLES)}, or pass "
+            f"{field}: GNU parallel's {shown(match[0])} is not supported; write one of {' '.join(VARIABLES)}, or pass "
             "braces that are meant literally in an environment variable"
         )
 
@@ -77,54 +89,86 @@ _TOKEN = re.compile(
 _ARITHMETIC = "$(("
 _DOCUMENT = "<<"
 _CLOSERS = {"'": "'", '"': '"', "`": "`", "(": ")", "$(": ")", _ARITHMETIC: ")", "#": "\n"}
+"""What opens a context, such as a quotation or a comment, and what closes it."""
+_CODE = ("", "(", "$(", "`")
+"""The contexts in which the shell reads commands."""
+_LITERAL = ("'", "#")
+"""Those in which it expands nothing."""
 _REFERENCES = {"'": "'\"${%s}\"'", '"': "${%s}", _DOCUMENT: "${%s}", _ARITHMETIC: "${%s}"}
+"""How a variable is written, in the contexts where that is not `"${NAME}"`."""
 
 
 @lru_cache(maxsize=64)
 def shell_line(line: str, context: str = "") -> tuple[str, frozenset[str]]:
     """Return `line` with a reference to a variable for each placeholder, quoted to suit its place; and the placeholders
     within `$(( ))`, where some shells evaluate a variable's text. Raises InvalidInput."""
-    parts = list[str]()
-    opened = [context]
-    at = 0
-    computed = set[str]()
-    documents = list[re.Match[str]]()
-    while found := _TOKEN.match(line, at):
-        token = found[0]
-        inside = opened[-1]
-        is_code = inside in ("", "(", "$(", "`")
-        is_literal = inside in ("'", "#")
-        if found["word"] and not is_code:
-            token = "<"
-        elif token == "\\" and not is_literal:
-            token = line[at : at + 2]
-        starts_word = at == 0 or line[at - 1] in " \t\n;&|("
-        at = at + len(token)
-        parts.append(_REFERENCES.get(inside, '"${%s}"') % VARIABLES[token] if token in VARIABLES else token)
-        if token in VARIABLES and inside == _ARITHMETIC:
-            computed.add(token)
-        elif token == _CLOSERS.get(inside):
-            opened.pop()
-        elif token == "(" and inside == _ARITHMETIC:
-            opened.append(inside)
-        elif token in ("`", "$(", _ARITHMETIC) and not is_literal:
-            opened += [token] * (2 if token == _ARITHMETIC else 1)
-        elif is_code and token in _CLOSERS and (token != "#" or starts_word):
-            opened.append(token)
-        elif is_code and found["word"] and not context:
-            documents.append(found)
-        while documents and token == "\n" and (is_code or inside == "#"):
-            body = _here_document(documents.pop(0), at)
-            text, more = shell_line(body, _DOCUMENT)
+    parts: list[str] = []
+    contexts = [context]
+    in_arithmetic: set[str] = set()
+    pending_documents: list[re.Match[str]] = []
+    position = 0
+
+    while match := _TOKEN.match(line, position):
+        inside = contexts[-1]
+        token = _token_text(match, inside)
+        starts_word = position == 0 or line[position - 1] in " \t\n;&|("
+        position += len(token)
+
+        if token in VARIABLES:
+            reference = _REFERENCES.get(inside, '"${%s}"')
+            parts.append(reference % VARIABLES[token])
+            if inside == _ARITHMETIC:
+                in_arithmetic.add(token)
+            continue
+
+        parts.append(token)
+        _update_contexts(contexts, token, starts_word)
+        if match["word"] and inside in _CODE and not context:
+            pending_documents.append(match)
+
+        # The body of a here-document begins after the line that has its `<<`.
+        ends_line = token == "\n" and inside in (*_CODE, "#")
+        while ends_line and pending_documents:
+            body = _here_document(pending_documents.pop(0), position)
+            text, in_its_arithmetic = shell_line(body, _DOCUMENT)
             parts.append(text)
-            computed = computed | more
-            at = at + len(body)
-    return "".join(parts), frozenset(computed)
+            in_arithmetic |= in_its_arithmetic
+            position += len(body)
+    return "".join(parts), frozenset(in_arithmetic)
 
 
-def _here_document(start: re.Match[str], at: int) -> str:
-    end = re.compile(rf"^\t*{re.escape(start['word'])}$\n?", re.MULTILINE).search(start.string, at)
-    body = start.string[at : end.end() if end else None]
-    if start["quote"] and (found := PLACEHOLDER.search(body)):
-        raise InvalidInput(f"{found[0]} cannot be replaced after {start[0]}; write <<{start['word']}, or read ${ITEM}")
+def _token_text(match: re.Match[str], inside: str) -> str:
+    """Return the token that begins at a match of `_TOKEN`, which knows no contexts."""
+    if match["word"] and inside not in _CODE:
+        return "<"  # here `<<WORD` begins no here-document
+    if match[0] == "\\" and inside not in _LITERAL:
+        return match.string[match.start() : match.start() + 2]  # with the character that it escapes
+    return match[0]
+
+
+def _update_contexts(contexts: list[str], token: str, starts_word: bool) -> None:
+    """Push the context that the token opens, or pop the one that it closes."""
+    inside = contexts[-1]
+    if token == _CLOSERS.get(inside):
+        contexts.pop()
+    elif inside in _LITERAL or (token == "#" and not starts_word):
+        return
+    elif token == _ARITHMETIC:
+        contexts += [_ARITHMETIC, _ARITHMETIC]  # one for each closing parenthesis
+    elif token == "(" and inside == _ARITHMETIC:
+        contexts.append(_ARITHMETIC)
+    elif token in ("`", "$(") or (inside in _CODE and token in _CLOSERS):
+        contexts.append(token)
+
+
+def _here_document(start: re.Match[str], position: int) -> str:
+    """Return the body of the here-document that `start` has announced, with its closing line."""
+    closing = re.compile(rf"^\t*{re.escape(start['word'])}$\n?", re.MULTILINE).search(start.string, position)
+    end = closing.end() if closing else len(start.string)
+    body = start.string[position:end]
+
+    # After a quoted word the shell expands no variables.
+    match = PLACEHOLDER.search(body)
+    if start["quote"] and match:
+        raise InvalidInput(f"{match[0]} cannot be replaced after {start[0]}; write <<{start['word']}, or read ${ITEM}")
     return body

@@ -33,13 +33,23 @@ def parse_ports(ports: Ports, where: str = "ports") -> tuple[Port, ...]:
     if len(ports) > MAX_PORTS:
         raise InvalidInput(f"{where}: {len(ports)} ports are too many; name at most {MAX_PORTS}")
     if isinstance(ports, dict):
-        found = [_port(name, number, where) for name, number in ports.items()]
+        parsed = [_port(name, number, where) for name, number in ports.items()]
     else:
-        found = [_port(one, ANY, where) if isinstance(one, str) else _port(None, one, where) for one in ports]
-    keys = [*(variable_of(one.name) for one in found if one.name), *(str(one.number) for one in found if one.number)]
-    if twice := [key for key in keys if keys.count(key) > 1]:
+        parsed = [_listed_port(item, where) for item in ports]
+
+    # Names are compared by their variables, in which `a-b` and `a_b` are the same.
+    keys = [variable_of(port.name) for port in parsed if port.name]
+    keys += [str(port.number) for port in parsed if port.number]
+    twice = [key for key in keys if keys.count(key) > 1]
+    if twice:
         raise InvalidInput(f"{where}: {twice[0]} is there twice; give each port its own name and number")
-    return tuple(found)
+    return tuple(parsed)
+
+
+def _listed_port(item: str | int, where: str) -> Port:
+    if isinstance(item, str):
+        return _port(item, ANY, where)
+    return _port(None, item, where)
 
 
 def _port(name: str | None, number: int | str, where: str) -> Port:
@@ -48,6 +58,7 @@ def _port(name: str | None, number: int | str, where: str) -> Port:
             f"{where}: {shown(name)} cannot name a port; write one like 'http', of at most 32 small letters, digits, "
             "'-' and '_'"
         )
+
     if number == ANY:
         return Port(name or "", 0)
     if not isinstance(number, int) or not 1 <= number <= MAX_PORT:
@@ -57,8 +68,10 @@ def _port(name: str | None, number: int | str, where: str) -> Port:
 
 def count_error(count: int, where: str) -> InvalidInput:
     """Return the error for a count of ports that is out of range."""
-    advice = f"; for the port with that number, write ports = {{ http = {count} }}" if count > 0 else ""
-    return InvalidInput(f"{where}: {count} is not a number of ports from 0 to {MAX_COUNT}{advice}")
+    text = f"{where}: {count} is not a number of ports from 0 to {MAX_COUNT}"
+    if count > 0:
+        text += f"; for the port with that number, write ports = {{ http = {count} }}"
+    return InvalidInput(text)
 
 
 def variable_of(name: str) -> str:

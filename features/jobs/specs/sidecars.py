@@ -103,7 +103,10 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
         if self.image:
             container = container or ContainerTable()
             is_same_registry = container.image.partition("/")[0] == self.image.partition("/")[0]
-            container = replace(container, image=self.image, pull_secret=container.pull_secret * is_same_registry)
+            container = replace(container, image=self.image)
+            if not is_same_registry:  # a login must not be sent to another registry
+                container = replace(container, pull_secret="")
+
         if container is not None and (self.image or self.shell):
             container = replace(container, entrypoint=None)
         inherited = ("secrets", "files", "user", "disk", "group_volumes", "kill_grace")
@@ -117,7 +120,7 @@ class InitSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
             uris=main.common_uris(),
             env=main.env | self.env,
             secret_env={name: secret for name, secret in main.secret_env.items() if name not in self.env},
-            template=tuple(replace(one, on_change=NOTHING) for one in main.template),
+            template=tuple(replace(template, on_change=NOTHING) for template in main.template),
             container=container,
             cwd="" if self.image else main.cwd,
             **{name: getattr(main, name) for name in inherited},
@@ -142,11 +145,12 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def members(self) -> tuple[SidecarSpec, ...]:
         """Return the other tasks of its group: the init steps, then the sidecars."""
-        return (*(one.as_sidecar(self) for one in self.init), *self.sidecar)
+        return (*(step.as_sidecar(self) for step in self.init), *self.sidecar)
 
     def secret_names(self) -> tuple[str, ...]:
         """Return the secrets without which its group cannot start."""
-        return tuple(dict.fromkeys(name for one in (self, *self.members()) for name in one.to_command().needed_secrets))
+        commands = [shape.to_command() for shape in (self, *self.members())]
+        return tuple(dict.fromkeys(name for command in commands for name in command.needed_secrets))
 
     def needs(self, role: str) -> Needs:
         """Return what a task of this validated spec needs, for the query `fit`. A query has room for only so much."""
@@ -157,22 +161,25 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
 
     def total_resources(self, where: str) -> Resources:
         """Return the resources of the task and its sidecars, without ports. Raises InvalidInput."""
-        return sum((one.resources(where) for one in self.members()), self.resources(where))
+        return sum((sidecar.resources(where) for sidecar in self.members()), self.resources(where))
 
     def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:
         own = Shape.parsed_constraints(self, where)
-        return (*own, KEEPS_LIMITS) if KEEPS_LIMITS not in own and any(one.limits for one in self.sidecar) else own
+        if KEEPS_LIMITS not in own and any(sidecar.limits for sidecar in self.sidecar):
+            return (*own, KEEPS_LIMITS)
+        return own
 
     def with_sidecars(self, task: Task) -> Task:
         """Return `task` with its sidecars, which take their resources from those of `task`."""
         if not (self.sidecar or self.init):
             return task
+
         rest = task.resources
         sidecars = []
-        for one in self.members():
-            taken = rest.take(one.resources("sidecar"))
+        for sidecar in self.members():
+            taken = rest.take(sidecar.resources("sidecar"))
             assert taken is not None
-            sidecars.append(one.task(task, taken))
+            sidecars.append(sidecar.task(task, taken))
             rest -= taken
         main = replace(task, resources=rest, group=task.task_id)
         return TaskWithSidecars(**asdict(main), sidecars=tuple(sidecars))
@@ -180,7 +187,7 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
     def sample_sidecars(self) -> tuple[Task, ...]:
         """Return the sidecars of a task with sample ports, for comparisons and size estimates."""
         main = Task(TaskId(""), Resources(), self.sample_command())
-        return tuple(one.task(main, one.resources("sidecar")) for one in self.members())
+        return tuple(sidecar.task(main, sidecar.resources("sidecar")) for sidecar in self.members())
 
     def check(self, where: str) -> None:
         Shape.check(self, where)
@@ -192,35 +199,50 @@ class GroupShape(Shape, frozen=True, kw_only=True, forbid_unknown_fields=True):
             raise InvalidInput(f"{where}.sidecar: {len(self.sidecar)} sidecars; give at most {MAX_SIDECARS}")
         if len(self.init) > MAX_SIDECARS:
             raise InvalidInput(f"{where}.init: {len(self.init)} steps; give at most {MAX_SIDECARS}")
+
         for number, step in enumerate(self.init):
             check_text(step.image, f"{where}.init[{number}].image")
             duration_ms(step.time_limit, f"{where}.init[{number}].time_limit")
             self._check_sidecar(step.as_sidecar(self), f"{where}.init[{number}]")
-        for number, one in enumerate(self.sidecar):
-            self._check_sidecar(one, f"{where}.sidecar[{number}]")
-        if problem := sharing_error([one.to_command() for one in (self, *self.members())]):
+
+        for number, sidecar in enumerate(self.sidecar):
+            self._check_sidecar(sidecar, f"{where}.sidecar[{number}]")
+        problem = sharing_error([shape.to_command() for shape in (self, *self.members())])
+        if problem:
             raise InvalidInput(f"{where}.{'sidecar' if self.sidecar else 'init'}: {problem}")
 
     def check_ports(self, where: str) -> None:
         Shape.check_ports(self, where)
-        for number, one in enumerate(self.sidecar):
-            replace(one, ports=self.ports).check_ports(f"{where}.sidecar[{number}]")
+        for number, sidecar in enumerate(self.sidecar):
+            replace(sidecar, ports=self.ports).check_ports(f"{where}.sidecar[{number}]")
 
-    def _check_sidecar(self, one: SidecarSpec, where: str) -> None:
-        if not re.fullmatch(SIDECAR_NAME, one.name) or sum(other.name == one.name for other in self.members()) > 1:
+    def _check_sidecar(self, sidecar: SidecarSpec, where: str) -> None:
+        if (
+            not re.fullmatch(SIDECAR_NAME, sidecar.name)
+            or sum(other.name == sidecar.name for other in self.members()) > 1
+        ):
             raise InvalidInput(
-                f"{where}.name: {shown(one.name)} must be unique, start with a letter, and have at most 64 letters, "
-                "digits, '_' and '-'"
+                f"{where}.name: {shown(sidecar.name)} must be unique, start with a letter, and have at most 64 "
+                "letters, digits, '_' and '-'"
             )
+
         for field in OF_THE_MAIN_TASK:
-            if getattr(one, field) != getattr(Shape(), field):
+            if getattr(sidecar, field) != getattr(Shape(), field):
                 raise InvalidInput(f"{where}.{field}: applies to the whole group; set it on the main task")
-        if one.container is not None and one.container.publish:
+        if sidecar.container is not None and sidecar.container.publish:
             raise InvalidInput(f"{where}.container.publish: the group has one address; publish on the main task")
-        own, main = ("host" if shape.container is None else shape.container.network for shape in (one, self))
+
+        own = _network_of(sidecar)
+        main = _network_of(self)
         if own != main:
             raise InvalidInput(f"{where}.container.network: {shown(own)} is not the main task's; set it to {main!r}")
-        replace(one, ports=self.ports).check(where)
+        replace(sidecar, ports=self.ports).check(where)
+
+
+def _network_of(shape: Shape) -> str:
+    if shape.container is None:
+        return "host"
+    return shape.container.network
 
 
 def launches(tasks: Sequence[Task]) -> list[Launch]:
@@ -231,4 +253,6 @@ def launches(tasks: Sequence[Task]) -> list[Launch]:
         for task in tasks
         if isinstance(task, TaskWithSidecars)
     ]
-    return [Launch(plain), *groups] if plain else groups
+    if plain:
+        return [Launch(plain), *groups]
+    return groups

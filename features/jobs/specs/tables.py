@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from typing import NamedTuple
 
 import msgspec
 
@@ -64,10 +65,12 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
     def check(self, service: str, instances: int) -> None:
         """Raises InvalidInput."""
-        if problem := volume_id_error(self.name) or volume_id_error(self.id_of(service, MAX_COPIES)):
+        problem = volume_id_error(self.name) or volume_id_error(self.id_of(service, MAX_COPIES))
+        if problem:
             raise InvalidInput(f"volume.name: {problem}")
         if not 0 < self.size_milli <= MAX_SCALAR_MILLI:
             raise InvalidInput(f"volume.size: {shown(self.size)} is not a size; write one like '10GiB'")
+
         check_text(self.path, "volume.path")
         if self.disk and not self.disk.startswith("/"):
             raise InvalidInput(f"volume.disk: {shown(self.disk)} is not an absolute path; give it as the agents do")
@@ -111,12 +114,23 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
         given = [name for name in _PROBES if getattr(self, name)]
         if len(given) != 1:
             raise InvalidInput(f"{where}: has {' and '.join(given) or 'no probe'}; give one of {', '.join(_PROBES)}")
-        argv = ("/bin/sh", "-c", self.shell) if self.shell else self.command
-        check_text("".join(argv) or self.http or self.https, f"{where}.{given[0]}")
+
+        (probe,) = given
+        kind = probe
+        argv = self.command
+        if self.shell:
+            kind = COMMAND
+            argv = ("/bin/sh", "-c", self.shell)
+        check_text("".join(argv) or self.http or self.https, f"{where}.{probe}")
+
+        port = 0
+        if kind != COMMAND or self.port is not None:
+            port = self._port(command, where)
+
         check = Check(
-            COMMAND if argv else given[0],
+            kind,
             argv,
-            port=0 if argv and self.port is None else self._port(command, where),
+            port=port,
             path=self.http or self.https or "/",
             headers=tuple(self.headers.items()),
             ipv6=self.ipv6,
@@ -126,27 +140,36 @@ class CheckTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_field
             grace_ms=self._time_ms("grace", where) if isinstance(self, HealthCheckTable) else 0,
             consecutive_failures=self.consecutive_failures,
         )
-        if problem := check_error(check, command.container):
+        problem = check_error(check, command.container)
+        if problem:
             raise InvalidInput(f"{where}: {problem}")
         return check
 
     def _time_ms(self, field: str, where: str) -> int:
         value = getattr(self, field)
-        (least, most) = RANGES[f"{field}_ms"]
-        if not least <= (time_ms := duration_ms(value, f"{where}.{field}")) <= most:
+        least, most = RANGES[f"{field}_ms"]
+        time_ms = duration_ms(value, f"{where}.{field}")
+        if not least <= time_ms <= most:
             raise InvalidInput(f"{where}.{field}: {shown(value)} is not from {least}ms to {most // 86_400_000}d")
         return time_ms
 
     def _port(self, command: Command, where: str) -> int:
         if isinstance(self.port, int):
             return self.port
+
         name = "PORT0" if self.port is None else self.port
         digits = command.env.get(variable_of(name)) or command.env.get(name, "")
         if not digits.isdecimal() or len(digits) > len("65535"):
             raise InvalidInput(f"{where}.port: the task has no port {shown(name)}; add it to `ports`")
-        published = () if command.container is None else command.container.ports
-        inside = {one.host_port: one.container_port for one in published if one.protocol == TCP}
-        return inside.get(int(digits), int(digits))
+
+        port = int(digits)
+        if command.container is None:
+            return port
+
+        inside = {
+            mapping.host_port: mapping.container_port for mapping in command.container.ports if mapping.protocol == TCP
+        }
+        return inside.get(port, port)
 
 
 class HealthCheckTable(CheckTable, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -156,8 +179,17 @@ class HealthCheckTable(CheckTable, frozen=True, kw_only=True, forbid_unknown_fie
     """Failures do not count for this long after the task's start, unless a probe has passed."""
 
 
-_MODES = {"ro": True, "rw": False}
+_IS_READ_ONLY = {"ro": True, "rw": False}
 _PUBLISHED = re.compile(r"(PORT)?([0-9]{1,5}):([0-9]{1,5})(?:/(tcp|udp))?", re.ASCII).fullmatch
+
+
+class _PublishedPort(NamedTuple):
+    """An item of `publish`. `number` is the host's port if that `is_fixed`, and otherwise the N of `PORTN`."""
+
+    is_fixed: bool
+    number: int
+    container_port: int
+    protocol: str
 
 
 class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -202,21 +234,22 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
             entrypoint=self.entrypoint,
             hostname=self.hostname,
             dropped_capabilities=self.dropped_capabilities,
-            ports=tuple(self._mapping(one, f"{where}.publish", stand_ins) for one in self.publish),
+            ports=tuple(self._mapping(text, f"{where}.publish", stand_ins) for text in self.publish),
         )
-        if problem := container_error(spec):
+        problem = container_error(spec)
+        if problem:
             raise InvalidInput(f"{where}: {problem}")
         return spec
 
     def fixed_ports(self, where: str) -> tuple[int, ...]:
         """The host's ports that are named by number, ascending. Raises InvalidInput."""
-        found = [_parts(text, where) for text in self.publish]
-        return tuple(sorted({number for is_fixed, number, _, _ in found if is_fixed}))
+        published = [_parse_published(text, where) for text in self.publish]
+        return tuple(sorted({port.number for port in published if port.is_fixed}))
 
     def most_ports(self, where: str) -> int:
         """How many `ports` a task needs to cover its references to `PORT0`, `PORT1`, ... Raises InvalidInput."""
-        found = [_parts(text, where) for text in self.publish]
-        return max((number + 1 for is_fixed, number, _, _ in found if not is_fixed), default=0)
+        published = [_parse_published(text, where) for text in self.publish]
+        return max((port.number + 1 for port in published if not port.is_fixed), default=0)
 
     def at(self, command: Command, held: Sequence[int]) -> Command:
         """The command with `PORT0`, `PORT1`, ... resolved to the ports in `held`."""
@@ -230,7 +263,7 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
         InvalidInput for a port that is published twice."""
         seen: set[tuple[bool, int, str]] = set()
         for text in self.publish:
-            is_fixed, number, _, protocol = _parts(text, f"{where}.publish")
+            is_fixed, number, _, protocol = _parse_published(text, f"{where}.publish")
             if (is_fixed, number, protocol) in seen:
                 port = shown(text.partition(":")[0])
                 raise InvalidInput(f"{where}.publish: {port} is there twice for {protocol}: let each lead to one place")
@@ -240,7 +273,7 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
 
     @staticmethod
     def _mapping(text: str, where: str, held: Sequence[int]) -> PortMapping:
-        is_fixed, number, inside, protocol = _parts(text, where)
+        is_fixed, number, inside, protocol = _parse_published(text, where)
         if not is_fixed:
             if number >= len(held):
                 raise InvalidInput(f"{where}: {shown(text)} needs {number + 1} ports, and the task has {len(held)}")
@@ -248,39 +281,43 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
         return PortMapping(number, inside, protocol)
 
 
-def _parts(text: str, where: str) -> tuple[bool, int, int, str]:
-    """Parse into (whether the host port is fixed, its number or the N of `PORTN`, container port, protocol)."""
+def _parse_published(text: str, where: str) -> _PublishedPort:
     match = _PUBLISHED(text)
     if match is None:
         raise InvalidInput(
             f"{where}: {shown(text)} is no published port; write HOST:CONTAINER or HOST:CONTAINER/udp, with numbers, "
             "or PORT0, PORT1, ... for HOST"
         )
+
     is_fixed = match[1] is None
     number = int(match[2])
     if not is_fixed and number >= MAX_PORTS:
         raise InvalidInput(
             f"{where}: {shown(text)}: a task has at most {MAX_PORTS} ports, PORT0 to PORT{MAX_PORTS - 1}"
         )
-    return is_fixed, number, int(match[3]), match[4] or "tcp"
+    return _PublishedPort(is_fixed, number, container_port=int(match[3]), protocol=match[4] or "tcp")
 
 
 def parse_volume(text: str, where: str) -> Volume:
     """`HOST:CONTAINER`, `HOST:CONTAINER:ro` or `HOST:CONTAINER:rw`. Raises InvalidInput."""
     parts = text.split(":")
-    mode = parts.pop() if len(parts) == 3 else "rw"
-    if len(parts) != 2 or mode not in _MODES or not all(part.startswith("/") for part in parts):
+    mode = "rw"
+    if len(parts) == 3:
+        mode = parts.pop()
+    if len(parts) != 2 or mode not in _IS_READ_ONLY or not all(part.startswith("/") for part in parts):
         raise InvalidInput(
             f"{where}: {shown(text)} is no volume; write HOST:CONTAINER or HOST:CONTAINER:ro, absolute paths without a "
             "colon"
         )
-    return Volume(parts[0], parts[1], _MODES[mode])
+    return Volume(parts[0], parts[1], _IS_READ_ONLY[mode])
 
 
 def parse_group_volume(text: str, where: str = "group_volumes") -> GroupVolume:
     """Parse `NAME`, `NAME:PATH` or `NAME:PATH:ro`. Raises InvalidInput."""
     parts = text.split(":")
-    mode = parts.pop() if len(parts) > 1 and parts[-1] in _MODES else "rw"
+    mode = "rw"
+    if len(parts) > 1 and parts[-1] in _IS_READ_ONLY:
+        mode = parts.pop()
     if len(parts) > 2:
         raise InvalidInput(f"{where}: {shown(text)} is no volume; write NAME, NAME:PATH or NAME:PATH:ro")
-    return GroupVolume(parts[0], parts[-1], _MODES[mode])
+    return GroupVolume(parts[0], parts[-1], _IS_READ_ONLY[mode])

@@ -73,13 +73,30 @@ def _resources(cpus: Amount, mem: Size, disk: Size, gpus: int, *others: tuple[st
         key = f".custom_resources.{name}" if name in custom else f".{name}"
         if name in custom and name in (*usual, "ports"):
             raise InvalidInput(f".custom_resources: {name} has a field of its own; set that")
-        if (milli := milli_of(key, value, sized=name in SIZED_NAMES)) < 0:
+        milli = milli_of(key, value, sized=name in SIZED_NAMES)
+        if milli < 0:
             raise InvalidInput(f"{key}: {shown(value)} is negative; give zero or more")
         entries.append(Resource(name, milli))
+
     try:
         return Resources(tuple(entries)).normalized()
     except InvalidInput as error:
         raise InvalidInput(f": {error}") from None
+
+
+def _check_container(container: ContainerTable, port_count: int, where: str) -> None:
+    check_text(container.image, f"{where}.image")
+    for text in container.volumes:
+        check_text(text, f"{where}.volumes")
+    for text in container.publish:
+        check_text(text, f"{where}.publish")
+    container.to_spec(where)
+
+    needed = container.most_ports(f"{where}.publish")
+    if needed > port_count:
+        raise InvalidInput(
+            f"{where}.publish: PORT{needed - 1} is published, but `ports` is {port_count}; set it to {needed} or more"
+        )
 
 
 class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -173,21 +190,28 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     @property
     def picked_ports(self) -> int:
         """How many of its ports the cluster picks."""
-        return self.ports if isinstance(self.ports, int) else sum(not one.number for one in self.port_list())
+        if isinstance(self.ports, int):
+            return self.ports
+        return sum(not port.number for port in self.port_list())
 
     def fixed_ports(self) -> tuple[int, ...]:
         """The host's ports that it names or publishes by number, ascending. Raises InvalidInput."""
-        published = () if self.container is None else self.container.fixed_ports("container.publish")
-        return tuple(sorted({*published, *(one.number for one in self.port_list() if one.number)}))
+        numbers: set[int] = set()
+        if self.container is not None:
+            numbers.update(self.container.fixed_ports("container.publish"))
+        numbers.update(port.number for port in self.port_list() if port.number)
+        return tuple(sorted(numbers))
 
     def held_ports(self, resources: Resources) -> tuple[int, ...]:
         """The values of PORT0, PORT1, ... for a task with `resources`."""
-        return self._numbered(port_numbers(resources)) if self.ports else ()
+        if not self.ports:
+            return ()
+        return self._assign_ports(port_numbers(resources))
 
-    def _numbered(self, numbers: Iterable[int]) -> tuple[int, ...]:
+    def _assign_ports(self, numbers: Iterable[int]) -> tuple[int, ...]:
         fixed = self.fixed_ports()
         picked = (number for number in numbers if number not in fixed)
-        return tuple(one.number or next(picked) for one in self.port_list())
+        return tuple(port.number or next(picked) for port in self.port_list())
 
     def port_command(self, command: Command, resources: Resources) -> tuple[Command, tuple[int, ...]]:
         """For a task with `resources`, return (`command` with its published ports and the ports' variables set, the
@@ -195,28 +219,31 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         held = self.held_ports(resources)
         env = command.env | port_variables(self.port_list(), held)
         command = msgspec.structs.replace(command, env=env, ports=tuple(sorted({*held, *self.fixed_ports()})))
-        return command if self.container is None else self.container.at(command, held), held
+        if self.container is not None:
+            command = self.container.at(command, held)
+        return command, held
 
     def discovery(self, held: tuple[int, ...]) -> Discovery | None:
         """Return the names and the order of a task's ports; None if its resources say as much."""
         fixed = self.fixed_ports()
         if isinstance(self.ports, int) and not fixed:
             return None
-        named = (NamedPort(number, one.name) for one, number in zip(self.port_list(), held, strict=True))
+        named = (NamedPort(number, port.name) for port, number in zip(self.port_list(), held, strict=True))
         return Discovery(ports=(*named, *(NamedPort(number) for number in fixed if number not in held)))
 
     def sample_command(self) -> Command:
         """Return the command with sample numbers for the ports that the cluster picks."""
-        samples = port_variables(self.port_list(), self._numbered(range(MAX_PORT, 0, -1)))
+        samples = port_variables(self.port_list(), self._assign_ports(range(MAX_PORT, 0, -1)))
         command = self.to_command()
         return msgspec.structs.replace(command, env=command.env | samples)
 
     def checks(self, where: str, command: Command | None = None) -> dict[str, Any]:
         """Return the checks by purpose, for a task's `command` or else for sample ports. Raises InvalidInput."""
-        tables = {purpose: table for purpose in (HEALTH, READINESS) if (table := getattr(self, purpose)) is not None}
-        return {
-            key: table.to_check(command or self.sample_command(), f"{where}.{key}") for key, table in tables.items()
-        }
+        checks = {}
+        for purpose, table in ((HEALTH, self.health_check), (READINESS, self.readiness_check)):
+            if table is not None:
+                checks[purpose] = table.to_check(command or self.sample_command(), f"{where}.{purpose}")
+        return checks
 
     def with_checks(self, task: Task) -> Task:
         """Return `task` with the checks of this spec."""
@@ -229,7 +256,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         if not self.limits:
             return NO_LIMITS
         limits = parse_limits(self.limits, f"{where}.limits")
-        if problem := limits_error(limits, self.resources(where)):
+        problem = limits_error(limits, self.resources(where))
+        if problem:
             raise InvalidInput(f"{where}.limits: {problem}")
         return limits
 
@@ -241,9 +269,13 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         argv = (self.shell,) if self.shell else self.command
         env = self.env
         if self.packages:
+            # A wrapper builds the environment, and then executes the command in it.
+            if self.shell:
+                argv = ("/bin/sh", "-c", self.shell)
             script = f'exec "${environment.PYTHON}" -P -m mesos_actor.with_packages "$@"'
-            argv = ("/bin/sh", "-c", script, "sh", *(("/bin/sh", "-c") if self.shell else ()), *argv)
+            argv = ("/bin/sh", "-c", script, "sh", *argv)
             env = env | {environment.PACKAGES: "\n".join(self.packages)}
+
         return Command(
             argv=argv,
             shell=bool(self.shell) and not self.packages,
@@ -254,7 +286,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             credential=self.credential,
             secret_uses=tuple(SecretUse(secret, variable) for variable, secret in sorted(self.secret_env.items())),
             expands=any(variables.VARIABLE.search(text) for _, text in self._texts_with_variables()),
-            templates=tuple(one.to_template() for one in self.template),
+            templates=tuple(template.to_template() for template in self.template),
             cwd=self.cwd,
             terminal=self.terminal,
             container=None if self.container is None else self.container.to_spec("container"),
@@ -275,7 +307,7 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def restarts_with(self) -> set[str]:
         """The services whose moves make its task outdated."""
         named = (name for _, text in self._texts_with_variables() for name in variables.services_in_variables(text))
-        templates = tuple(one for one in self.to_command().templates if one.restarts)
+        templates = tuple(template for template in self.to_command().templates if template.restarts)
         return {*named, *variables.services_in_templates(Command((), templates=templates))}
 
     def parsed_constraints(self, where: str) -> tuple[Constraint, ...]:
@@ -284,42 +316,44 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise InvalidInput(
                 f"{where}.constraints: {len(self.constraints)} are too many; write at most {MAX_CONSTRAINTS}"
             )
+
         try:
             asked = tuple(parse_constraint(text) for text in self.constraints)
         except InvalidInput as error:
             raise InvalidInput(f"{where}.constraints: {error}") from None
-        return asked if self.task_limits(where) == NO_LIMITS else (*asked, KEEPS_LIMITS)
 
-    def check(self, where: str) -> None:
+        if self.task_limits(where) == NO_LIMITS:
+            return asked
+        return (*asked, KEEPS_LIMITS)
+
+    def _check_program(self, where: str) -> None:
         by_image = self.container is not None and bool(self.container.image)
         if (self.command and self.shell) or not (self.command or self.shell or by_image):
             raise InvalidInput(
                 f"{where}: give exactly one of `command` (a list) and `shell` (a text), or a container's `image` that "
                 "says what to run"
             )
+
         if "same" in self.packages:
             raise InvalidInput(f"{where}.packages: only a Python program has 'same'; name a requirements or lock file")
         if self.packages and by_image:
             raise InvalidInput(f"{where}.packages: cannot be added to an image; install them in the image")
         if self.command and not self.command[0]:
             raise InvalidInput(f"{where}.command: its first word is empty; name the program to run")
+
+    def check(self, where: str) -> None:
+        """Raise InvalidInput for the first invalid field. Many fields are checked by parsing them."""
+        self._check_program(where)
         ports = parse_ports(self.ports, f"{where}.ports")
         if not self.resources(where):
             raise InvalidInput(f"{where}: a task needs some cpus, mem or disk; all are 0")
+
         self.task_limits(where)
         parse_rlimits(self.rlimits, f"{where}.rlimits")
         parse_output(self.output, f"{where}.output")
         if self.container is not None:
-            check_text(self.container.image, f"{where}.container.image")
-            for field in ("volumes", "publish"):
-                for text in getattr(self.container, field):
-                    check_text(text, f"{where}.container.{field}")
-            self.container.to_spec(f"{where}.container")
-            if (least := self.container.most_ports(f"{where}.container.publish")) > len(ports):
-                raise InvalidInput(
-                    f"{where}.container.publish: PORT{least - 1} is published, but `ports` is {len(ports)}; set it to "
-                    f"{least} or more"
-                )
+            _check_container(self.container, len(ports), f"{where}.container")
+
         check_range(self.max_agent_losses, 0, 1_000, f"{where}.max_agent_losses")
         if self.placement not in (SPREAD, PACK):
             raise InvalidInput(f"{where}.placement: {shown(self.placement)} is not one of {SPREAD}, {PACK}")
@@ -327,12 +361,15 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise InvalidInput(
                 f"{where}.stop_signal: {shown(self.stop_signal)} is not one of {', '.join(STOP_SIGNALS)}"
             )
+
         for text in self.group_volumes:
             parse_group_volume(text, f"{where}.group_volumes")
         for path in self.common_uris():
             check_text(path, f"{where}.uris")
-            if problem := uri_error(parse_uri(path, f"{where}.uris")):
+            problem = uri_error(parse_uri(path, f"{where}.uris"))
+            if problem:
                 raise InvalidInput(f"{where}.uris: {problem}")
+
         self._check_configuration(where)
         self._check_texts(where)
         self.checks(where)
@@ -343,7 +380,8 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         """Refuse ports that would silently mean something else. Not part of `check`: a stored job keeps running."""
         if isinstance(self.ports, int) and self.ports > MAX_COUNT:
             raise count_error(self.ports, f"{where}.ports")
-        own = self._numbered(range(MAX_PORT, 0, -1))
+
+        own = self._assign_ports(range(MAX_PORT, 0, -1))
         for purpose, check in self.checks(where).items():
             if check.port and check.port not in own and self.to_command().is_on_host_network:
                 raise InvalidInput(
@@ -354,14 +392,19 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     def _check_configuration(self, where: str) -> None:
         if self.env_file:
             raise InvalidInput(f"{where}.env_file: {READ_BY_COMMANDS} in `env`")
-        for number, one in enumerate(self.template):
-            one.check(f"{where}.template[{number}]")
+
+        for number, template in enumerate(self.template):
+            template.check(f"{where}.template[{number}]")
         for name, secret in self.secret_env.items():
             check_text(name + secret, f"{where}.secret_env")
             if name in self.env or len(name) > MAX_NAME_CHARS:
                 raise InvalidInput(f"{where}.secret_env: {shown(name)} is in `env` too, or too long; choose another")
+
         texts = [(key, text) for key, text in self._texts_with_variables() if variables.VARIABLE.search(text)]
-        facts = variables.facts_of(self.sample_command().env, "", "") if texts else {}
+        if not texts:
+            return
+
+        facts = variables.facts_of(self.sample_command().env, "", "")
         for key, text in texts:
             try:
                 variables.expand(text, facts)
@@ -375,12 +418,15 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             check_text(value, f"{where}.env.{name}")
             if not name or "=" in name:
                 raise InvalidInput(f"{where}.env: {name!r} cannot be the name of a variable")
+
         for field in ("command", "constraints", "secrets", "group_volumes", "packages"):
             for text in getattr(self, field):
                 check_text(text, f"{where}.{field}")
         for field in ("shell", "user", "cwd"):
             check_text(getattr(self, field), f"{where}.{field}")
+
         for file in self.files:
             check_text(file.name, f"{where}.uris")
-        if problem := command_error(self.to_command(), "a task"):
+        problem = command_error(self.to_command(), "a task")
+        if problem:
             raise InvalidInput(f"{where}: {problem}")

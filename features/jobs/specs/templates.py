@@ -39,12 +39,16 @@ class TemplateTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
             raise InvalidInput(f"{where}.source: {READ_BY_COMMANDS} as `text`")
         if self.source or not self.text:
             raise InvalidInput(f"{where}: give exactly one of `text` and `source`")
+
         for field, most in (("path", MAX_NAME_CHARS), ("text", MAX_TEXT_CHARS)):
-            check_text(text := getattr(self, field), f"{where}.{field}")
+            text = getattr(self, field)
+            check_text(text, f"{where}.{field}")
             if len(text.encode()) > most:
                 raise InvalidInput(f"{where}.{field}: has more than {most} bytes; shorten it")
+
         template = self.to_template()
-        if problem := templates_error([template]):
+        problem = templates_error([template])
+        if problem:
             raise InvalidInput(f"{where}.path: {problem}")
         if not (template.signal or template.restarts or self.on_change == NOTHING):
             choices = ", ".join((*SIGNALS, RESTART, NOTHING))

@@ -176,7 +176,7 @@ def test_why_names_what_is_missing_and_who_holds_it(cpus: int, advice: str) -> N
     [
         (AgentEntry, "ready", True, "which is cordoned"),
         (Drains, "_handles_drains", lambda *_: False, "does not allow"),
-        (MovableService, "_settle", lambda self, old, _now: self._dismiss(old), "no other task"),
+        (MovableService, "_settle_predecessor", lambda self, old, _now: self._kill_predecessor(old), "no other task"),
     ],
 )
 def test_planted_bugs_are_found(monkeypatch: pytest.MonkeyPatch, owner: type, name: str, bug: Any, text: str) -> None:

@@ -531,7 +531,7 @@ def mount_a_foreign_volume() -> None:
 
 
 def learn_nothing_of_silent_agents(
-    self: ServiceVolumes, result: Any, table: Any, learn: Any = ServiceVolumes.learn
+    self: ServiceVolumes, result: Any, table: Any, learn: Any = ServiceVolumes.apply_rows
 ) -> Any:
     return learn(self, replace(result, rows=tuple(row for row in result.rows if "unreachable" not in row)), table)
 
@@ -542,7 +542,13 @@ BUGS: dict[str, tuple[Any, str, Any, Callable[[], object], str]] = {
     "a dying user is overlooked": (AgentResources, "_uses", lambda _: (), reuse_a_volume_at_once, "which .* still has"),
     "mounts are not checked": (launches, "shared_volumes_error", lambda *_: None, mount_a_foreign_volume, "role ads"),
     "an ended writer is not measured": (VolumeSizes, "on_ended", lambda *_: None, overfill, "get-no-writer"),
-    "a copy moves on": (ServiceVolumes, "learn", learn_nothing_of_silent_agents, power_off_a_copy, "its data is on"),
+    "a copy moves on": (
+        ServiceVolumes,
+        "apply_rows",
+        learn_nothing_of_silent_agents,
+        power_off_a_copy,
+        "its data is on",
+    ),
 }
 
 

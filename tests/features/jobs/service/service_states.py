@@ -24,7 +24,7 @@ def offer() -> Offer:
 
 
 def note(service: ServiceState, task_id: str, state: TaskState, now_us: int, healthy: bool | None = None) -> bool:
-    return service.note(Status(TaskId(task_id), state, Source.AGENT, healthy=healthy), now_us)
+    return service.apply_status(Status(TaskId(task_id), state, Source.AGENT, healthy=healthy), now_us)
 
 
 def running(**fields: Any) -> ServiceState:

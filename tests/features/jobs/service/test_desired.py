@@ -39,7 +39,7 @@ def test_a_change_of_course_never_ends_the_only_ready_task_of_a_copy(order: str,
     service = clock.service
     clock.step()
     if old_task == "unready":
-        service.note(Status(TaskId("web.0.1"), TaskState.RUNNING, Source.AGENT, healthy=False), clock.now)
+        service.apply_status(Status(TaskId("web.0.1"), TaskState.RUNNING, Source.AGENT, healthy=False), clock.now)
     elif old_task != "ready":
         note(service, "web.0.1", TaskState.GONE, clock.now)
     if old_task == "starting again":

@@ -98,7 +98,7 @@ class Operated(RuleBasedStateMachine):
             self.step(2)
             self.what_was_told_to_end_has_ended()
 
-        assert [copy.version for copy in self.service.places() if copy.running_since_us] == [self.service.version] * 4
+        assert [copy.version for copy in self.service.slots() if copy.running_since_us] == [self.service.version] * 4
         assert len(self.service.by_task) == 4
 
 

@@ -43,7 +43,7 @@ def test_a_launch_that_a_bound_refuses_is_repeated_after_a_pause(reason: Reason,
         service.advance(10 * S)
     for now_us in range(10 * S, 20 * S, S):
         (task,) = service.place(offer(), now_us)
-        service.note(Status(task.task_id, TaskState.DROPPED, Source.AGENT, reason=reason), now_us)
+        service.apply_status(Status(task.task_id, TaskState.DROPPED, Source.AGENT, reason=reason), now_us)
 
         assert (service.place(offer(), now_us), service.next_wake_us(now_us)) == ([], now_us + S)
 
@@ -157,11 +157,11 @@ def test_a_copy_that_may_be_what_ends_its_agents_is_given_up_until_the_service_i
 
     assert not service.copies[0].task_id
     assert "3 agents in a row were lost while they ran it" in service.copies[0].given_up
-    assert service.empty_places(10**15) == []
+    assert service.empty_slots(10**15) == []
     again = ServiceState(spec(), dict(service.take_changes()))
-    assert again.empty_places(10**15) == []
+    assert again.empty_slots(10**15) == []
     assert not again.apply(spec())
-    assert [copy.index for copy in again.empty_places(10**15)] == [0]
+    assert [copy.index for copy in again.empty_slots(10**15)] == [0]
 
 
 def test_an_agent_that_comes_back_with_its_copy_was_not_lost() -> None:
@@ -169,7 +169,7 @@ def test_an_agent_that_comes_back_with_its_copy_was_not_lost() -> None:
     last = lose_agents(service, 3)
     note(service, last, TaskState.RUNNING, 11 * S)
 
-    assert [copy.index for copy in service.empty_places(11 * S)] == [0]
+    assert [copy.index for copy in service.empty_slots(11 * S)] == [0]
     assert service.copies[0].agent_losses == 2
 
 
@@ -187,7 +187,7 @@ def test_a_copy_that_lived_for_a_day_has_ended_no_agent() -> None:
 def test_an_unready_copy_shows_the_latest_reason_that_its_agent_gave() -> None:
     service = running()
     for source, text in ((Source.AGENT, "refused"), (Source.AGENT, "status 503"), (Source.MASTER, "reconciled")):
-        service.note(Status(TaskId("web.0.1"), TaskState.RUNNING, source, message=text, healthy=False), 10 * S)
+        service.apply_status(Status(TaskId("web.0.1"), TaskState.RUNNING, source, message=text, healthy=False), 10 * S)
 
     assert service.unready == {"web.0.1": "status 503"}
     assert (service.running, service.ready) == (3, 2)

@@ -264,7 +264,7 @@ def test_a_version_that_comes_up_and_fails_later_goes_no_further() -> None:
     clock = applied(instances=3)
     for _ in range(100):
         clock.step(0.5)
-        for copy in clock.service.places():
+        for copy in clock.service.slots():
             if copy.version == 1 and copy.running_since_us and clock.now - copy.running_since_us >= 3 * S:
                 note(clock.service, copy.task_id, TaskState.FAILED, clock.now)
 

@@ -84,6 +84,6 @@ def test_copies_are_counted_again_when_their_host_turns_out_to_have_another_zone
     for zone in ("east", "west"):
         counts.refresh()
         counts.of(service.wanted)
-        counts.note(in_zone(zone))
+        counts.remember_site(in_zone(zone))
         counts.refresh()
         assert counts.of(service.wanted).score({"agent": "other", "zone": zone}) == (-3, 0)

@@ -31,12 +31,12 @@ class JobFile:
         is_json = path.suffix == ".json" or self._text.lstrip().startswith("{")
         self._parse: Callable[[str], Any] = json.loads if is_json else tomllib.loads
         try:
-            self._written = self._parse(raw.decode())
+            self.written = self._parse(raw.decode())
         except (RecursionError, ValueError) as error:
             raise InvalidInput(self._unreadable(error, path.suffix)) from None
         with self.located():
             #: The spec, not yet validated, with the local files that it names.
-            self.data = with_local_files(self._written, ".")
+            self.data = with_local_files(self.written, ".")
 
     def _unreadable(self, error: Exception, suffix: str) -> str:
         lines = self._text.split("\n")
@@ -67,11 +67,11 @@ class JobFile:
             yield
         except InvalidInput as error:
             text = re.sub(r"^(batch|service|cron)(\.|: (?!unknown key))", "", str(error))
-            path = _path_in(self._written, text)
+            path = _path_in(self.written, text)
             with suppress(LookupError, TypeError):  # not in a table, or in one without a name
                 kind = path[0]
                 number = path[1]
-                name = self._written[path[0]][path[1]]["name"]
+                name = self.written[path[0]][path[1]]["name"]
                 rest = text.removeprefix(f"{kind}[{number}]").removeprefix(f" ({name})").lstrip(".: ")
                 if kind in ("task", "service") and isinstance(name, str):
                     text = f"{kind} {shown(name)}: {rest}"
@@ -80,7 +80,7 @@ class JobFile:
     def _line(self, path: list[Any]) -> int:
         """Return the line of the last key of `path`. Parsers tell no lines, so this appends the line's number to all
         that looks like the key, parses again, and sees which of them is in the key's table."""
-        value = reduce(getitem, path, self._written)
+        value = reduce(getitem, path, self.written)
         if path and isinstance(path[-1], int) and isinstance(value, dict) and value:
             path = [*path, next(iter(value))]
         for depth, key in reversed([(depth, key) for depth, key in enumerate(path) if isinstance(key, str)]):

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from ....features.jobs.specs.fields import check_text
+from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....features.jobs.specs.placeholders import PLACEHOLDER, check_supported, fill, values_of
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.bounds import MAX_CARRIED_BYTES
@@ -49,6 +50,17 @@ def with_local_files(spec: Any, where: str = "") -> Any:
                 with_local_files(table, where and f"{where}{key}[{number}].") for number, table in enumerate(tables)
             ]
     return done
+
+
+def checked_batch(data: Any, written: Any, job_file: str = "") -> BatchSpec:
+    """Validate a new batch. `written` is what `with_local_files` was given for it. Raises InvalidInput."""
+    spec = batch_spec(data)
+    spec.check_names()
+    if spec.saves_output:
+        from .overwrites import refuse_overwritten_inputs
+
+        refuse_overwritten_inputs(spec, written, job_file)
+    return spec
 
 
 def _texts(table: Mapping[str, Any], key: str) -> list[str]:

@@ -40,7 +40,7 @@ from ..exit_status import Exit, exit_of_task, signal_name
 from ..options import SLOWEST_CLUSTER, FailoverTimeout
 from ..output import dropped_text, note, truncated_text
 from . import advice, own_variables
-from .local_files import with_local_files
+from .local_files import checked_batch, with_local_files
 from .task_options import (
     TaskOptions,
     with_task_options,
@@ -506,17 +506,20 @@ def run_command(
       mesos-actor run --image python:3.12 --volume /srv/data:/data:ro --network none -- python3 /data/count.py
       mesos-actor run --image nginx --network bridge --ports 1 --publish PORT0:80
     """
-    batch = given(command or [])
-    (group,) = batch["task"]
-    if is_typed := interactive and given.keywords["terminal"]:
+    written = given(command or [])
+    is_typed = interactive and given.keywords["terminal"]
+    if is_typed:
+        (group,) = written["task"]
         group["env"] = {"TERM": os.environ.get("TERM", "xterm"), **group.get("env", {})}
+
     try:
-        spec = batch_spec(batch := with_local_files(batch))
-        spec.check_names()
+        batch = with_local_files(written)
+        spec = checked_batch(batch, written)
     except InvalidInput as error:
-        raise without_spec_location(error, batch, "run") from None
+        raise without_spec_location(error, written, "run") from None
     advice.refuse_slurm_scripts(spec.task)
+
     batch, labels = own_variables.store(cluster, batch, own_variables.names_given(given))
-    raise SystemExit(
-        run_in_foreground(batch_spec(batch) if labels else spec, cluster, failover_timeout_s, is_typed, labels)
-    )
+    if labels:  # the batch has got the secret with the variables
+        spec = batch_spec(batch)
+    raise SystemExit(run_in_foreground(spec, cluster, failover_timeout_s, is_typed, labels))

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
@@ -27,7 +27,7 @@ from ..output import note
 from . import advice, jobs, own_variables
 from . import local_files as spec_files
 from .jobs import AGAIN_LABEL
-from .local_files import with_local_files
+from .local_files import checked_batch, with_local_files
 from .task_options import (
     FROM_INPUT,
     ITEMS,
@@ -39,9 +39,6 @@ from .task_options import (
     with_task_options,
     without_spec_location,
 )
-
-if TYPE_CHECKING:
-    from .job_file import JobFile
 
 NOTHING_LEFT = "every instance has finished; to run it anew, submit it"
 
@@ -106,7 +103,8 @@ def unfinished(
     ]
     newest = [(other, newest_run(known, other.name)) for other in before.others]
     after = [f"{name}:{other.condition}" for other, name in newest if name != other.name or not before.is_met(other)]
-    after += [f"{framework_id}:ended"] if known[framework_id].get("stopping") else []
+    if known[framework_id].get("stopping"):  # its tasks still have their grace periods
+        after.append(f"{framework_id}:ended")
     return {**data, "after": after, "task": groups}
 
 
@@ -115,11 +113,13 @@ def _changed(group: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
     uris = dict.fromkeys((*group.get("uris", ()), *changes.get("uris", ())))
     own = dict(group.get("item_files", {}))
     for name in [file["name"] for file in changes.get("files", ())]:
-        if len(paths := [path for path, file in own.items() if file["name"] == name]) > 1:
+        paths = [path for path, file in own.items() if file["name"] == name]
+        if len(paths) > 1:
             raise InvalidInput(f"--uri: several items have a file {name!r}; submit the batch anew, with --indexes")
         if paths:
             own[paths[0]] = files.pop(name)
-    changes = changes | {"item_files": own} if own else changes
+    if own:
+        changes = changes | {"item_files": own}
     return {**group, **changes, "files": list(files.values()), "uris": list(uris)}
 
 
@@ -129,13 +129,83 @@ def _check_others(cluster: Connection, spec: BatchSpec) -> None:
             raise InvalidInput(f"after: the cluster knows no batch {other!r}; write what submit has printed")
 
 
-def _batch_in(cluster: Connection, source: JobFile) -> tuple[Any, BatchSpec]:
-    """Return the file's batch, checked before options are added to it, so that its errors have their lines."""
+class _Draft(NamedTuple):
+    """A batch before --after, --hold and --start-at are added to it."""
+
+    data: dict[str, Any]
+    written: dict[str, Any]
+    """What the user has written, without the contents of local files."""
+    by_options: bool = False
+    spec: BatchSpec | None = None
+    """Set if `data` was checked already."""
+    predecessor: str = ""
+    """The batch that it runs again."""
+
+
+def _draft_of_options(given: TaskOptions, words: list[str]) -> _Draft:
+    written = given(words)
+    return _Draft(with_local_files(written), written, by_options=True)
+
+
+def _draft_of_rerun(cluster: Connection, line: Typed, given: TaskOptions, job: str) -> _Draft:
+    written = changed_fields(line, given)
+    changes = with_local_files(written)
+    data, predecessor = rest_of(cluster, job_id(cluster, job, exact=True), changes)
+    own_variables.check_repeated(cluster, predecessor, own_variables.names_given(given))
+    return _Draft(own_variables.with_secret(data), written, predecessor=predecessor)
+
+
+def _draft_of_file(cluster: Connection, line: Typed, given: TaskOptions, name: str) -> _Draft:
+    """Read a job file. Standard input may hold a list of commands instead."""
+    raw = b""
+    if name == FROM_INPUT:
+        raw = spec_files.read_file(Path(name))
+        advice.refuse_directives("standard input", raw)
+        if not is_spec(raw):
+            return _draft_of_options(partial(given, each=True), [ITEMS, *command_lines(raw)])
+
+    from .job_file import JobFile
+
+    refuse_task_options(line, given)
+    path = Path(name)
+    raw = raw or spec_files.read_file(path)
+    advice.refuse_directives(str(path), raw)
+
+    # It is checked before options are added to it, so that its errors have their lines.
+    source = JobFile(path, raw)
     with source.located():
-        spec = batch_spec(source.data)
-        spec.check_names()
+        spec = checked_batch(source.data, source.written, name)
         _check_others(cluster, spec)
-    return source.data, spec
+    return _Draft(source.data, source.written, spec=spec)
+
+
+def _start_conditions(
+    cluster: Connection, draft: _Draft, after: list[str], hold: bool, start_at: str
+) -> dict[str, Any]:
+    """Return the keys of the batch that these options set."""
+    keys: dict[str, Any] = {}
+    if after:
+        inherited = [] if draft.predecessor else draft.data.get("after", [])
+        keys["after"] = [*inherited, *(_with_id(cluster, text) for text in after)]
+    if hold:
+        keys["hold"] = True
+    if start_at:
+        keys["start_at"] = unix_time_s(start_at, "--start-at")
+    return keys
+
+
+def _check_draft(cluster: Connection, draft: _Draft, conditions: dict[str, Any]) -> BatchSpec:
+    if draft.spec is not None and not conditions:  # checking a large graph again would take seconds
+        return draft.spec
+
+    try:
+        spec = checked_batch(draft.data | conditions, draft.written)
+    except InvalidInput as error:
+        if draft.by_options:
+            raise without_spec_location(error, draft.data, "submit") from None
+        raise
+    _check_others(cluster, spec)
+    return spec
 
 
 def _with_id(cluster: Connection, after: str) -> str:
@@ -146,7 +216,7 @@ def _with_id(cluster: Connection, after: str) -> str:
 
 
 def _submit(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
-    if not any(group.output_patterns() for group in spec.task):
+    if not spec.saves_output:
         return jobs.submit(cluster, submission, operation_id, Batch(spec))
     from .output_files import submit_batch
 
@@ -214,54 +284,40 @@ def submit(
         command = ["python3", "reduce.py"]
         after = ["map"]
     """
-    by_options = line.has_dashes or given.keywords["each"] or bool(given.keywords["image"])
-    if bool(again) + (by_options or len(words or []) == 1) != 1:
+    words = words or []
+    by_options = bool(line.has_dashes or given.keywords["each"] or given.keywords["image"])
+    names_new_work = by_options or len(words) == 1
+    if bool(again) == names_new_work:
         raise BadParameter("give one FILE, or a command after --, or --again JOB")
-    raw = b""
-    if words == [FROM_INPUT] and not by_options:
-        advice.refuse_directives("standard input", raw := spec_files.read_file(Path(FROM_INPUT)))
-        if not is_spec(raw):
-            words = [ITEMS, *command_lines(raw)]
-            given = partial(given, each=True)
-            by_options = True
-    spec = None
-    predecessor = ""
-    passed = own_variables.names_given(given)
-    if again:
-        changes = with_local_files(changed_fields(line, given))
-        data, predecessor = rest_of(cluster, job_id(cluster, again, exact=True), changes)
-        own_variables.check_repeated(cluster, predecessor, passed)
-        data = own_variables.with_secret(data)
-    elif by_options:
-        data = with_local_files(given(words or []))
-    else:
-        from .job_file import JobFile
 
-        refuse_task_options(line, given)
-        path = Path((words or [""])[0])
-        advice.refuse_directives(str(path), raw := raw or spec_files.read_file(path))
-        data, spec = _batch_in(cluster, JobFile(path, raw))
-    if after := [_with_id(cluster, text) for text in after or ()]:
-        data = {**data, "after": after if again else [*data.get("after", []), *after]}
-    data |= {"hold": True} if hold else {}
-    data |= {"start_at": unix_time_s(start_at, "--start-at")} if start_at else {}
-    if spec is None or after or hold or start_at:  # checking a large graph again would take seconds
-        try:
-            spec = batch_spec(data)
-            spec.check_names()
-        except InvalidInput as error:
-            raise (without_spec_location(error, data, "submit") if by_options else error) from None
-        _check_others(cluster, spec)
+    if again:
+        draft = _draft_of_rerun(cluster, line, given, again)
+    elif by_options:
+        draft = _draft_of_options(given, words)
+    else:
+        draft = _draft_of_file(cluster, line, given, words[0])
+
+    conditions = _start_conditions(cluster, draft, after or [], hold, start_at)
+    spec = _check_draft(cluster, draft, conditions)
     advice.refuse_slurm_scripts(spec.task)
+
+    data = draft.data | conditions
+    passed = own_variables.names_given(given)
     if dry_run:
         own_variables.read(passed)
         Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
-        raise SystemExit(Exit.DONE if advice.preview(cluster, spec, bool(by_options)) else Exit.FAILED)
-    advice.warn(cluster, spec.name, spec.role, spec.task, bool(by_options))
+        raise SystemExit(Exit.DONE if advice.preview(cluster, spec, draft.by_options) else Exit.FAILED)
+
+    advice.warn(cluster, spec.name, spec.role, spec.task, draft.by_options)
     data, labels = own_variables.store(cluster, data, passed)
-    submission = Submission("batch", data, labels | ({AGAIN_LABEL: predecessor} if again else {}))
-    # The cluster creates only one job for an operation id, so a batch gets only one successor.
-    print(submitted := _submit(cluster, spec, submission, again and f"again-{predecessor}"), flush=True)
+    operation_id = ""
+    if again:
+        labels[AGAIN_LABEL] = draft.predecessor
+        # The cluster creates only one job for an operation id, so a batch gets only one successor.
+        operation_id = f"again-{draft.predecessor}"
+
+    submitted = _submit(cluster, spec, Submission("batch", data, labels), operation_id)
+    print(submitted, flush=True)
     if sys.stdout.isatty():
         number = id_number(FrameworkId(submitted))
         note(f"{spec.name} is job {number}; follow it with: mesos-actor logs -f {number}")

@@ -74,18 +74,19 @@ class Callbacks:
     _driver: CallbackActor | None
     _host: CallbackHost
     _posted: deque[Any]
-    _over: bool
-    _extra_posted = 0
-    """Raises `MAX_POSTED` for an author that has its own limit on the values that it posts."""
-    _slow_callback_s: float | None = None
-    """Replaces the duration above which a real host logs a callback as slow."""
+    run_has_ended: bool
+    """Whether the run is over, so that `post` raises. Any thread may read it."""
+    extra_post_capacity: int = 0
+    """How many more values than usual may wait after `post`, for a class that has its own limit on them."""
+    slow_callback_s: float | None = None
+    """A callback that takes more seconds than this is logged as slow. None: the default."""
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
         author = super().__new__(cls)
         author._driver = None
         author._host = QuietHost()
         author._posted = deque()
-        author._over = False
+        author.run_has_ended = False
         return author
 
     # -- overridden by the author -----------------------------------------------------------------------------------
@@ -130,16 +131,19 @@ class Callbacks:
 
         Raises LocalError if `MAX_POSTED` values are already queued, or if the run has ended.
         """
-        if self._over:
+        if self.run_has_ended:
             raise LocalError(f"post: the run of {type(self).__name__} is over")
-        if len(self._posted) >= MAX_POSTED + self._extra_posted:
+        if len(self._posted) >= MAX_POSTED + self.extra_post_capacity:
             raise LocalError(f"post: {len(self._posted)} values wait already; post less, or make on_posted quicker")
-        self._post_beyond_limit(value)
+        self.post_beyond_limit(value)
 
-    def _post_beyond_limit(self, value: Any) -> None:
-        """Like `post`, for a value that must not be lost and whose sender has its own bound. Raises nothing: after
-        the end of the run, the value is dropped."""
-        if not self._over:
+    def post_beyond_limit(self, value: Any) -> None:
+        """Like `post`, for a value that must not be lost and whose sender has its own bound. Raises nothing.
+
+        Args:
+            value: What `on_posted` gets. After the end of the run it is dropped.
+        """
+        if not self.run_has_ended:
             self._posted.append(value)
             self._host.wake()
 
@@ -194,7 +198,7 @@ class CallbackActor(Actor):
         ctx.stop(reason)
 
     def _mark_ended(self) -> None:
-        self.ended = self.author._over = True
+        self.ended = self.author.run_has_ended = True
 
     def _notify_peers(self, ctx: Context) -> None:
         """Notify peers that the run ends unfinished."""
@@ -242,7 +246,7 @@ class CallbackActor(Actor):
     def on_stop(self, ctx: Context) -> None:
         if not self.ended:
             self._notify_peers(ctx)
-            self.ended = self.author._over = True
+            self.ended = self.author.run_has_ended = True
 
     @handles(Posted, sender=Sender.PORT)
     def on_posted(self, ctx: Context, sender: Address, message: Posted) -> None:

@@ -136,7 +136,7 @@ class Session(Generic[A]):
 
     def request_stop(self, failover: bool = False) -> None:
         """Schedule the equivalent of the framework's or executor's `stop`. Does nothing if it has stopped."""
-        if not self.author._over:
+        if not self.author.run_has_ended:
             self.author.post(StopRequest(failover))
 
     async def ended(self) -> None:
@@ -176,7 +176,7 @@ class Session(Generic[A]):
             async with self._runtime:
                 yield
         finally:
-            self.author._over = True
+            self.author.run_has_ended = True
             self._runtime.log.close()
 
 
@@ -188,7 +188,7 @@ class LoopHost:
         self._mailbox = mailbox
         self._author = type(author).__name__
         self._callbacks = author
-        self._slow_s = author._slow_callback_s or SLOW_CALLBACK_S
+        self._slow_s = author.slow_callback_s or SLOW_CALLBACK_S
         self._loop = asyncio.get_running_loop()
         self._thread = threading.get_ident()
         self._woken = False
@@ -217,7 +217,7 @@ class LoopHost:
 
     def _post(self) -> None:
         self._woken = False
-        if not self._callbacks._over:
+        if not self._callbacks.run_has_ended:
             with contextlib.suppress(Unavailable):  # the runtime is stopping, so the posted value is not needed
                 self._runtime.post(self._mailbox, Posted())
 
@@ -281,7 +281,7 @@ def _unhandled_signals() -> list[signal.Signals]:
 def _framework_session(framework: F, cluster: Connection, state_dir: str | Path | None, log: Log | None) -> Session[F]:
     if isinstance(framework, type):
         raise ConfigError(f"framework: {framework.__name__} is a class; give one object of it, {framework.__name__}(…)")
-    if framework._over:
+    if framework.run_has_ended:
         raise LocalError(f"this {type(framework).__name__} has run already; make a new one for the next run")
     log = log or ProgramLog()
     addresses, keys = credentials(cluster.masters, cluster.key_dir, cluster.insecure, log)

@@ -124,7 +124,7 @@ class Client:
 class ClientCallbacks(Callbacks):
     """Runs a `Client` under a `ClientActor`. Other threads `post` functions that take the client."""
 
-    _slow_callback_s = 5.0
+    slow_callback_s = 5.0
 
     def __init__(self, identity: str, dialer: Dialer, failover_timeout_s: float) -> None:
         self.client = Client(identity, self, dialer, failover_timeout_s)

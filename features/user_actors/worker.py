@@ -428,7 +428,7 @@ class ActorExecutor(Executor):
     The platform passes its events to `post`, as functions that take the worker.
     """
 
-    _slow_callback_s = 5.0
+    slow_callback_s = 5.0
 
     def __init__(
         self, make_platform: Callable[[ActorExecutor, Assignment], Platform], observer: Observer | None = None

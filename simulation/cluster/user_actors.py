@@ -102,7 +102,7 @@ class _Platform(SimLane):
             self._post(lambda worker: worker.on_request(node.encode(), message.frame))
 
     def _post(self, event: Callable[[Worker], None]) -> None:
-        if not self.executor._over:
+        if not self.executor.run_has_ended:
             self.executor.post(event)
 
     def flush_files(self) -> None:
@@ -228,7 +228,7 @@ class SimProgram(BaseCluster):
         return self.worker_of(actor).name.rpartition("-executor")[0]
 
     def _post_frame(self, _node: str, message: LaneFrame) -> None:
-        if not self._callbacks._over:
+        if not self._callbacks.run_has_ended:
             self._callbacks.post(lambda client: client.on_reply(message.frame))
 
     def _new_answer(self) -> SimAnswer:

@@ -217,7 +217,7 @@ class SimChannel:
 
 
 def wake(host: Host, mailbox: str, author: Callbacks) -> None:
-    if host.up and not author._over:
+    if host.up and not author.run_has_ended:
         host.post(mailbox, Posted())
 
 
@@ -284,7 +284,9 @@ class SimWorker(Executor):
         self.world.reply(self.executor_id, reply)
 
     def after(self, delay_us: int, action: Callable[[], None]) -> None:
-        self.world.sim.world.schedule.after(delay_us, lambda: action() if self.host.up and not self._over else None)
+        self.world.sim.world.schedule.after(
+            delay_us, lambda: action() if self.host.up and not self.run_has_ended else None
+        )
 
     def end(self, task_id: str, state: TaskState, result: bytes) -> None:
         self.leases.pop(task_id, None)
@@ -313,7 +315,7 @@ class SimRunner:
 
     @property
     def is_alive(self) -> bool:
-        return self._worker.host.up and not self._worker._over and self.task_id in self._worker.leases
+        return self._worker.host.up and not self._worker.run_has_ended and self.task_id in self._worker.leases
 
     def end_local_call(self) -> None:
         self.has_local_call = False

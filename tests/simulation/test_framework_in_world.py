@@ -66,7 +66,7 @@ class Cluster:
         return host.spawn("framework", driver, durable=True, restart="temporary").start()
 
     def ended(self) -> bool:
-        return self.frameworks[-1]._over
+        return self.frameworks[-1].run_has_ended
 
 
 class Jobs(Framework):

@@ -313,7 +313,7 @@ def test_closing_waits_for_a_local_call_or_terminates_it(grace_s: float | None) 
     (number,) = world.submit(1, took_us=5 * SECOND_US)
     world.framework.post(Closing(drop=True, grace_s=grace_s))
     wake(world.host, "framework", world.framework)
-    world.sim.until(lambda: world.framework._over)
+    world.sim.until(lambda: world.framework.run_has_ended)
 
     assert world.errors[number] == ("" if grace_s is None else "the workers were terminated")
 

@@ -102,7 +102,8 @@ def preview(cluster: Connection, spec: BatchSpec, by_options: bool) -> bool:
         indexes = sorted(group.chosen())
         fits &= not text
         verdict = f"cannot start: {text}" if text else "the hosts can run it"
-        print(printable(f"{group.name}: {len(indexes)} instance{'s' * (len(indexes) > 1)}; {verdict}"))
+        noun = "instance" if len(indexes) == 1 else "instances"
+        print(printable(f"{group.name}: {len(indexes)} {noun}; {verdict}"))
         for index in indexes[:MAX_SHOWN]:
             line = group.shell or shlex.join(group.with_item(group.to_command(), index).argv)
             print(printable(f"  {index}{group.which(index)}: {line}"))

@@ -92,9 +92,9 @@ class Part(NamedTuple):
 def declared_parts(task: Row, fetched: list[tuple[str, str]], values: Mapping[str, str]) -> Iterator[Part]:
     """Yield the parts of a finished task for its group's `fetched_files`."""
     for number, (source, target) in enumerate(fetched):
-        yield Part(
-            task, *locate(target, values), f"{task['task_id']}.file-{number}", (), file_name(source, values), True
-        )
+        directory, name = locate(target, values)
+        receipt = f"{task['task_id']}.file-{number}"
+        yield Part(task, directory, name, receipt, source=file_name(source, values), is_replaced=True)
 
 
 async def fetch_declared(client: Client, parts: list[Part]) -> bool:
@@ -112,31 +112,39 @@ async def fetch_declared(client: Client, parts: list[Part]) -> bool:
     return is_whole
 
 
+def _make_plan(spec: BatchSpec) -> Plan:
+    dependencies = (*spec.after, *(text for group in spec.task for text in group.after))
+    waits_for_failure = any(text.endswith(":failed") for text in dependencies)
+
+    groups = {}
+    fetched = {}
+    retrying = []
+    items = {}
+    for group in spec.task:
+        if not group.output_patterns():
+            continue
+        may_be_skipped = waits_for_failure and (spec.after or group.after)
+        groups[group.name] = (group.stdout, group.stderr, 0 if may_be_skipped else len(group.chosen()))
+
+        if group.output_files:
+            fetched[group.name] = group.fetched_files()
+        if group.retries and not (group.requeues or group.gang):
+            retrying.append(group.name)
+        if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files()))):
+            items[group.name] = group.each
+    return Plan(f".mesos-actor-{new_id()}", groups, fetched, tuple(retrying), items)
+
+
 def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, operation_id: str) -> str:
     """Submit a batch that names output files, and return its id. Prepares their directories, and says how the files get
     there. Raises InvalidInput, Unavailable, and MesosActorError if a directory cannot be written."""
-    waits = (*spec.after, *(text for group in spec.task for text in group.after))
-    may_skip = any(text.endswith(":failed") for text in waits)
-    groups = {
-        group.name: (group.stdout, group.stderr, 0 if may_skip and (spec.after or group.after) else len(group.chosen()))
-        for group in spec.task
-        if group.output_patterns()
-    }
-    fetched = {group.name: group.fetched_files() for group in spec.task if group.output_files}
-    items = {
-        group.name: group.each
-        for group in spec.task
-        if PLACEHOLDER.search(str((group.stdout, group.stderr, group.fetched_files())))
-    }
-    encoded = msgspec.json.encode(items)
-    retrying = tuple(
-        group.name
-        for group in spec.task
-        if group.retries and not (group.requeues or group.gang) and group.name in groups
-    )
-    plan = Plan(
-        f".mesos-actor-{new_id()}", groups, fetched, retrying, items if len(encoded) <= MAX_LABEL_ITEMS_BYTES else None
-    )
+    plan = _make_plan(spec)
+    items_line = b""
+    encoded_items = msgspec.json.encode(plan.items)
+    if len(encoded_items) > MAX_LABEL_ITEMS_BYTES:
+        plan = msgspec.structs.replace(plan, items=None)
+        items_line = b"\n" + encoded_items
+
     markers = [directory / plan.marker for directory in plan.directories()]
     labels = submission.labels | {OUTPUT_LABEL: msgspec.json.encode(plan).decode()}
     marked = Submission("batch", submission.spec | {"output_marker": plan.marker}, labels)
@@ -150,9 +158,10 @@ def submit_batch(cluster: Connection, spec: BatchSpec, submission: Submission, o
         framework_id = jobs.submit(cluster, marked, operation_id, Batch(spec))
         undo.pop_all()
         for file in batch_files:
-            file.write(framework_id.encode() + (b"\n" + encoded if plan.items is None else b""))
+            file.write(framework_id.encode() + items_line)
+
     shared = f"tasks write to {markers[0].parent} where their host shares that directory; the other"
-    note(f"mesos-actor: {'output' if fetched else shared} files are fetched by: mesos-actor wait {framework_id}")
+    note(f"mesos-actor: {'output' if plan.fetched else shared} files are fetched by: mesos-actor wait {framework_id}")
     return framework_id
 
 
@@ -171,58 +180,99 @@ async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
     is_whole = await _fetch_batch(client, batch, output_dir)
     if is_over(batch) and (before := batch["labels"].get(AGAIN_LABEL)):
         for row in await client.query("frameworks", {"framework_id": before}):
-            is_whole &= OUTPUT_LABEL not in row["labels"] or await fetch(client, row, output_dir)
+            if OUTPUT_LABEL in row["labels"]:
+                is_whole &= await fetch(client, row, output_dir)
     return is_whole
+
+
+class _Fetcher:
+    """Fetches the files of one batch, a directory at a time, and collects what has failed."""
+
+    def __init__(self, client: Client, plan: Plan, framework_id: str, has_ended: bool) -> None:
+        self._client = client
+        self._plan = plan
+        self._framework_id = framework_id
+        self._has_ended = has_ended
+        self._silent_agents: set[str] = set()
+        self._own_markers: list[Path] = []
+        self.problems: list[str] = []
+
+    async def fetch_in_place(self, directory: Path, parts: list[Part]) -> None:
+        """Complete the files without a receipt, if this user has submitted the batch for this directory."""
+        marker = directory / self._plan.marker
+        receipts = _receipts(marker, self._framework_id)
+        if receipts is None:
+            if self._has_ended and not all(os.path.lexists(directory / part.name) for part in parts):
+                elsewhere = f"mesos-actor wait --output-dir DIR {self._framework_id}"
+                advice = f"run `wait` where it was submitted, or: {elsewhere}"
+                note(f"mesos-actor: output files for {directory} are not fetched here; {advice}")
+            return
+
+        self._own_markers.append(marker)
+        for attempts in _by_file(parts, receipts):
+            last = attempts[-1]
+            if last.receipt in receipts:
+                continue
+
+            path = directory / last.name
+            with self._collecting_problem(path):
+                if path.is_dir() or not _is_newer(path, last.task, marker):
+                    await _fetch_attempts(self._client, attempts, receipts, path, directory, self._silent_agents)
+                with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
+                    (marker / last.receipt).touch()
+
+    async def fetch_into(self, output_dir: Path, directory: Path, parts: list[Part]) -> None:
+        """Copy the files that were meant for `directory` below `output_dir`, and replace none."""
+        receipts = _receipts(directory / self._plan.marker, self._framework_id)
+        target = output_dir / directory.relative_to(os.path.commonpath(self._plan.directories()))
+        for attempts in _by_file(parts, receipts or set()):
+            path = target / attempts[-1].name
+            if not os.path.lexists(path):
+                with self._collecting_problem(path):
+                    await _fetch_attempts(self._client, attempts, set(), path, output_dir, self._silent_agents)
+
+    def remove_markers(self) -> None:
+        for marker in self._own_markers:
+            with _writing(), contextlib.suppress(FileNotFoundError):
+                shutil.rmtree(marker.rename(f"{marker}.done"))  # so that no other `wait` sees a part of the receipts
+
+    @contextlib.contextmanager
+    def _collecting_problem(self, path: Path) -> Iterator[None]:
+        try:
+            yield
+        except MesosActorError as error:
+            self.problems.append(f"{path}: {error}")
 
 
 async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> bool:
     framework_id = batch["framework_id"]
     has_ended = is_over(batch)
     plan = _plan_of(batch)
-    if (items := _items_of(plan, framework_id)) is None:
+    items = _items_of(plan, framework_id)
+    if items is None:
         if has_ended:
             note(f"mesos-actor: the files of {framework_id} are fetched only once, by `wait` where it was submitted")
         return output_dir is None
+
     parts, unknown = _parts_of(plan, items, batch, await _tasks_of(client, batch))
-    problems: list[str] = []
+    fetcher = _Fetcher(client, plan, framework_id, has_ended)
+    problems = fetcher.problems
     if unknown and batch.get("outcome") == "finished":
         problems.append(f"the cluster remembers no task of {unknown} instances; were they cancelled?")
-    silent: set[str] = set()
-    complete: list[Path] = []
+
     for directory in plan.directories():
         own = [part for part in parts if Path(part.directory) == directory]
-        marker = directory / plan.marker
-        target = directory
-        receipts = _receipts(marker, framework_id)
-        if output_dir is not None:
-            target = output_dir / directory.relative_to(os.path.commonpath(plan.directories()))
-        elif receipts is None:
-            if has_ended and not all(os.path.lexists(directory / part.name) for part in own):
-                advice = f"run `wait` where it was submitted, or: mesos-actor wait --output-dir DIR {framework_id}"
-                note(f"mesos-actor: output files for {directory} are not fetched here; {advice}")
-            continue
+        if output_dir is None:
+            await fetcher.fetch_in_place(directory, own)
         else:
-            complete.append(marker)
-        for *earlier, last in _by_file(own, receipts or set()):
-            path = target / last.name
-            if os.path.lexists(path) if output_dir else last.receipt in (receipts or ()):
-                continue
-            try:
-                if output_dir or path.is_dir() or not _is_newer(path, last.task, marker):
-                    written = set() if output_dir else receipts or set()
-                    await _fetch_attempts(client, [*earlier, last], written, path, output_dir or directory, silent)
-                with _writing(), contextlib.suppress(FileNotFoundError):  # another `wait` has removed the marker
-                    if output_dir is None:
-                        (marker / last.receipt).touch()
-            except MesosActorError as error:
-                problems.append(f"{path}: {error}")
+            await fetcher.fetch_into(output_dir, directory, own)
+
     if has_ended and problems:
         more = f" (and {len(problems) - 1} more)" if len(problems) > 1 else ""
         note(f"mesos-actor: output of {framework_id} is missing: {problems[0]}{more}; `wait` tries again each time")
         return False
-    for marker in complete if has_ended else ():
-        with _writing(), contextlib.suppress(FileNotFoundError):
-            shutil.rmtree(marker.rename(f"{marker}.done"))  # so that no other `wait` sees a part of the receipts
+    if has_ended:
+        fetcher.remove_markers()
     return True
 
 
@@ -264,7 +314,7 @@ def _parts_of(plan: Plan, items: Items, batch: Row, tasks: list[Row]) -> tuple[l
             if group in plan.groups and numbers and all(map(str.isdecimal, numbers)):
                 seen[group].add(numbers[0])
                 index = int(numbers[0])
-                attempt = int([*numbers, "0"][1])
+                attempt = int(numbers[1]) if len(numbers) > 1 else 0
                 item = next(iter(items.get(group, ())[index : index + 1]), None)
                 parts = _task_parts(plan, task, name_values(group, index, batch["framework_id"], task["task_id"], item))
                 found += ((attempt, part) for part in parts if part.source or not attempt or is_over(batch))

@@ -137,15 +137,18 @@ def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
         if name not in CHANGEABLE:
             may = ", ".join(map(_option, CHANGEABLE))
             raise BadParameter(f"{_option(name)} cannot be changed in a batch that is run again; these can: {may}")
-    (group,) = given(["true"])["task"] if typed else ({},)
+    if not typed:
+        return {}
+
+    (group,) = given(["true"])["task"]
     return {CHANGEABLE[name]: group[CHANGEABLE[name]] for name in typed}
 
 
 def _typed(line: Typed, given: TaskOptions) -> list[str]:
     """The options that were given, except those that pass on variables: they suit any batch."""
-    passing = (
-        ("env_all",) if any("=" in text or not text for text in given.keywords["env"] or ()) else ("env_all", "env")
-    )
+    passing = {"env_all"}
+    if all(text and "=" not in text for text in given.keywords["env"] or ()):
+        passing.add("env")
     return [name for name in given.keywords if name in line.names and name not in passing]
 
 
@@ -336,22 +339,28 @@ def batch_from_options(
         "pull_secret": pull_secret,
         "read_only_root": read_only,
     }
-    container = {field: value for field, value in container.items() if value}
+    container = _without_empty(container)
     if entrypoint is not None:
         container["entrypoint"] = [entrypoint] if entrypoint else []
+
     items = None
     if each or list(command) == [FROM_INPUT]:
         command, items = _items([] if list(command) == [FROM_INPUT] else command)
-        shell, command = (shell, command) if command else (True, [RUN_ITEM])
+        if not command:  # each item is a command
+            shell = True
+            command = [RUN_ITEM]
+
     if not command and not image:
         raise BadParameter("give what to run after --, or an --image that says so itself")
     if revocable and revocable_cpus:
         raise BadParameter("--revocable borrows memory, and --revocable-cpus does not; give only one of them")
     _check_words(command, shell)
-    program = _of_image(image) if not command else "run" if command == [RUN_ITEM] else _program(command[0])
+
+    program = _default_name(command, image)
+    stem = plain_name(name[:MAX_NAME_CHARS], program) if name else program
     group: dict[str, Any] = {
         # A random suffix lets `logs` and `kill` distinguish runs of the same program.
-        "name": f"{plain_name(name[:MAX_NAME_CHARS], program) if name else program}-{os.urandom(3).hex()}",
+        "name": f"{stem}-{os.urandom(3).hex()}",
         "cpus": cpus,
         "mem": mem,
         "disk": disk,
@@ -393,7 +402,47 @@ def batch_from_options(
         **({"indexes": indexes.split(",")} if indexes else {}),
         **({"shell": command[0]} if shell else {"command": command}),
     }
-    return {"name": name or program, "role": role, "task": [group]} | ({"priority": priority} if priority else {})
+    optional = {
+        "gpus": gpus,
+        "custom_resources": limit_pairs(resource, "--resource"),
+        "secrets": secret,
+        "credential": credential,
+        "user": user,
+        "packages": package,
+        "terminal": terminal,
+        "gang": gang,
+        "revocable": "cpus" if revocable_cpus else revocable,
+        "output_files": output_file,
+        "array": _ranges(array),
+        "container": container,
+        "each": items,
+    }
+    group |= _without_empty(optional)
+    if health_cmd:
+        group["health_check"] = {"shell": health_cmd}
+    if indexes:
+        group["indexes"] = indexes.split(",")
+    if shell:
+        group["shell"] = command[0]
+    else:
+        group["command"] = command
+
+    batch: dict[str, Any] = {"name": name or program, "role": role, "task": [group]}
+    if priority:
+        batch["priority"] = priority
+    return batch
+
+
+def _without_empty(keys: dict[str, Any]) -> dict[str, Any]:
+    return {key: value for key, value in keys.items() if value}
+
+
+def _default_name(command: Sequence[str], image: str) -> str:
+    if not command:
+        return _of_image(image)
+    if command == [RUN_ITEM]:
+        return "run"
+    return _program(command[0])
 
 
 def _check_words(command: Sequence[str], shell: bool) -> None:
@@ -430,8 +479,8 @@ def without_spec_location(error: InvalidInput, batch: dict[str, Any], word: str)
     return InvalidInput(text)
 
 
-def _ranges(text: str) -> str:
-    if not text:
+def _ranges(text: str | None) -> str | None:
+    if text == "":
         raise BadParameter("--array is empty; write a range such as 1-10")
     return text
 

@@ -177,7 +177,7 @@ class ClusterExecutor(Executor):
         framework.failover_timeout_s = failover_timeout_s
         framework.name = name
         framework.labels = {"mesos-actor/kind": "calls"}
-        framework._extra_posted = 2 * max_pending  # each call may be submitted and cancelled
+        framework.extra_post_capacity = 2 * max_pending  # each call may be submitted and cancelled
         framework.info()  # raises if the role or the timeout is invalid
         watchdog = Watchdog(Connection(settings.masters, key_dir, insecure), log)
         schedule = partial(_schedule, dialer, watchdog, masters=addresses, key_dir=key_dir, insecure=insecure, log=log)

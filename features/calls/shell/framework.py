@@ -171,7 +171,7 @@ class CallableFramework(Framework):
     is_attended = True
     handles_drains = True
     """A drain waits for running calls, which may not be safe to repeat. Leases expire by themselves."""
-    _slow_callback_s = 5.0
+    slow_callback_s = 5.0
     """One callback settles a whole batch, and runs the done-callbacks of all its futures."""
 
     def __init__(

@@ -236,7 +236,7 @@ class CallFuture(Future[R]):
             return True
         if self.done() or (owner := self._owner) is None:
             return False
-        post = owner[0].framework._post_beyond_limit
+        post = owner[0].framework.post_beyond_limit
         number = owner[1]
         post(Terminate(number, grace_s))
         self.add_done_callback(lambda _: post(Cancelled(number)))
@@ -305,7 +305,7 @@ class Calls:
         #: Call number -> the thread that unpickles its result.
         self._opening: dict[int, threading.Thread] = {}
         self.thread: ClientThread
-        self.channel = LocalChannel(lambda returned: self.framework._post_beyond_limit(returned), self.settle)
+        self.channel = LocalChannel(lambda returned: self.framework.post_beyond_limit(returned), self.settle)
 
     def start(self, framework: CallableFramework, run: Callable[[CallableFramework], object], name: str) -> None:
         """Run the scheduler in a thread. The interpreter waits for all calls before it exits."""
@@ -362,7 +362,7 @@ class Calls:
         try:
             self.framework.post(submitted)
         except LocalError:
-            if not self.framework._over:
+            if not self.framework.run_has_ended:
                 raise  # otherwise `_fail_calls` is about to set the error on all futures
 
     def failed(self, error: Exception) -> CallFuture[Any]:
@@ -384,7 +384,7 @@ class Calls:
             for future in futures:
                 future.cancel()
         if first or cancel:
-            self.framework._post_beyond_limit(Closing(cancel, grace_s))
+            self.framework.post_beyond_limit(Closing(cancel, grace_s))
 
     def in_own_thread(self) -> bool:
         """Whether the caller is in a thread that runs done-callbacks, and so cannot wait for the scheduler's end."""
@@ -487,7 +487,7 @@ class Calls:
             with self._lock:
                 if self._broken is None:
                     self._broken = error
-                    self.framework._post_beyond_limit(Broken())
+                    self.framework.post_beyond_limit(Broken())
             error = _broken_by(error)
         try:
             if error is None:

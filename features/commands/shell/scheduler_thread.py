@@ -37,7 +37,7 @@ class SchedulerThread(ClientThread):
         self.framework_id: Future[FrameworkId] = promise()
         self._scheduler = scheduler
         scheduler.tell_id = self._registered
-        scheduler._extra_posted = 2 * MAX_JOBS  # each job may be submitted and killed
+        scheduler.extra_post_capacity = 2 * MAX_JOBS  # each job may be submitted and killed
         self._jobs: dict[CommandRun, None] = {}
         self._closed = False
         #: Why the run has ended; empty before.
@@ -47,7 +47,7 @@ class SchedulerThread(ClientThread):
     @property
     def closed(self) -> bool:
         """Whether new jobs are refused."""
-        return self._closed or self._scheduler._over
+        return self._closed or self._scheduler.run_has_ended
 
     def jobs(self) -> list[CommandRun]:
         """The unfinished jobs, oldest first."""
@@ -82,7 +82,7 @@ class SchedulerThread(ClientThread):
         try:
             self._scheduler.post(request)
         except LocalError:
-            if not self._scheduler._over:
+            if not self._scheduler.run_has_ended:
                 raise
 
     def request(self, make: Callable[[Callable[[T], None]], Request], otherwise: Callable[[str], T]) -> Future[T]:
@@ -117,7 +117,7 @@ class SchedulerThread(ClientThread):
         if (left_s := self._scheduler.left_for_s) is not None:
             why = f"No master answers, so this program's work may run on; {leaving_text(left_s)}"
             self.log.event("warning", "jobs_left", {"text": why})
-        self._scheduler._over = True
+        self._scheduler.run_has_ended = True
         with self._lock:
             self._over = why
         self._scheduler.abandon(why)

@@ -54,7 +54,7 @@ class Bench:
         self.host.host.post("framework", Posted())
 
     def status(self) -> int:
-        self.sim.until(lambda: self.host.ended or self.run._over, 900)
+        self.sim.until(lambda: self.host.ended or self.run.run_has_ended, 900)
         self.run.output.finish()
         return self.run.exit_status()
 

@@ -31,13 +31,13 @@ class Idle:
 
     def __init__(self) -> None:
         self.over = threading.Event()
-        self._over = False
+        self.run_has_ended = False
 
     def post(self, _value: Any) -> None:
-        if self._over:
+        if self.run_has_ended:
             raise LocalError("the run is over")
 
-    def _post_beyond_limit(self, _value: Any) -> None:
+    def post_beyond_limit(self, _value: Any) -> None:
         pass
 
     def run(self, _framework: Any) -> None:
@@ -81,7 +81,7 @@ def test_a_call_may_be_cancelled_while_the_scheduler_takes_it(
 
 def test_a_call_submitted_while_the_scheduler_ends_fails_with_its_reason(idle: Idle) -> None:
     calls = started(idle)
-    idle._over = True
+    idle.run_has_ended = True
 
     future = calls.submit(CALL)
     idle.over.set()

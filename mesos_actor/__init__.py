@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     from mesos_actor.features.user_actors.api import ActorError as ActorError
     from mesos_actor.features.user_actors.api import Answer as Answer
     from mesos_actor.features.user_actors.api import DeadLetter as DeadLetter
+    from mesos_actor.features.user_actors.api import SpawnOptions as SpawnOptions
     from mesos_actor.features.user_actors.api import Group as Group
     from mesos_actor.features.user_actors.api import NotDelivered as NotDelivered
     from mesos_actor.features.user_actors.api import OutcomeUnknown as OutcomeUnknown
@@ -145,7 +146,7 @@ _NAMES = {
     "features.commands.shell.handle": "CommandHandle",
     "features.jobs.scoring": "Placement",
     "features.user_actors.api": (
-        "Actor ActorCrashed ActorError Answer DeadLetter Group NotDelivered OutcomeUnknown Ref Rejected"
+        "Actor ActorCrashed ActorError Answer DeadLetter Group NotDelivered OutcomeUnknown Ref Rejected SpawnOptions"
     ),
     "features.user_actors.cluster": "BaseCluster",
     "features.user_actors.frames": "ActorInfo",

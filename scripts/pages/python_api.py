@@ -26,7 +26,7 @@ SUBJECTS = {
             "Commands CommandHandle CommandResult CommandState CommandLocation CommandFailed DetachedCommands"
         ),
         "Actors": "Actor Cluster InProcessCluster BaseCluster Ref Answer Group ActorInfo DeadLetter ActorError "
-        "ActorCrashed NotDelivered OutcomeUnknown Rejected",
+        "SpawnOptions ActorCrashed NotDelivered OutcomeUnknown Rejected",
         "Writing schedulers": "Framework run running Session command_task Offer Demand Launch KnownTask Placement "
         "site_of Instruction OperationResult FrameworkActor",
         "Writing executors": "Executor run_executor executor_task ExecutorInfo ExecutorActor",
@@ -49,8 +49,10 @@ SUBJECTS = {
 }
 DRIVERS = ("FrameworkActor", "ExecutorActor")
 """Their methods are called by the runtime alone, and are not listed."""
-GIVEN = ("CommandHandle", "Ref", "Group", "Host", "SimAgent", "SimFramework", "SimMaster", "SimProgram")
+GIVEN = ("BaseCluster", "CommandHandle", "Faults", "Group", "Host", "Ref", "Session", "SimAgent", "SimCluster", "SimFramework", "SimMaster", "SimProgram")
 """Users get these from methods, so their constructors are not shown."""
+SECTION = re.compile(r"^(Examples?|Args|Returns|Yields|Raises):\n((?:    .*\n?|\n)+)", re.MULTILINE)
+"""A section of a docstring in Google's style: its title, and its indented lines."""
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 
@@ -134,8 +136,8 @@ def _module(name: str, module: ModuleType) -> Entry:
         if isinstance(node, ast.ClassDef) and not node.name.startswith("_"):
             bases = reversed(getattr(module, node.name).__mro__)
             fields = [field for base in bases for field in fields_of(module).get(base.__name__, ())]
-            parameters = ", ".join(f"{one.name}: {one.type}{one.default and ' = '}{one.default}" for one in fields)
-            members.append(Entry(f"{name}.{node.name}", f"{node.name}({parameters})", ast.get_docstring(node) or ""))
+            declared = ", ".join(f"{one.name}: {one.type}{one.default and ' = '}{one.default}" for one in fields)
+            members.append(Entry(f"{name}.{node.name}", f"{node.name}({declared})", ast.get_docstring(node) or ""))
         elif isinstance(node, ast.FunctionDef) and not node.name.startswith("_"):
             members.append(Entry(f"{name}.{node.name}", _signature(node, node.name), ast.get_docstring(node) or ""))
     return Entry(name, f"from mesos_actor.testing import {name}", inspect.getdoc(module) or "", members=tuple(members))
@@ -154,12 +156,53 @@ def entry(package: ModuleType, name: str) -> Entry:
     return _constant(name, package)
 
 
+def parameters(described: Entry) -> list[str]:
+    """The names of the parameters that the page shows for a function, a method or a constructor."""
+    signature = described.declaration.splitlines()[-1].removeprefix("async ")
+    if not re.match(r"\w+\(", signature):
+        return []
+    (function,) = ast.parse(f"def {re.sub(r', [*][)]', ')', signature)}: ...").body
+    assert isinstance(function, ast.FunctionDef)
+    arguments = [node for node in ast.iter_child_nodes(function.args) if isinstance(node, ast.arg)]
+    return [argument.arg for argument in arguments]
+
+
+def undescribed(described: Entry) -> list[str]:
+    """The parameters that the text neither lists under `Args` nor names as code."""
+    listed = re.findall(r"^    \**(\w+):", described.text, re.MULTILINE)
+    as_code = re.findall(r"\w+", " ".join(re.findall(r"`([^`]+)`", described.text)))
+    return [name for name in parameters(described) if name not in (*listed, *as_code)]
+
+
 def _markdown(docstring: str) -> Iterator[str]:
+    start = 0
+    for section in SECTION.finditer(docstring):
+        yield from _prose(docstring[start : section.start()])
+        yield _docstring_section(section[1], textwrap.dedent(section[2]).strip())
+        start = section.end()
+    yield from _prose(docstring[start:])
+
+
+def _docstring_section(title: str, body: str) -> str:
+    if title.startswith("Example"):
+        return f"```python\n{body}\n```"
+    if title in ("Returns", "Yields"):
+        return f"{title}: {' '.join(body.split())}"
+
+    rows = []
+    for item in re.split(r"\n(?=\S)", body):
+        name, _, text = item.partition(":")
+        rows.append((f"`{name}`", " ".join(text.split())))
+    headings = ("argument", "meaning") if title == "Args" else ("raises", "when")
+    return "\n".join(table(headings, *rows)).strip()
+
+
+def _prose(docstring: str) -> Iterator[str]:
     """Indented lines of a docstring are code, or a table made of blanks."""
-    for block in re.split(r"\n\n(?=\S)|\n\n(?= )(?<=[.:]\n\n)", docstring):
+    for block in re.split(r"\n\n(?=\S)|\n\n(?= )(?<=[.:]\n\n)", docstring.rstrip()):
         if block.startswith(" ") or re.search(r"\S {3,}\S", block):
             yield f"```text\n{textwrap.dedent(block)}\n```"
-        else:
+        elif block:
             yield block
 
 
@@ -179,11 +222,9 @@ def _section(one: Entry) -> Iterator[str]:
     yield f"### `{one.name}`"
     yield f"```python\n{_wrapped(one.declaration)}\n```"
     yield from _markdown(one.text)
-    if one.fields and not any(field.text or field.type for field in one.fields):
-        yield ", ".join(f"`{field.name}`" for field in one.fields)
-    elif one.fields:
+    if one.fields:
         rows = [(f"`{f.name}{f.type and ': '}{f.type}{f.default and ' = '}{f.default}`", f.text) for f in one.fields]
-        yield "\n".join(table(("attribute", ""), *rows)).strip()
+        yield "\n".join(table(("attribute", "meaning"), *rows)).strip()
     for member in one.members:
         name, rest = re.match(r"((?:async )?\w+)(.*)", member.declaration).groups()  # type: ignore[union-attr]
         yield f"- **`{name}`**`{rest}`\n\n" + textwrap.indent("\n\n".join(_markdown(member.text)), "  ")

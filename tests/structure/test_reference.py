@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import ast
+import inspect
 import re
 import subprocess
 import sys
+import textwrap
 from pathlib import Path
 from types import ModuleType
 
 import pytest
 
-from scripts.pages.python_api import SUBJECTS, entry
+from scripts.pages.python_api import SECTION, SUBJECTS, entry, undescribed
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -40,6 +43,26 @@ def test_every_public_name_and_method_is_listed_once_and_has_a_text(package: Mod
     entries = [entry(package, name) for name in listed]
 
     assert [one.name for found in entries for one in (found, *found.members) if not one.text] == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("package", SUBJECTS, ids=lambda package: package.__name__)
+def test_every_field_and_parameter_is_described_and_every_function_has_an_example(package: ModuleType) -> None:
+    missing = []
+    for name in package.__all__:
+        value = getattr(package, name)
+        public = entry(package, name)
+        missing += [f"{name}.{field.name}" for field in public.fields if not field.text]
+        if inspect.isfunction(value) and "Example:" not in public.text:
+            missing.append(f"an example of {name}")
+
+        for part in (public, *public.members):
+            missing += [f"{part.name}({parameter})" for parameter in undescribed(part)]
+            for title, body in SECTION.findall(part.text):
+                if title == "Example":
+                    ast.parse(textwrap.dedent(body), part.name)
+
+    assert missing == []
 
 
 def test_every_finding_is_listed() -> None:

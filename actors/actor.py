@@ -207,9 +207,11 @@ class Actor:
     """
 
     handlers: ClassVar[dict[type[Message], Handler]] = {}
+    """The handler of each class of message."""
     _public: ClassVar[dict[type[Message], Handler]] = {}
     """The handlers that accept any sender. Calling a guard for them would add a tenth to the cost of a message."""
     guards: Mapping[Sender | None, Guard] = {None: anybody, Sender.ANYBODY: anybody, Sender.PORT: from_port}
+    """What checks each kind of sender that a handler can declare."""
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)

@@ -95,10 +95,18 @@ class Callbacks:
         """Called once, first, before anything was sent."""
 
     def on_timer(self, name: str) -> None:
-        """A timer set by `set_timer` has fired."""
+        """A timer set by `set_timer` has fired.
+
+        Args:
+            name: The timer's name, of your choice.
+        """
 
     def on_posted(self, value: Any) -> None:
-        """Called with a value that another thread or coroutine passed to `post`."""
+        """Called with a value that another thread or coroutine passed to `post`.
+
+        Args:
+            value: Any object. It is passed as it is, without a copy.
+        """
 
     # -- read inside callbacks --------------------------------------------------------------------------------------
 

@@ -78,7 +78,14 @@ def matcher(pattern: str) -> Callable[[str], bool]:
 
 
 def site_of(offer: Offer) -> Site:
-    """Return the site of an offer's agent."""
+    """Return what a `Placement` needs to know of an offer's agent.
+
+    Example:
+        placement.add("web-1", site_of(offer))
+
+    Args:
+        offer: An offer that the framework has received.
+    """
     attributes = {attribute.name: attribute.value for attribute in offer.attributes}
     return attributes | {"hostname": offer.hostname, "agent": offer.agent_id, "isolation": offer.isolation}
 

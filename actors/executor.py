@@ -71,12 +71,20 @@ MAX_REGISTRATION_BYTES = 4 << 20
 
 
 class Executor(Callbacks):
-    """Runs tasks. A callback that raises ends the process with that exception, and with it all its tasks."""
+    """Runs tasks. A callback that raises ends the process with that exception, and with it all its tasks.
+
+    Example:
+        class Upper(Executor):
+            def on_launch(self, task):
+                self.update(task.task_id, TaskState.FINISHED, data=task.data.upper())
+    """
 
     #: Known from `on_registered` on.
     agent_id: AgentId
     framework_id: FrameworkId
+    """The framework that has launched this executor."""
     executor_id: ExecutorId
+    """The id in its `ExecutorInfo`."""
     #: The IP address or name by which others reach this host. It can change before each `on_registered`.
     agent_host: str
     #: What the framework put into `ExecutorInfo.data`.
@@ -102,16 +110,29 @@ class Executor(Callbacks):
 
     def on_launch(self, task: Task) -> None:
         """Run this task: report RUNNING if it takes a while, and exactly one terminal state. Must be overridden; must
-        not block (work in a thread and `post` its result)."""
+        not block (work in a thread and `post` its result).
+
+        Args:
+            task: The task, as the framework has launched it.
+        """
         raise NotImplementedError(f"{type(self).__name__} does not say how to launch a task; override on_launch")
 
     def on_kill(self, task_id: TaskId, grace_s: float) -> None:
         """End the task within `grace_s` and report a terminal state. The default reports KILLED at once, which is
-        correct only for tasks that have no running work to stop."""
+        correct only for tasks that have no running work to stop.
+
+        Args:
+            task_id: The id that the framework has given the task.
+            grace_s: Seconds that the task has to end by itself.
+        """
         self.update(task_id, TaskState.KILLED)
 
     def on_message(self, data: bytes) -> None:
-        """Called with a message from the framework."""
+        """Called with a message from the framework.
+
+        Args:
+            data: The message's bytes.
+        """
 
     def on_disconnected(self) -> None:
         """The agent has disconnected. Tasks keep running, and updates are queued."""
@@ -135,8 +156,24 @@ class Executor(Callbacks):
         signal: int | None = None,
         statistics: Statistics | None = None,
     ) -> None:
-        """Send a reliable status update to the framework. Raises LocalError for an unknown or ended task, and for a
-        state that only an agent or a master may report. The history keeps the `statistics` of a last update."""
+        """Send a status update to the framework. It is repeated until the framework has acknowledged it.
+
+        Example:
+            self.update(task_id, TaskState.FAILED, "the input is empty")
+
+        Args:
+            task_id: The id that the framework has given the task.
+            state: The task's new state.
+            message: The cause, for people.
+            data: Bytes for the framework, such as a small result.
+            healthy: Whether the task's checks pass. None: it has none.
+            exit_status: Its exit code, if it has exited by itself.
+            signal: The number of the signal that ended it, if one did.
+            statistics: What the task has used. The history keeps those of the last update.
+
+        Raises:
+            LocalError: The task is unknown or has ended, or only an agent or a master may report the state.
+        """
         self._running().update(
             Status(
                 TaskId(task_id),
@@ -152,7 +189,11 @@ class Executor(Callbacks):
         )
 
     def message(self, data: bytes) -> None:
-        """Send bytes to the framework, at most once."""
+        """Send bytes to the framework, at most once.
+
+        Args:
+            data: The message's bytes.
+        """
         self._running().message(data)
 
     def stop(self) -> None:
@@ -164,9 +205,19 @@ class Executor(Callbacks):
 
 
 class ExecutorActor(CallbackActor):
-    """Runs `executor` under the agent with the mailbox `agent`."""
+    """Runs `executor` under the agent with the mailbox `agent`.
+
+    Args:
+        executor: The instance whose callbacks it calls.
+        agent: The agent's mailbox.
+        framework_id: The framework that has launched the executor.
+        executor_id: The id in the executor's `ExecutorInfo`.
+        container_id: The container in which it runs.
+        host: As for `FrameworkActor`.
+    """
 
     author: Executor
+    """The executor that it runs."""
 
     def __init__(
         self,

@@ -64,7 +64,9 @@ class KnownTask(NamedTuple):
     """A task of this framework that has not ended, as far as is known here."""
 
     agent_id: AgentId
+    """The agent on which it was launched."""
     state: TaskState
+    """The latest state that the driver knows."""
 
 
 class SchedulingActions(Protocol):
@@ -112,6 +114,20 @@ class Framework(Callbacks):
 
     A callback that raises ends the run with that exception, and none of that callback's actions take effect.
     Creating an instance raises LocalError if a callback is misspelt or `async def`.
+
+    Example:
+        class Hello(Framework):
+            def on_offers(self, offers):
+                for offer in offers:
+                    share = offer.resources.take(Resources.of(cpus=1, mem=64))
+                    if share and not self.tasks:
+                        self.accept(offer, [command_task("hello", "echo hello", share)])
+                    else:
+                        self.decline(offer)
+
+            def on_update(self, status):
+                if is_terminal(status.state):
+                    self.stop()
     """
 
     name: str = ""
@@ -127,8 +143,11 @@ class Framework(Callbacks):
     user: str = ""
     """The Unix user its tasks run as; empty: the agent's own."""
     labels: Mapping[str, str] = {}
+    """Keys and values that describe the framework to readers of the cluster's state."""
     hostname: str = ""
+    """The scheduler's host, as shown to operators."""
     webui_url: str = ""
+    """The address of the framework's own web page, as shown to operators."""
     handles_drains: ClassVar[bool] = False
     """True: the framework ends its own tasks and executors on a draining agent (see `on_inverse_offers`), and only a
     forced drain kills them."""
@@ -166,39 +185,79 @@ class Framework(Callbacks):
     # -- callbacks --------------------------------------------------------------------------------------------------
 
     def on_registered(self, framework_id: FrameworkId) -> None:
-        """Called after subscribing with a leading master: at the start, and after every reconnection."""
+        """Called after subscribing with a leading master: at the start, and after every reconnection.
+
+        Args:
+            framework_id: The id that the cluster has given this framework.
+        """
 
     def on_offers(self, offers: Sequence[Offer]) -> None:
         """Called with new offers. No other framework gets their resources until they are answered or time out.
 
         The default declines them.
+
+        Args:
+            offers: The new offers. Answer each with `accept` or `decline`.
         """
         self.decline(offers)
 
     def on_rescinded(self, offer_ids: Sequence[OfferId]) -> None:
-        """These offers are no longer valid; tasks launched on them are dropped."""
+        """These offers are no longer valid; tasks launched on them are dropped.
+
+        Args:
+            offer_ids: The ids of the offers.
+        """
 
     def on_inverse_offers(self, offers: Sequence[InverseOffer]) -> None:
         """Called with all agents that the framework is asked to vacate, whenever that list changes: those with planned
-        maintenance and, with `handles_drains`, those that are draining. The list is empty after a disconnection."""
+        maintenance and, with `handles_drains`, those that are draining. The list is empty after a disconnection.
+
+        Args:
+            offers: One for each agent to vacate.
+        """
 
     def on_update(self, status: Status) -> None:
-        """Called with a status update. It is acknowledged once this returns and all data persisted here is on disk."""
+        """Called with a status update. It is acknowledged once this returns and all data persisted here is on disk.
+
+        Args:
+            status: The task's new state, with its cause.
+        """
 
     def on_operation(self, result: OperationResult) -> None:
         """Called with the result of an operation that has an id. Reason `unknown`: the connection broke meanwhile.
-        If a resource operation has taken effect, that is reported at least once, even after `unknown` or a restart."""
+        If a resource operation has taken effect, that is reported at least once, even after `unknown` or a restart.
+
+        Args:
+            result: The outcome, with the id that the operation was given.
+        """
 
     def on_message(self, agent_id: AgentId, executor_id: ExecutorId, data: bytes) -> None:
-        """Called with a message from a custom executor."""
+        """Called with a message from a custom executor.
+
+        Args:
+            agent_id: The agent's id, as in offers and updates.
+            executor_id: The id in the executor's `ExecutorInfo`.
+            data: The message's bytes.
+        """
 
     def on_agent_lost(self, agent_id: AgentId) -> None:
-        """An agent is unreachable or gone. Its tasks get separate updates."""
+        """An agent is unreachable or gone. Its tasks get separate updates.
+
+        Args:
+            agent_id: The agent's id, as in offers and updates.
+        """
 
     def on_executor_lost(
         self, agent_id: AgentId, executor_id: ExecutorId, exit_status: int | None, signal: int | None
     ) -> None:
-        """A custom executor ended, with this exit code or by this signal, when either is known."""
+        """A custom executor ended, with this exit code or by this signal, when either is known.
+
+        Args:
+            agent_id: The agent's id, as in offers and updates.
+            executor_id: The id in the executor's `ExecutorInfo`.
+            exit_status: Its exit code, if it has exited by itself.
+            signal: The number of the signal that ended it, if one did.
+        """
 
     def on_file(self, file: FileData) -> None:
         """Called with the result of `read_file`; `file.error` describes a failure."""
@@ -207,7 +266,11 @@ class Framework(Callbacks):
         """Called with the result of `query`; each of `result.rows` is a JSON object."""
 
     def on_instruction(self, instruction: Instruction) -> None:
-        """Called with a framework-specific request from an operator; reply with `answer`. The default refuses it."""
+        """Called with a framework-specific request from an operator; reply with `answer`. The default refuses it.
+
+        Args:
+            instruction: The operator's request.
+        """
         text = f"{self.name or type(self).__name__} takes no instructions"
         self.answer(instruction, ok=False, reason="invalid", text=text)
 
@@ -215,7 +278,12 @@ class Framework(Callbacks):
         """The leading master was lost, and all offers are invalid. The driver is already searching for a new one."""
 
     def on_error(self, reason: str, text: str) -> None:
-        """The master refused a request. If it refused the framework itself, the run then ends with a PeerError."""
+        """The master refused a request. If it refused the framework itself, the run then ends with a PeerError.
+
+        Args:
+            reason: The cause of a refusal, as a word for programs.
+            text: The same for people.
+        """
 
     def on_expired(self) -> None:
         """The failover timeout of a framework with `is_attended` is over.
@@ -234,14 +302,24 @@ class Framework(Callbacks):
         refuse_s: float = DEFAULT_REFUSE_S,
         operation_id: str = "",
     ) -> None:
-        """Launch `tasks` (and then `operations`) on these offers, which must be of one agent. Unused resources are
-        returned and not offered again for `refuse_s`. Every task gets an update, whatever happens. With an
-        `operation_id`, `on_operation` also reports the result. With nothing to do, this is the same as `decline`.
+        """Launch tasks on offers of one agent. Every task gets an update, whatever happens.
 
-        `operations` are carried out in order, so a `Launch` can use the `result` of a `reserve` or `create_volume`
-        before it (docs/work/volumes.md).
+        With nothing to do, this is the same as `decline`.
 
-        Raises LocalError for offers of several agents, or a task id that is in use by a live task.
+        Example:
+            share = offer.resources.take(Resources.of(cpus=1, mem=64))
+            self.accept(offer, [command_task("hello", "echo hello", share)])
+
+        Args:
+            offers: The offers, or their ids.
+            tasks: The tasks to launch. Their resources must be a part of the offers'.
+            operations: Carried out after `tasks` and in order, so that a `Launch` can use the `result` of a `reserve`
+                or `create_volume` before it (docs/work/volumes.md).
+            refuse_s: Seconds for which the unused resources are not offered again, unless `revive` is called.
+            operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
+
+        Raises:
+            LocalError: The offers are of several agents, or a live task has one of the ids.
         """
         driver = self._driving()
         asked = tuple(
@@ -266,6 +344,14 @@ class Framework(Callbacks):
         in their environment (docs/work/gangs.md).
 
         Raises LocalError for two offers of one agent, a task id that is in use, or more than 500 tasks.
+
+        Example:
+            self.accept_gang([(first_offer, [rank_0]), (second_offer, [rank_1])])
+
+        Args:
+            parts: Each offer with the tasks to launch on it.
+            start_timeout_s: Seconds within which all tasks must be RUNNING.
+            refuse_s: Seconds for which the unused resources are not offered again, unless `revive` is called.
         """
         launches = [
             (offer, [task if isinstance(task, Launch) else Launch((task,)) for task in tasks]) for offer, tasks in parts
@@ -273,7 +359,12 @@ class Framework(Callbacks):
         self._driving().accept_gang(launches, _ms("refuse_s", refuse_s), _ms("start_timeout_s", start_timeout_s))
 
     def watch_gang(self, task_ids: Iterable[str], start_timeout_s: float = DEFAULT_GANG_START_S) -> None:
-        """After a restart of the framework, give the live tasks of an earlier `accept_gang` their shared fate again."""
+        """After a restart of the framework, give the live tasks of an earlier `accept_gang` their shared fate again.
+
+        Args:
+            task_ids: The ids of the gang's live tasks.
+            start_timeout_s: Seconds within which all tasks must be RUNNING.
+        """
         self._driving().watch_gang([TaskId(task_id) for task_id in task_ids], _ms("start_timeout_s", start_timeout_s))
 
     def decline(
@@ -282,41 +373,90 @@ class Framework(Callbacks):
         refuse_s: float = DEFAULT_REFUSE_S,
         why: str = "",
     ) -> None:
-        """Decline offers. The same resources of that agent are not offered again for `refuse_s`, unless `revive` is
-        called. `why` is shown by `mesos-actor why`."""
+        """Give offers back, so that others can use their resources.
+
+        Example:
+            self.decline(offer, why="needs a GPU")
+
+        Args:
+            offers: The offers, or their ids.
+            refuse_s: Seconds for which the unused resources are not offered again, unless `revive` is called.
+            why: The reason that `mesos-actor why` shows.
+        """
         self._driving().decline(_as_offers(offers), _ms("refuse_s", refuse_s), why)
 
     def answer_inverse_offer(self, offer: InverseOffer, accept: bool) -> None:
-        """Tell operators, at most once, whether the agent can be vacated in time; see `maintenance list`."""
+        """Tell operators, at most once, whether the agent can be vacated in time; see `maintenance list`.
+
+        Args:
+            offer: One of those that `on_inverse_offers` got.
+            accept: Whether the framework will have left the agent in time.
+        """
         self._driving().answer_inverse_offer(offer.agent_id, accept)
 
     def revive(self, roles: Iterable[str] = ()) -> None:
-        """Clear filters and suppression to receive offers again, for these roles or for all."""
+        """Clear filters and suppression to receive offers again, for these roles or for all.
+
+        Args:
+            roles: Some of the framework's roles. Empty: all.
+        """
         self._driving().revive([Role(role) for role in roles])
 
     def suppress(self, roles: Iterable[str] = ()) -> None:
-        """Stop receiving offers until `revive`, for these roles or for all. A new subscription does not end it."""
+        """Stop receiving offers until `revive`, for these roles or for all. A new subscription does not end it.
+
+        Args:
+            roles: Some of the framework's roles. Empty: all.
+        """
         self._driving().suppress([Role(role) for role in roles])
 
     def request_demand(self, demands: Iterable[Demand]) -> None:
-        """Declare the tasks that wait for resources, replacing the previous demand. This bounds the wait for offers."""
+        """Declare the tasks that wait for resources, replacing the previous demand. This bounds the wait for offers.
+
+        Example:
+            self.request_demand([Demand(Role("*"), Resources.of(cpus=1, mem=64), count=10)])
+
+        Args:
+            demands: One for each role and size of task.
+        """
         self._driving().request_demand(tuple(demands))
 
     def kill(
         self, task_id: str, agent_id: str | None = None, grace_s: float | None = None, operation_id: str = ""
     ) -> None:
-        """Kill a task, retrying until it ends. `grace_s` is the time from TERM to KILL, by default the task's own."""
+        """Kill a task. The request is repeated until the task has ended, which `on_update` reports.
+
+        Example:
+            self.kill("hello", grace_s=10)
+
+        Args:
+            task_id: The id that the framework has given the task.
+            agent_id: The task's agent, for a task that is not in `self.tasks`.
+            grace_s: Seconds from SIGTERM to SIGKILL. None: the task's own grace period.
+            operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
+        """
         grace_ms = -1 if grace_s is None else _ms("grace_s", grace_s)
         self._driving().kill(TaskId(task_id), AgentId(agent_id or ""), grace_ms, OperationId(operation_id))
 
     def acknowledge(self, status: Status) -> None:
-        """Acknowledge an update; only needed with `manual_acknowledge`. Idempotent."""
+        """Acknowledge an update; only needed with `manual_acknowledge`. Idempotent.
+
+        Args:
+            status: An update of the task.
+        """
         self._driving().acknowledge(status)
 
     def reconcile(self, tasks: Iterable[str] | Mapping[str, str] | None = None) -> None:
-        """Request an `on_update` with the current state of these tasks (ids, or a map from id to agent id); with None,
-        of all our tasks that the master knows. Retried until answered. The driver does this automatically for
-        `self.tasks` after every re-registration and every 15 minutes."""
+        """Ask for an `on_update` with the current state of tasks. The request is repeated until it is answered.
+
+        The driver does this by itself for `self.tasks`, after every new registration and every 15 minutes.
+
+        Example:
+            self.reconcile(["hello"])
+
+        Args:
+            tasks: Their ids, or a map from id to agent id. None: all of this framework that the master knows.
+        """
         if tasks is None:
             self._driving().reconcile(None)
             return
@@ -327,30 +467,67 @@ class Framework(Callbacks):
         """Signal the command of the task in `status`, at most once, through its agent. `on_operation` gets the result.
 
         Raises LocalError for a task of a custom executor, an id that is empty or in use, or if no master is connected.
+
+        Args:
+            status: An update of the task.
+            number: The signal's number, such as `signal.SIGUSR1`.
+            operation_id: An id of your choice, which the result carries.
         """
         self._driving().signal(status, int(number), OperationId(operation_id))
 
     def shut_down_executor(self, agent_id: str, executor_id: str) -> None:
-        """Ask a custom executor to end its tasks and exit, at most once. It is killed after its `shutdown_grace_ms`."""
+        """Ask a custom executor to end its tasks and exit, at most once. It is killed after its `shutdown_grace_ms`.
+
+        Args:
+            agent_id: The agent's id, as in offers and updates.
+            executor_id: The id in the executor's `ExecutorInfo`.
+        """
         self._driving().shutdown(AgentId(agent_id), ExecutorId(executor_id))
 
     def message(self, agent_id: str, executor_id: str, data: bytes, direct: bool = False) -> None:
         """Send bytes to a custom executor, at most once. `direct` bypasses the master, for bulk data; the executor's
-        agent must then be reachable from here."""
+        agent must then be reachable from here.
+
+        Args:
+            agent_id: The agent's id, as in offers and updates.
+            executor_id: The id in the executor's `ExecutorInfo`.
+            data: The message's bytes.
+            direct: Whether to send it straight to the agent.
+        """
         self._driving().message(AgentId(agent_id), ExecutorId(executor_id), data, direct)
 
     def read_file(
         self, status: Status, path: str, offset_bytes: int = 0, length_bytes: int = 262_144, operation_id: str = ""
     ) -> None:
-        """Read from the sandbox of the task in `status`; `on_file` gets the result, at most once. `path` is relative
-        (`stdout`), a read returns at most 256 KiB, and a negative offset counts from the end. A second call with the
-        same id retries the request; there is still only one result."""
+        """Read from a task's sandbox. `on_file` gets the result, at most once.
+
+        Example:
+            self.read_file(status, "stderr", offset_bytes=-1_000)
+
+        Args:
+            status: An update of the task.
+            path: Relative to the sandbox, such as `stdout`.
+            offset_bytes: Where to begin. A negative offset counts from the end.
+            length_bytes: How much to read. A read returns at most 256 KiB.
+            operation_id: An id of your choice, which the result carries. A second call with it repeats the request, and
+                there is still only one result.
+        """
         self._driving().read_file(status, path, offset_bytes, length_bytes, OperationId(operation_id))
 
     def query(self, what: str, match: Mapping[str, str], operation_id: str = "", after: str = "") -> None:
-        """Query the leading master like any client: the rows of `mesos-actor frameworks --json`, `tasks`, … whose
-        fields equal `match`. `on_rows` gets a thousand at a time, at most once; `after` is the `next` of the page
-        before. There is no callback if no master leads or the reply is lost, so the caller must retry."""
+        """Query the leading master like any client. `on_rows` gets a thousand rows at a time, at most once.
+
+        There is no callback if no master leads or the reply is lost, so the caller must retry.
+
+        Example:
+            self.query("tasks", {"framework_id": self.framework_id})
+
+        Args:
+            what: Which rows, such as `frameworks` or `tasks`. They are those of the commands' `--json`.
+            match: The values that a row's fields must have.
+            operation_id: An id of your choice, which the result carries.
+            after: The `next` of the page before. Empty: the first page.
+        """
         self._driving().query(what, match, OperationId(operation_id), after)
 
     def write_file(
@@ -358,13 +535,30 @@ class Framework(Callbacks):
     ) -> None:
         """Write to the standard input (path `stdin`) of the task in `status`, which was launched with `Command.input`.
         `end` closes the input. `on_file` gets the result, at most once: its `size_bytes` is the total accepted so far,
-        and the rest must be written again from that offset."""
+        and the rest must be written again from that offset.
+
+        Args:
+            status: An update of the task.
+            path: Always `stdin`.
+            data: The next bytes of the input.
+            offset_bytes: Their position in the whole input.
+            end: Whether the input ends after them.
+            operation_id: An id of your choice, which the result carries.
+        """
         self._driving().write_file(status, path, data, offset_bytes, end, OperationId(operation_id))
 
     def answer(
         self, instruction: Instruction, ok: bool = True, reason: str = "", text: str = "", data: bytes = b""
     ) -> None:
-        """Reply to an operator's instruction, once."""
+        """Reply to an operator's instruction, once.
+
+        Args:
+            instruction: The operator's request.
+            ok: Whether it was carried out.
+            reason: The cause of a refusal, as a word for programs.
+            text: The same for people.
+            data: The answer's content, in a format of the framework's choice.
+        """
         self._driving().answer(instruction, ok, reason, text, data)
 
     def persist(self, key: str, data: bytes | None) -> None:
@@ -470,8 +664,37 @@ def command_task(
     group_volumes: Iterable[GroupVolume] = (),
     mounts: Iterable[VolumeMount] = (),
 ) -> Task:
-    """A task that runs a command. A list is the argument vector, and a string runs through `/bin/sh -c`. An empty
-    command with a container image runs the image's default program."""
+    """Return a task that runs a command, for `Framework.accept`.
+
+    Example:
+        task = command_task("sort-1", ["sort", "words"], share, max_completion_s=600)
+
+    Args:
+        task_id: An id that none of the framework's live tasks has.
+        command: A list is the argument vector, and a string runs through `/bin/sh -c`. An empty list runs the default
+            program of the container's image.
+        resources: A part of an offer, from `offer.resources.take`.
+        name: The name that listings show. Empty: the id.
+        env: Environment variables of the command.
+        uris: Files to put into its sandbox first.
+        labels: Keys and values that describe the task.
+        max_completion_s: Seconds after which the task is killed and has failed. 0: no limit.
+        limits: Upper limits on what it uses.
+        container: Its image, volumes and network. None: it runs on the agent's host.
+        rlimits: Kernel limits on each of its processes.
+        output: How much of its output is kept.
+        health_check: Sets `Status.healthy`, and kills the task after repeated failures.
+        readiness_check: Sets `Status.healthy`, and never kills.
+        check: Only sets `Status.check_status`.
+        kill_grace_s: Seconds from SIGTERM to SIGKILL when it is killed.
+        group: The name of its task group; see `Task.group`.
+        sidecar: Whether it only serves its group, and ends after the group's other tasks.
+        group_volumes: Directories that it shares with its group.
+        mounts: Where it sees persistent volumes.
+
+    Raises:
+        ValueError: A time is negative. Other mistakes show after the launch, as an update with the state ERROR.
+    """
     shell = isinstance(command, str)
     argv = (command,) if isinstance(command, str) else tuple(command)
     return Task(
@@ -504,7 +727,19 @@ def command_task(
 def executor_task(
     task_id: str, executor: ExecutorInfo, resources: Resources, data: bytes = b"", limits: TaskLimits = NO_LIMITS
 ) -> Task:
-    """A task for a custom executor, which is started on the agent unless it runs there already."""
+    """A task for a custom executor, which is started on the agent unless it runs there already.
+
+    Example:
+        upper = ExecutorInfo(ExecutorId("upper"), Command(("python3", "/opt/upper.py")))
+        task = executor_task("word-1", upper, share, data=b"hello")
+
+    Args:
+        task_id: An id that none of the framework's live tasks has.
+        executor: The executor that runs it.
+        resources: The task's part of an offer, without the executor's own.
+        data: What the executor gets as `task.data`.
+        limits: What the task adds to the limits of the executor's container.
+    """
     name = TaskId(task_id)
     return Task(task_id=name, resources=resources, executor=executor, name=task_id, data=data, limits=limits)
 

@@ -60,12 +60,12 @@ if TYPE_CHECKING:
     from mesos_actor.features.user_actors.api import ActorError as ActorError
     from mesos_actor.features.user_actors.api import Answer as Answer
     from mesos_actor.features.user_actors.api import DeadLetter as DeadLetter
-    from mesos_actor.features.user_actors.api import SpawnOptions as SpawnOptions
     from mesos_actor.features.user_actors.api import Group as Group
     from mesos_actor.features.user_actors.api import NotDelivered as NotDelivered
     from mesos_actor.features.user_actors.api import OutcomeUnknown as OutcomeUnknown
     from mesos_actor.features.user_actors.api import Ref as Ref
     from mesos_actor.features.user_actors.api import Rejected as Rejected
+    from mesos_actor.features.user_actors.api import SpawnOptions as SpawnOptions
     from mesos_actor.features.user_actors.cluster import BaseCluster as BaseCluster
     from mesos_actor.features.user_actors.frames import ActorInfo as ActorInfo
     from mesos_actor.features.user_actors.shell.cluster import Cluster as Cluster

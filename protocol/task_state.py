@@ -14,26 +14,42 @@ class TaskState(enum.StrEnum):
     """States of a task; the names are Mesos' without `TASK_`. No LOST: every framework is partition-aware."""
 
     STAGING = "STAGING"
+    """The master has accepted the launch, and the task has not started yet."""
     STARTING = "STARTING"
+    """The task is being prepared on its agent. Not every task reports this."""
     RUNNING = "RUNNING"
+    """The task runs. The state is repeated when its health changes."""
     KILLING = "KILLING"
+    """The task is being killed, and has not ended yet."""
     FINISHED = "FINISHED"
+    """Terminal: it has succeeded."""
     FAILED = "FAILED"
+    """Terminal: it has ended with an error, exceeded a limit, or could not be started."""
     KILLED = "KILLED"
+    """Terminal: its framework, an operator, a preemption or its health check has ended it."""
     ERROR = "ERROR"
+    """Terminal: it is invalid or not allowed. The same launch would fail again."""
     DROPPED = "DROPPED"
+    """Terminal: it never started, for a passing cause such as an outdated offer. Launch it again."""
     GONE = "GONE"
+    """Terminal: it has vanished, as in a reboot of its host. It may have done a part of its work."""
     GONE_BY_OPERATOR = "GONE_BY_OPERATOR"
+    """Terminal: an operator has declared its agent gone."""
     UNREACHABLE = "UNREACHABLE"
+    """Its agent has lost contact. Not terminal: the task may still run and come back, or never be heard of again."""
     UNKNOWN = "UNKNOWN"
+    """The answer to `reconcile` for a task that the master does not know. Not terminal."""
 
 
 class Source(enum.StrEnum):
     """Who made a status update."""
 
     MASTER = "MASTER"
+    """The leading master, or the driver in its place."""
     AGENT = "AGENT"
+    """The task's agent."""
     EXECUTOR = "EXECUTOR"
+    """The task's custom executor."""
 
 
 LATEST_STATE = "Reconciliation: Latest task state"
@@ -44,36 +60,67 @@ class Reason(enum.StrEnum):
     """Why a task is in its state: machine-readable, Mesos' names without their `REASON_`."""
 
     NONE = ""
+    """The state needs no explanation."""
     AGENT_DISCONNECTED = "AGENT_DISCONNECTED"
+    """The agent was not connected to the leader at the launch."""
     AGENT_FULL = "AGENT_FULL"
+    """The agent takes no further task, or a port that the task needs is in use."""
     AGENT_REMOVED = "AGENT_REMOVED"
+    """The master has given the agent up."""
     AGENT_REMOVED_BY_OPERATOR = "AGENT_REMOVED_BY_OPERATOR"
+    """An operator has declared the agent gone."""
     AGENT_REREGISTERED = "AGENT_REREGISTERED"
+    """An unreachable agent has come back."""
     AGENT_RESTARTED = "AGENT_RESTARTED"
+    """The agent or its host was restarted."""
     AGENT_STALE_TERM = "AGENT_STALE_TERM"
+    """The launch came from a master that no longer leads."""
     COMMAND_FAILED = "COMMAND_FAILED"
+    """The command has exited with a status other than 0, or was ended by a signal."""
     CONTAINER_LAUNCH_FAILED = "CONTAINER_LAUNCH_FAILED"
+    """The command could not be started, for example because its program is missing."""
     CONTAINER_LIMITATION = "CONTAINER_LIMITATION"
+    """The task has exceeded a limit other than memory and disk."""
     CONTAINER_LIMITATION_DISK = "CONTAINER_LIMITATION_DISK"
+    """The task has used too much disk space."""
     CONTAINER_LIMITATION_MEMORY = "CONTAINER_LIMITATION_MEMORY"
+    """The task has used too much memory."""
     CONTAINER_UPDATE_FAILED = "CONTAINER_UPDATE_FAILED"
+    """The limits of its executor's container could not be changed."""
     EXECUTOR_REGISTRATION_TIMEOUT = "EXECUTOR_REGISTRATION_TIMEOUT"
+    """Its executor has not connected to the agent in time."""
     EXECUTOR_REREGISTRATION_TIMEOUT = "EXECUTOR_REREGISTRATION_TIMEOUT"
+    """Its executor has not connected again after the agent's restart."""
     EXECUTOR_TERMINATED = "EXECUTOR_TERMINATED"
+    """Its executor has ended before the task did."""
     EXIT_STATUS_UNKNOWN = "EXIT_STATUS_UNKNOWN"
+    """The command has ended, but its exit status was lost. It may have succeeded."""
     FETCH_FAILED = "FETCH_FAILED"
+    """One of its `uris` could not be put into the sandbox."""
     FRAMEWORK_REMOVED = "FRAMEWORK_REMOVED"
+    """Its framework was torn down, or stayed away for longer than its failover timeout."""
     GC_ERROR = "GC_ERROR"
+    """A reason of Mesos that this cluster never gives."""
     INVALID_OFFERS = "INVALID_OFFERS"
+    """The offers of the launch were not valid, or no longer."""
     MAX_COMPLETION_TIME_REACHED = "MAX_COMPLETION_TIME_REACHED"
+    """The task has reached its time limit."""
     NO_FREE_PROCESSORS = "NO_FREE_PROCESSORS"
+    """The agent has too few free processors for `pinned_cpus`."""
     RECONCILIATION = "RECONCILIATION"
+    """The update answers a reconciliation."""
     RESOURCES_UNKNOWN = "RESOURCES_UNKNOWN"
+    """A reason of Mesos that this cluster never gives."""
     STORAGE_FULL = "STORAGE_FULL"
+    """The agent's disk had no room to start the task."""
     TASK_GROUP_INVALID = "TASK_GROUP_INVALID"
+    """Its task group is invalid; the message says why."""
     TASK_INVALID = "TASK_INVALID"
+    """The task is invalid; the message says why."""
     TASK_KILLED_DURING_LAUNCH = "TASK_KILLED_DURING_LAUNCH"
+    """The task was killed before it had started."""
     TASK_UNAUTHORIZED = "TASK_UNAUTHORIZED"
+    """Its owner may not launch this task, or has reached a limit."""
 
 
 _LIVE = frozenset({TaskState.STAGING, TaskState.STARTING, TaskState.RUNNING, TaskState.KILLING})
@@ -108,7 +155,17 @@ def may_follow(before: TaskState, after: TaskState) -> bool:
 
 
 def is_terminal(state: TaskState) -> bool:
-    """Whether a task in this state has ended for good."""
+    """Return whether a task in this state has ended for good.
+
+    It is False for UNREACHABLE and UNKNOWN, although no further update may ever follow them.
+
+    Example:
+        if is_terminal(status.state):
+            self.stop()
+
+    Args:
+        state: The state of an update.
+    """
     return state in TERMINAL
 
 

@@ -48,8 +48,11 @@ class Timing(msgspec.Struct, frozen=True, kw_only=True):
     """Raft timing in milliseconds. The election timeout is random between its two bounds."""
 
     election_min_ms: int = 500
+    """The shortest silence of the leader after which a follower stands for election."""
     election_max_ms: int = 1_000
+    """The longest such silence."""
     heartbeat_ms: int = 100
+    """The time between the leader's heartbeats."""
     idle_factor: float = 3.5
     """Heartbeats are this many times further apart while nothing is written or read, and all followers answer."""
     fallback_ms: int = 1_000

@@ -72,7 +72,15 @@ class Log:
     def event(
         self, level: str, event: str, fields: Mapping[str, Any] | None = None, *, actor: str = "", cause: str = ""
     ) -> None:
-        """Write one line. Never raises. The exception in a field `error` is printed with its traceback."""
+        """Write one line. Never raises. The exception in a field `error` is printed with its traceback.
+
+        Args:
+            level: `debug`, `info`, `warning` or `error`.
+            event: The event's name.
+            fields: Its values by name.
+            actor: The actor that reports it.
+            cause: The id of the request that led to it.
+        """
         rank = _RANK.get(level, logging.ERROR)
         if rank >= _RANK["warning"]:
             self.problems[level, event] += 1
@@ -198,7 +206,11 @@ class MemoryLog(Log):
         self.lines.append({"level": level, "event": event, "actor": actor, "cause": cause, **(fields or {})})
 
     def events(self, event: str) -> list[dict[str, Any]]:
-        """The lines of this event."""
+        """The lines of this event.
+
+        Args:
+            event: The event's name.
+        """
         return [line for line in self.lines if line["event"] == event]
 
 

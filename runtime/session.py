@@ -61,17 +61,31 @@ def run(
     insecure: bool = False,
     log: Log | None = None,
 ) -> F:
-    """Run `framework` in this thread until it stops, and return it.
+    """Run a framework in this thread until it stops, and return it.
 
-    `masters`: `host:port[,host:port…]` or a list; by default MESOS_ACTOR_MASTERS, else those of the current context.
-    `state_dir` stores the framework's id and records, so that the next run can resume; without it nothing is persisted.
-    `key_dir` holds the cluster's keys (default: MESOS_ACTOR_KEY_DIR, else the context's). `insecure` switches
-    encryption and authentication off. `log`: by default the logger `mesos_actor`.
+    SIGINT and SIGTERM, unless they have other handlers, disconnect gracefully and raise KeyboardInterrupt and
+    SystemExit. The tasks then keep running for the framework's `failover_timeout_s`.
 
-    Raises any exception from a callback, PeerError if the master permanently refuses the framework, ConfigError,
-    SecurityError, StorageError. SIGINT and SIGTERM, unless they have other handlers, disconnect gracefully (tasks keep
-    running for `failover_timeout_s`) and raise KeyboardInterrupt and SystemExit. Inside a running asyncio loop, use
-    `running` instead.
+    Example:
+        mesos_actor.run(Hello(), state_dir="~/hello-state")
+
+    Args:
+        framework: An instance that has not run before.
+        masters: `host:port[,host:port…]` or a list. By default MESOS_ACTOR_MASTERS, or else those of the current
+            context.
+        state_dir: Where the framework's id and records are stored, so that the next run can resume. None: nothing is
+            kept.
+        key_dir: The directory of your keys. By default MESOS_ACTOR_KEY_DIR, or else that of the current context.
+        insecure: Switches encryption and authentication off. The cluster must do the same.
+        log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
+
+    Raises:
+        PeerError: The master refuses the framework for good.
+        ConfigError: An attribute of the framework or the masters' addresses cannot be used.
+        SecurityError: The keys cannot be used.
+        StorageError: `state_dir` cannot be read or written.
+        LocalError: The instance has run before, or this thread runs an asyncio loop; use `running` there.
+        Exception: Whatever a callback has raised.
     """
     try:
         asyncio.get_running_loop()
@@ -100,11 +114,25 @@ async def running(
     failover: bool = False,
     log: Log | None = None,
 ) -> AsyncIterator[Session[F]]:
-    """Run `framework` on the running asyncio loop during the block. Callbacks run while the block awaits.
+    """Run a framework on the running asyncio loop during the block. Callbacks run while the block awaits.
 
-    The session's `wait()` returns the framework once it stops by itself. Leaving the block tears the framework down.
-    With `failover`, or after an exception in the block, it only disconnects and its `failover_timeout_s` applies.
-    Otherwise like `run`.
+    Leaving the block tears the framework down. It raises the same errors as `run`.
+
+    Example:
+        async with mesos_actor.running(Hello()) as session:
+            await session.wait()
+
+    Args:
+        framework: An instance that has not run before.
+        masters: `host:port[,host:port…]` or a list. By default MESOS_ACTOR_MASTERS, or else those of the current
+            context.
+        state_dir: Where the framework's id and records are stored, so that the next run can resume. None: nothing is
+            kept.
+        key_dir: The directory of your keys. By default MESOS_ACTOR_KEY_DIR, or else that of the current context.
+        insecure: Switches encryption and authentication off. The cluster must do the same.
+        failover: Whether leaving the block only disconnects, as it does after an exception. The tasks then keep running
+            for the framework's `failover_timeout_s`.
+        log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
     """
     session = _framework_session(framework, Connection(masters, key_dir, insecure), state_dir, log)
     async with session.opened():
@@ -120,7 +148,14 @@ async def running(
 
 
 class Session(Generic[A]):
-    """One run of a framework or executor."""
+    """One run of a framework or executor. `running` makes it.
+
+    Args:
+        author: The framework or executor.
+        driver: Makes the actor that calls its callbacks.
+        runtime: Runs that actor.
+        mailbox: The actor's name in the runtime.
+    """
 
     def __init__(self, author: A, driver: Callable[[LoopHost], CallbackActor], runtime: Runtime, mailbox: str) -> None:
         self.author = author
@@ -135,7 +170,11 @@ class Session(Generic[A]):
         return self.result()
 
     def request_stop(self, failover: bool = False) -> None:
-        """Schedule the equivalent of the framework's or executor's `stop`. Does nothing if it has stopped."""
+        """Schedule the equivalent of the framework's or executor's `stop`. Does nothing if it has stopped.
+
+        Args:
+            failover: Whether a framework's tasks keep running, for its next run to take over.
+        """
         if not self.author.run_has_ended:
             self.author.post(StopRequest(failover))
 
@@ -233,10 +272,21 @@ def client_session(
 
 
 def run_executor(executor: Executor, log: Log | None = None) -> None:
-    """Run `executor` in this thread until it stops, under the agent that started this process.
+    """Run an executor in this thread until it stops, under the agent that started this process.
 
-    Raises ConfigError if no agent started it, and any exception from a callback. Removes the agent's keys from the
-    environment, so that child processes do not inherit them.
+    The agent's keys are removed from the environment, so that child processes do not inherit them.
+
+    Example:
+        if __name__ == "__main__":
+            run_executor(Upper())
+
+    Args:
+        executor: An instance that has not run before.
+        log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
+
+    Raises:
+        ConfigError: No agent has started this process.
+        Exception: Whatever a callback has raised.
     """
     agent = Address(_variable(environment.AGENT_ADDRESS))
     framework_id = FrameworkId(_variable(environment.FRAMEWORK_ID))

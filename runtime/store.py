@@ -338,12 +338,20 @@ class MemoryStore:
         self.commits = 0
 
     def load(self, actor: str) -> dict[str, Record]:
-        """Return the actor's records by key, including writes that are not committed."""
+        """Return the actor's records by key, including writes that are not committed.
+
+        Args:
+            actor: The actor's name.
+        """
         kept = {key: data for (owner, key), data in self.rows.items() if owner == actor}
         return _with_open_writes(actor, kept, self._open)
 
     def apply(self, writes: Iterable[Write]) -> None:
-        """Add writes to the open transaction."""
+        """Add writes to the open transaction.
+
+        Args:
+            writes: Records to store or delete.
+        """
         self._open.update(encode_writes(writes))
 
     def commit(self) -> None:

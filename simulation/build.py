@@ -50,15 +50,37 @@ def cluster(
     invariants: bool = True,
     tolerate_failures: bool = False,
 ) -> SimCluster:
-    """Build a running cluster at virtual time 0, with `masters` masters (odd) and `agents` agents of `resources`.
+    """Build a simulated cluster, running at virtual time 0.
 
-    A single master's host is `master`; several are `master0`, `master1`, ... `registry`: their replica settings.
-    `seed`: defaults to the pytest plugin's (`--sim-seed`), or 0. `plan`: the faults, none by default. When the plugin
-    replays a file (`--sim-replay`), the file's seed and faults override both.
-    `master` and `agent`: fields of MasterSettings and AgentSettings. `event_write_delay_ms` and `history_max_age_ms`
-    are 0 unless given, because replay files count messages.
-    `runs`: how commands behave. `invariants`: check the invariants (checks/). `tolerate_failures`: restart an actor
-    that raises, as in production, instead of stopping the run.
+    When the pytest plugin replays a file (`--sim-replay`), the file's seed and faults replace those given here.
+
+    Example:
+        sim = cluster(agents=2)
+        hello = sim.add_framework(Hello)
+        sim.until(lambda: hello.ended)
+
+    Args:
+        agents: The number of agents. Their hosts are `agent0`, `agent1`, ...
+        seed: Determines every random choice. None: that of `--sim-seed`, or 0.
+        plan: The faults. None: there are none.
+        resources: What an agent has, such as `cpus:4;mem:1024`, with memory in MiB.
+        masters: The number of masters, which is odd. A single one's host is `master`; several are `master0`, `master1`,
+            ...
+        registry: The settings of their replicas.
+        attributes: An agent's attributes, for constraints.
+        master: Fields of MasterSettings. `event_write_delay_ms` and `history_max_age_ms` are 0 unless given, because
+            replay files count messages.
+        agent: Fields of AgentSettings.
+        allocator: Makes each leader's allocator.
+        runs: Says how each command behaves; see `run_of`.
+        settings: The speed of the network and the disks.
+        invariants: Whether the invariants are checked after every event.
+        tolerate_failures: Whether an actor that raises is restarted, as in production. Otherwise the run stops with
+            ActorFailed.
+
+    Raises:
+        ConfigError: The number of masters or a fault is invalid.
+        TypeError: `master` or `agent` names no setting.
     """
     recorded = recording.current
     if recorded is not None:

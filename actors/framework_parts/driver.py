@@ -66,9 +66,16 @@ PARTS = (Requests, TrackedTasks, Gangs, OfferBook, Subscription, Absence)
 
 
 class FrameworkActor(CallbackActor):
-    """Runs `framework` against the leading one of `masters` (mailboxes `tcp://host:port/master`)."""
+    """Runs `framework` against the leading one of `masters` (mailboxes `tcp://host:port/master`).
+
+    Args:
+        framework: The instance whose callbacks it calls.
+        masters: The masters' mailboxes.
+        host: Times the callbacks and wakes the loop in a real process. None: neither is done, as in a test.
+    """
 
     author: Framework
+    """The framework that it runs."""
 
     def __init__(self, framework: Framework, masters: Sequence[Address], host: CallbackHost | None = None) -> None:
         super().__init__(framework, host)

@@ -73,10 +73,20 @@ _Heap = list[tuple[int, int]]
 
 
 class Placement:
-    """Counts where tasks run, and ranks offers for further tasks. Raises InvalidInput for a bad constraint or strategy.
+    """Counts where tasks run, and ranks offers for further tasks.
 
-    `spread` prefers the zone with the fewest tasks, then the agent with the fewest. `pack` prefers the agent with the
-    most.
+    Example:
+        placement = Placement(["hostname:UNIQUE"])
+        if placement.refusal(offer) is None:
+            placement.add("web-1", site_of(offer))
+
+    Args:
+        constraints: What hosts must meet; see docs/work/placement.md.
+        strategy: `spread` prefers the zone with the fewest tasks, then the agent with the fewest. `pack` prefers the
+            agent with the most.
+
+    Raises:
+        InvalidInput: A constraint or the strategy is invalid.
     """
 
     def __init__(self, constraints: Iterable[str | Constraint] = (), strategy: str = SPREAD) -> None:
@@ -94,13 +104,22 @@ class Placement:
         self._counts = {name: Counter[str]() for name in counted_attributes}
 
     def add(self, task_id: str, site: Site) -> None:
-        """Count a task at `site`, which is `site_of(offer)`."""
+        """Count a task at `site`, which is `site_of(offer)`.
+
+        Args:
+            task_id: The id that the framework has given the task.
+            site: The result of `site_of(offer)`.
+        """
         self.remove(task_id)
         self._sites[task_id] = site
         self._count(site, 1)
 
     def remove(self, task_id: str) -> Site | None:
-        """Stop counting a task. Returns its site, or None if the task was not counted."""
+        """Stop counting a task. Returns its site, or None if the task was not counted.
+
+        Args:
+            task_id: The id that the framework has given the task.
+        """
         site = self._sites.pop(task_id, None)
         if site is not None:
             self._count(site, -1)
@@ -114,7 +133,11 @@ class Placement:
                 del counts[value]
 
     def count_on(self, agent_id: str) -> int:
-        """The number of counted tasks on an agent."""
+        """The number of counted tasks on an agent.
+
+        Args:
+            agent_id: The agent's id, as in offers and updates.
+        """
         return self._counts["agent"][agent_id]
 
     @property
@@ -123,7 +146,11 @@ class Placement:
         return len(self._counts["agent"])
 
     def score(self, site: Site) -> tuple[int, int]:
-        """The score of a site for the next task; higher is better."""
+        """The score of a site for the next task; higher is better.
+
+        Args:
+            site: The result of `site_of(offer)`.
+        """
         on_agent = self._counts["agent"][site["agent"]]
         if not self._spreads:
             return 0, on_agent
@@ -132,7 +159,11 @@ class Placement:
         return -in_zone, -on_agent
 
     def refusal(self, offer: Offer) -> str | None:
-        """Why the next task may not use the offer, or None."""
+        """Why the next task may not use the offer, or None.
+
+        Args:
+            offer: An offer that the framework has received.
+        """
         for constraint in self._constraints:
             problem = constraint.matches(offer)
             if not problem and constraint.is_relation:

@@ -115,9 +115,18 @@ class Ref(Generic[A]):
     @overload
     def ask(self, handler: str, /, *args: Any, **kwargs: Any) -> Answer[Any]: ...
     def ask(self, handler: Handler, /, *args: Any, **kwargs: Any) -> Answer[Any]:
-        """Call a handler, such as `Counter.add` or "add", and return its future result.
+        """Call a handler, and return its future result.
 
-        Raises InvalidInput for arguments that cannot be encoded or exceed 1 GiB.
+        Example:
+            count = counter.ask(Counter.add, 2).result()
+
+        Args:
+            handler: A method of the actor's class, such as `Counter.add`, or its name.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+
+        Raises:
+            InvalidInput: The arguments cannot be encoded, or exceed 1 GiB.
         """
         return self._sender.ask(self, handler, args, kwargs)
 
@@ -126,14 +135,31 @@ class Ref(Generic[A]):
     @overload
     def tell(self, handler: str, /, *args: Any, **kwargs: Any) -> None: ...
     def tell(self, handler: Handler, /, *args: Any, **kwargs: Any) -> None:
-        """Like `ask`, without a result. A failure goes to the sender's `on_dead_letter`."""
+        """Like `ask`, without a result. A failure goes to the sender's `on_dead_letter`.
+
+        Example:
+            counter.tell(Counter.add, 2)
+
+        Args:
+            handler: A method of the actor's class, such as `Counter.add`, or its name.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+        """
         self._sender.tell(self, handler, args, kwargs)
 
     def options(self, *, retry: bool | None = None, timeout_s: float | None = None) -> Ref[A]:
         """Return a reference whose calls have these options. They are not sent along with the reference.
 
-        `retry`: if the actor is lost during a call, send the call again to its next incarnation. The handler may then
-        run twice, but what it persists takes effect once. `timeout_s`: end a call with an ActorError after this time.
+        Example:
+            counter.options(retry=True, timeout_s=60).ask(Counter.add, 2)
+
+        Args:
+            retry: Whether a call is sent again to the next incarnation if the actor is lost during it. The handler may
+                then run twice, but what it persists takes effect once. None: as before.
+            timeout_s: Seconds after which a call ends with an ActorError. None: as before.
+
+        Raises:
+            InvalidInput: The timeout is not positive.
         """
         if timeout_s is not None and not timeout_s > 0:
             raise InvalidInput(f"timeout_s: {timeout_s!r} is not a time; give a positive number of seconds")
@@ -182,11 +208,26 @@ class Group(Generic[A]):
         self, handler: Callable[Concatenate[A, P], R], /, *args: P.args, **kwargs: P.kwargs
     ) -> list[Answer[R]]: ...
     def ask_all(self, handler: Callable[..., Any], /, *args: Any, **kwargs: Any) -> list[Answer[Any]]:
-        """Ask every member, and return the future results in the members' order."""
+        """Ask every member, and return the future results in the members' order.
+
+        Example:
+            counts = [answer.result() for answer in shards.ask_all(Counter.add, 0)]
+
+        Args:
+            handler: A method of the actor's class, such as `Counter.add`, or its name.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+        """
         return [member.ask(handler, *args, **kwargs) for member in self.members]
 
     def tell_all(self, handler: Callable[Concatenate[A, P], Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
-        """Tell every member."""
+        """Tell every member.
+
+        Args:
+            handler: A method of the actor's class, such as `Counter.add`, or its name.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+        """
         for member in self.members:
             member.tell(handler, *args, **kwargs)
 
@@ -197,7 +238,13 @@ class Group(Generic[A]):
         )
 
     def options(self, *, retry: bool | None = None, timeout_s: float | None = None) -> Group[A]:
-        """Return a group whose members have these options; see `Ref.options`."""
+        """Return a group whose members have these options; see `Ref.options`.
+
+        Args:
+            retry: Whether a call is sent again to the next incarnation if the actor is lost during it. The handler may
+                then run twice, but what it persists takes effect once. None: as before.
+            timeout_s: Seconds after which a call ends with an ActorError. None: as before.
+        """
         return Group(member.options(retry=retry, timeout_s=timeout_s) for member in self.members)
 
     def __getitem__(self, index: int) -> Ref[A]:
@@ -246,6 +293,7 @@ class SpawnOptions(TypedDict, total=False):
     max_restarts: int
     """After more failures within `period_s` (by default 5 in 60 s), the actor and its group fail for good."""
     period_s: float
+    """The seconds within which `max_restarts` counts failures."""
     strategy: Strategy
     """Who restarts with a failed member of a group: nobody (`one_for_one`, the default), all (`one_for_all`), or those
     spawned later (`rest_for_one`)."""
@@ -259,8 +307,11 @@ class DeadLetter(msgspec.Struct, frozen=True):
     """A `tell` that has failed. The class of `error` says whether its handler has run."""
 
     to: str
+    """The name of the actor that was told."""
     handler: str
+    """The name of the handler."""
     error: ActorError
+    """What an `ask` would have raised."""
 
     def __str__(self) -> str:
         return f"tell {self.handler} to {self.to}: {type(self.error).__name__}: {self.error}"
@@ -293,6 +344,13 @@ class Actor:
     Handlers run one at a time. An `async def` handler lets others run at each `await`. The code between two such points
     is a **turn**. A turn's writes are committed together, and its result and messages leave only after that commit. A
     turn that raises has none of these effects. Handlers must not block, or use the system's clock and randomness.
+
+    Example:
+        class Counter(Actor):
+            def add(self, amount: int) -> int:
+                count = self.persisted("count", 0) + amount
+                self.persist("count", count)
+                return count
     """
 
     _services: ActorServices
@@ -314,11 +372,19 @@ class Actor:
         return None
 
     def on_timer(self, name: str) -> Awaitable[None] | None:
-        """Called when a timer of `set_timer` is due."""
+        """Called when a timer of `set_timer` is due.
+
+        Args:
+            name: The name that `set_timer` was given.
+        """
         return None
 
     def on_dead_letter(self, letter: DeadLetter) -> Awaitable[None] | None:
-        """Called when a `tell` of this incarnation has failed. The default writes a line to the task's stderr."""
+        """Called when a `tell` of this incarnation has failed. The default writes a line to the task's stderr.
+
+        Args:
+            letter: The failed `tell`, with its error.
+        """
         self._services.log(str(letter))
         return None
 
@@ -352,27 +418,66 @@ class Actor:
         group: str | None = None,
         **options: Unpack[SpawnOptions],
     ) -> Awaitable[Ref[A]]:
-        """Like `Cluster.spawn`, after this turn's commit. Unless `detached`, the child ends with this incarnation,
-        and this incarnation fails if the child exceeds its `max_restarts`. Raises InvalidInput."""
+        """Start another actor, like `Cluster.spawn`, after this turn's commit.
+
+        Unless it is `detached`, the child ends with this incarnation, and this incarnation fails if the child exceeds
+        its `max_restarts`.
+
+        Example:
+            child = await self.spawn(Counter, mem_mb=64)
+
+        Args:
+            kind: The actor's class.
+            args: The arguments of its constructor.
+            name: Its name, unique in the namespace. None: one is made up.
+            group: The name of a group that it joins.
+            options: Its resources, placement and restarts; see `SpawnOptions`.
+
+        Raises:
+            InvalidInput: The class, its arguments or an option is invalid.
+        """
         return self._services.spawn(kind, args, name, group, options)
 
     def stop_actor(self, actor: Ref[Any]) -> Awaitable[None]:
-        """End another actor and delete its state. The awaitable completes when the supervisor has recorded that."""
+        """End another actor and delete its state. The awaitable completes when the supervisor has recorded that.
+
+        Args:
+            actor: The reference of the actor to end.
+        """
         return self._services.stop_actor(actor.name)
 
     def persist(self, key: str, value: Any) -> None:
-        """Store a copy of `value` under `key` for all later incarnations, on any host. None deletes the key.
+        """Store a copy of a value for all later incarnations, on any host.
 
-        Raises InvalidInput if the value cannot be encoded, or the key, value or whole state exceeds its limit.
+        Example:
+            self.persist("seen", {1, 2})
+
+        Args:
+            key: 1 to 128 printable characters.
+            value: What a call could pass. None deletes the key.
+
+        Raises:
+            InvalidInput: The value cannot be stored, or the key, the value or the whole state exceeds its limit.
         """
         self._services.persist(key, value)
 
     def persisted(self, key: str, default: Any = None, type: Any = Any) -> Any:
-        """Return a copy of the value under `key`, or `default` if there is none.
+        """Return a copy of a value that this or an earlier incarnation has persisted.
 
-        The standard library's value types return as they were persisted, at any depth. Your own dataclasses, named
-        tuples and enums need their class: give it as `type`, such as `list[Point]`, or give a `default` of it.
-        Otherwise they return as dicts, lists and plain values. Raises InvalidInput if the value has another type.
+        The standard library's value types return as they were, at any depth. Your own dataclasses, named tuples and
+        enums need their class, from `type` or `default`. Otherwise they return as dicts, lists and plain values.
+
+        Example:
+            self.seen = self.persisted("seen", set())
+            self.points = self.persisted("points", [], type=list[Point])
+
+        Args:
+            key: The key that `persist` was given.
+            default: What to return if there is no such key.
+            type: The type to decode the value as.
+
+        Raises:
+            InvalidInput: The value has another type.
         """
         return self._services.persisted(key, default, type)
 
@@ -381,7 +486,19 @@ class Actor:
         return self._services.persisted_keys(prefix)
 
     def set_timer(self, name: str, delay_s: float) -> None:
-        """Schedule `on_timer(name)`, replacing an earlier timer of this name. Timers end with their incarnation."""
+        """Schedule `on_timer(name)`, replacing an earlier timer of this name. Timers end with their incarnation.
+
+        Example:
+            self.set_timer("flush", 5)
+
+        Args:
+            name: Any text; `on_timer` gets it.
+            delay_s: Seconds from now.
+
+        Raises:
+            InvalidInput: The delay is negative or too long.
+            LocalError: The actor has too many timers.
+        """
         self._services.set_timer(name, delay_s)
 
     def cancel_timer(self, name: str) -> None:
@@ -394,7 +511,16 @@ class Actor:
 
     def run_blocking(self, function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Awaitable[R]:
         """Run `function` in a thread, after this turn's commit. Await its result or exception. The function may block
-        and start processes, but must not use the actor or a reference."""
+        and start processes, but must not use the actor or a reference.
+
+        Example:
+            text = await self.run_blocking(path.read_text)
+
+        Args:
+            function: What to call.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+        """
         return self._services.run_blocking(lambda: function(*args, **kwargs))
 
     def stop(self) -> None:

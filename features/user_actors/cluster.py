@@ -63,6 +63,13 @@ class BaseCluster(abc.ABC):
     """Spawns, finds and stops the actors of one namespace. Use it in a `with` block, or call `close`.
 
     Methods that ask the supervisor raise InvalidInput if it refuses, and Unavailable after `timeout_s`.
+
+    Args:
+        rng: The source of every random choice.
+        timeout_s: Seconds to wait for the supervisor.
+        log: Gets each warning.
+        role: The role of the actors' resources.
+        make_array: Builds a NumPy array from its dtype, shape and bytes.
     """
 
     _environment = Environment()
@@ -94,6 +101,20 @@ class BaseCluster(abc.ABC):
 
         If an actor of this class has the `name` already, returns that actor and changes nothing. If one with the name
         has failed, or was stopped with `keep_state`, the new actor gets its state. `group` adds the actor to a group.
+
+        Example:
+            counter = cluster.spawn(Counter, name="visits", cpus=0.5, detached=True)
+
+        Args:
+            kind: The actor's class.
+            args: The arguments of its constructor.
+            name: Its name, unique in the namespace. None: one is made up.
+            group: The name of a group that it joins.
+            options: Its resources, placement and restarts; see `SpawnOptions`.
+
+        Raises:
+            InvalidInput: The class, its arguments or an option is invalid, or the supervisor refuses.
+            Unavailable: The supervisor has not answered in time. The actor may exist all the same.
         """
         if name is None and options.get("detached"):
             raise InvalidInput("detached: no other program could find this actor; give it a name")
@@ -104,7 +125,18 @@ class BaseCluster(abc.ABC):
         self, kind: type[A], size: int, /, *args: Any, name: str | None = None, **options: Unpack[SpawnOptions]
     ) -> Group[A]:
         """Like `spawn`, for the members `NAME-0` to `NAME-(size - 1)` of the group `name`. They are spread over the
-        agents that offer room."""
+        agents that offer room.
+
+        Example:
+            shards = cluster.spawn_group(Counter, 4, name="shard")
+
+        Args:
+            kind: The actor's class.
+            size: The number of members.
+            args: The arguments of its constructor.
+            name: The group's name. None: one is made up.
+            options: Its resources, placement and restarts; see `SpawnOptions`.
+        """
         if name is None and options.get("detached"):
             raise InvalidInput("detached: no other program could find this group; give it a name")
         if not 1 <= size <= MAX_NAMES:
@@ -136,12 +168,21 @@ class BaseCluster(abc.ABC):
         return [location.info for location in self._order(frames.Locate())]
 
     def info(self, actor: Ref[Any] | str) -> ActorInfo:
-        """Return the state of one actor; it is "unknown" if there is no such actor."""
+        """Return the state of one actor; it is "unknown" if there is no such actor.
+
+        Args:
+            actor: The actor's reference or name.
+        """
         return self._order(frames.Locate(_names(actor)))[0].info
 
     def stop(self, actors: Ref[Any] | Group[Any] | str, *, keep_state: bool = False) -> None:
         """End actors, and wait until they have ended. Their state is deleted, unless `keep_state` keeps it for the next
-        actors with their names. Calls that have not started end with NotDelivered."""
+        actors with their names. Calls that have not started end with NotDelivered.
+
+        Args:
+            actors: An actor's reference or name, or a group.
+            keep_state: Whether what they have persisted is kept.
+        """
         locations = self._order(frames.Stop(self._token(), _names(actors), keep_state=keep_state))
         while names := tuple(location.info.name for location in locations if location.info.state == "stopping"):
             self._pause(0.02)
@@ -185,13 +226,27 @@ class BaseCluster(abc.ABC):
     # -- for references -----------------------------------------------------------------------------------------------
 
     def ask(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Answer[Any]:
-        """Carry out `Ref.ask`."""
+        """Carry out `Ref.ask`.
+
+        Args:
+            to: The actor to call.
+            handler: A method of the actor's class, such as `Counter.add`, or its name.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+        """
         answer = self._new_answer()
         self._call(to, handler, (args, kwargs), partial(self._answered, answer, handler))
         return answer
 
     def tell(self, to: Ref[Any], handler: Handler, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-        """Carry out `Ref.tell`."""
+        """Carry out `Ref.tell`.
+
+        Args:
+            to: The actor to call.
+            handler: A method of the actor's class, such as `Counter.add`, or its name.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+        """
         self._call(to, handler, (args, kwargs), partial(self._told, to.name, handler))
 
     def _call(self, to: Ref[Any], handler: Handler, arguments: Any, on_end: Callable[[Outcome, bytes], None]) -> None:

@@ -208,16 +208,23 @@ class ActorInfo(Struct, frozen=True):
     """An actor as its supervisor sees it."""
 
     name: str
+    """Its name in the namespace."""
     state: Literal["pending", "starting", "running", "stopping", "stopped", "failed", "unknown"]
+    """`pending` while it waits for room or for a restart; `unknown` if there is no such actor."""
     class_name: str = ""
+    """The qualified name of its class."""
     group: str = ""
+    """The name of its group; empty if it has none."""
     hostname: str = ""
+    """The host on which it was started."""
     restarts: int = 0
+    """How often it was started again."""
     reason: str = ""
     """Why it waits, or why its last incarnation ended."""
     task_id: str = ""
     """The task of its current or last incarnation."""
     state_bytes: int = 0
+    """The size of what it has persisted."""
 
 
 class Location(Struct, frozen=True, omit_defaults=True):

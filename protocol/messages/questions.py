@@ -67,10 +67,15 @@ class OperationResult(Message, frozen=True):
     """The answer to an operation that carried an id: `ok`, or a machine-readable `reason` with a text for people."""
 
     operation_id: Id[OperationId]
+    """The id that the operation was given."""
     ok: bool
+    """Whether it has succeeded."""
     reason: Text = ""
+    """Why not, as a word for programs, such as `invalid` or `unknown`."""
     text: Text = ""
+    """The same for people."""
     data: Data = b""
+    """The answer's content, for operations that have one."""
 
 
 ASK_ELSEWHERE = frozenset({"not-leading", "deposed"})

@@ -286,8 +286,11 @@ class Instruction(Message, frozen=True):
     """A framework-specific request from an operator. Answer: InstructionDone."""
 
     operation_id: Id[OperationId]
+    """Names the request in its answer."""
     reply_to: Id[Address]
+    """The client that waits for the answer."""
     data: Data
+    """The request, in a format of the framework's choice."""
 
 
 class Posted(Message, frozen=True):

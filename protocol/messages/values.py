@@ -38,11 +38,15 @@ class NamedPort(Value, frozen=True):
     """A port on which a task serves. (Mesos: Port)"""
 
     number: int
+    """The port's number."""
     name: Id[str] = ""
+    """The name under which endpoint lists have it, such as `http`."""
     protocol: Id[str] = ""
     """`tcp`, `udp`, or several with commas. Empty: not stated."""
     visibility: Id[str] = ""
+    """As in `Discovery`, for this port alone."""
     labels: Few[tuple[Text, Text]] = ()
+    """Keys and values for readers of Mesos' APIs."""
 
 
 class Discovery(Value, frozen=True):
@@ -54,10 +58,15 @@ class Discovery(Value, frozen=True):
     ports: Few[NamedPort] = ()
     """The main port comes first. Empty: the task's `ports` resources."""
     visibility: Id[str] = "CLUSTER"
+    """Who is meant to find the task: `FRAMEWORK`, `CLUSTER` or `EXTERNAL`."""
     environment: Id[str] = ""
+    """Free text, such as `production`."""
     location: Id[str] = ""
+    """Free text, such as the name of a data centre."""
     version: Id[str] = ""
+    """The service's version, as free text."""
     labels: Few[tuple[Text, Text]] = ()
+    """Further keys and values."""
 
 
 # -- checks ------------------------------------------------------------------------------------------------------------
@@ -79,7 +88,9 @@ class Check(Value, frozen=True):
     port: int = 0
     """A port on the loopback address of the task's network namespace."""
     path: Text = "/"
+    """What `http` and `https` ask for."""
     ipv6: bool = False
+    """Whether probes connect to `::1` instead of `127.0.0.1`."""
     delay_ms: int = 15_000
     """From the task's start to the first probe."""
     interval_ms: int = 10_000
@@ -104,6 +115,7 @@ class CheckStatus(Value, frozen=True):
     """The latest result of a general check. (Mesos: CheckStatusInfo)"""
 
     kind: Id[str]
+    """The `kind` of the check."""
     code: int | None = None
     """The exit status, the HTTP status, or for TCP 0 (connected) or 1. None: no result yet, a timeout or an error."""
 
@@ -135,6 +147,7 @@ class Volume(Value, frozen=True):
     container_path: str
     """Absolute, in the container's own root."""
     read_only: bool = False
+    """Whether the container cannot write it."""
     name: Text = ""
     """An existing volume of Docker Engine, in place of `host_path`, which is then empty. (Mesos: DOCKER_VOLUME)"""
     driver: Text = ""
@@ -145,7 +158,9 @@ class VolumeMount(Value, frozen=True):
     """Where a command sees a persistent volume: one among its resources, or a shared volume of its offer."""
 
     role: Id[str]
+    """The role for which the volume is reserved."""
     volume_id: Id[str]
+    """The volume's name within that role."""
     path: Id[str]
     """A file name in the sandbox or, with an image, any path."""
     read_only: bool = False
@@ -171,6 +186,7 @@ class ContainerSpec(Value, frozen=True):
     type: str = ""
     """`linux` (namespaces and cgroups of our own), `docker` (Docker Engine), or empty: whichever the agent prefers."""
     volumes: Many[Volume] = ()
+    """Directories and files of the host that the container sees."""
     network: str = "host"
     """`host`: the host's network. `bridge`: its own address on the agent's bridge, with full outbound access and
     inbound access through `ports`. `own`: a namespace with only loopback or, for type `docker`, the network that the
@@ -178,6 +194,7 @@ class ContainerSpec(Value, frozen=True):
     pull: str = "missing"
     """When to pull the image: `missing` (if not yet on the agent), `always`, `never`."""
     read_only_root: bool = False
+    """Whether its root file system cannot be written."""
     ports: Many[PortMapping] = ()
     """For network `bridge`: the ports published on the host's addresses."""
     entrypoint: Few[Text] | None = None
@@ -212,6 +229,7 @@ class Uri(Value, frozen=True):
     output_file: str = ""
     """Its name in the sandbox, a relative path; empty: the last part of `path`."""
     executable: bool = False
+    """Whether the file is made executable."""
     extract: bool = False
     """Unpack it in the sandbox: a zip, or a tar that is plain or has gzip, bzip2, xz or zstd."""
     data: bytes | None = None
@@ -307,7 +325,9 @@ class Command(Value, frozen=True):
     shell: bool = False
     """True: `argv` has exactly one item, given to /bin/sh -c. Costs one more exec."""
     env: Variables = {}
+    """Environment variables, beside those that the agent sets."""
     uris: Many[Uri] = ()
+    """Files to put into the sandbox before it starts."""
     user: str = ""
     """Unix user to run as; empty: the framework's, else the agent's own. Another user needs an agent run by root."""
     container: ContainerSpec | None = None
@@ -315,6 +335,7 @@ class Command(Value, frozen=True):
     rlimits: Many[RLimit] = ()
     """At most one per kind. Other kinds are inherited from the agent."""
     output: OutputLimit = OutputLimit()
+    """How much of its stdout and stderr is kept."""
     input: bool = False
     """Its standard input is a pipe that its framework writes to (see WriteFile); else it is empty. (Mesos: none)"""
     cwd: str = ""
@@ -324,11 +345,13 @@ class Command(Value, frozen=True):
     """The standard streams are a pseudo-terminal, to which clients can attach. All output goes to the file `stdout`.
     Excludes `input`. (Mesos: ContainerInfo.tty_info)"""
     group_volumes: Few[GroupVolume] = ()
+    """Directories that it shares with the other tasks of its group."""
     mounts: Few[VolumeMount] = ()
     """The shared volumes that it uses, and those of its own that it sees elsewhere than at their `path`."""
     secrets: Few[Id[str]] = ()
     """Names of secrets of the task's role. Each is a file in the directory that MESOS_ACTOR_SECRETS names."""
     secret_uses: Few[SecretUse] = ()
+    """Secrets that it gets as variables, or as files at paths of its choice."""
     output_files: Few[OutputFile] = ()
     """Has no effect with `terminal`."""
     ports: Few[int] = ()
@@ -341,6 +364,7 @@ class Command(Value, frozen=True):
     """The agent replaces variables such as `{{ host.ip }}` in `argv`, `env` and the commands of the task's checks. Like
     `templates`, only for a command task."""
     templates: Few[Template] = ()
+    """Files that the agent renders for it; see docs/work/configuration.md."""
     given_endpoints: Few[tuple[Id[str], Text]] = ()
     """Set by the agent: each service that the variables have named, with the host and ports that they got."""
     credential: bool = False
@@ -416,9 +440,11 @@ class TaskLimits(Value, frozen=True):
     """This field and the next three are rates per second on the sandbox's disk; I/O above them is throttled. None: no
     limit. A limit applies to the whole disk, not to one partition. Reads from the page cache do not count."""
     io_write_bytes: int | None = None
+    """Bytes written per second."""
     io_reads: int | None = None
     """Read operations per second."""
     io_writes: int | None = None
+    """Write operations per second."""
     mem_swap_bytes: int | None = None
     """Swap allowed in addition to `mem_bytes`. None: no swap. UNLIMITED: all available swap."""
     hugetlb: Many[HugePages] = ()
@@ -435,15 +461,21 @@ class ExecutorInfo(Value, frozen=True):
     """A custom executor: a program that speaks the executor protocol and runs many tasks."""
 
     executor_id: Id[ExecutorId]
+    """A framework's tasks with this id share one process on each agent."""
     command: Command
+    """The program, which calls `run_executor`."""
     resources: Resources = Resources()
+    """What it holds for itself, beside its tasks' resources."""
     shutdown_grace_ms: int = 5_000
+    """The time from the request to shut down until it is killed."""
     data: bytes = b""
     """Opaque to us; given to the executor when it registers."""
     limits: TaskLimits = NO_LIMITS
     """The executor's own limits. Its container gets the sum of these and its tasks' limits."""
     name: str = ""
+    """A name for people."""
     source: str = ""
+    """Mesos' tag for the origin of an executor."""
     labels: Variables = {}
     """Like `name` and `source`, only passed on to the executor."""
 
@@ -459,17 +491,25 @@ class Task(Value, frozen=True):
     """One task to launch. Exactly one of `command` and `executor` is set. (Mesos: TaskInfo)"""
 
     task_id: Id[TaskId]
+    """An id that none of the framework's live or unreachable tasks has."""
     resources: Resources
+    """Its part of the offers, which it holds until it ends."""
     command: Command | None = None
+    """What the agent executes for it."""
     executor: ExecutorInfo | None = None
+    """The custom executor that runs it."""
     name: str = ""
+    """The name that listings show."""
     data: bytes = b""
     """Opaque to us; given to the executor with the task."""
     kill_grace_ms: int = DEFAULT_KILL_GRACE_MS
+    """The time from the first signal to SIGKILL when it is killed."""
     max_completion_ms: int = 0
     """Killed with FAILED / MAX_COMPLETION_TIME_REACHED after this long; 0: never."""
     labels: Variables = {}
+    """Keys and values that describe the task."""
     limits: TaskLimits = NO_LIMITS
+    """Upper limits on what it uses."""
     group: Id[str] = ""
     """The name of its task group, which is one whole Launch of command tasks; empty: none. A group is launched whole or
     not at all. When a task of it ends in another state than FINISHED, the agent kills the others."""
@@ -477,6 +517,7 @@ class Task(Value, frozen=True):
     """The id of Mesos' default executor, which several groups may share. It has no process. The framework gets
     ExecutorLost when it has acknowledged the end of the last task with this id on an agent."""
     discovery: Discovery | None = None
+    """The name and ports under which others find it."""
     shutdown_delay_ms: int = 0
     """For a command task: the time between the KILLING update and the first signal, in which proxies stop using the
     task. A kill that asks for a grace period of 0 does not wait."""
@@ -496,6 +537,7 @@ class Task(Value, frozen=True):
     """The sidecar is an init step: the steps of a group run in order, and its other tasks start when the last has
     finished. (Kubernetes: initContainers)"""
     warning: LimitWarning | None = None
+    """A signal that its command gets some time before `max_completion_ms`."""
 
     @property
     def has_checks(self) -> bool:
@@ -544,14 +586,21 @@ class Offer(Value, frozen=True):
     """Resources of one agent, promised to one framework in one role until taken, declined, rescinded or timed out."""
 
     offer_id: Id[OfferId]
+    """Names the offer in `accept`, `decline` and `on_rescinded`."""
     agent_id: Id[AgentId]
+    """The agent that has the resources."""
     hostname: Id[str]
+    """That agent's host."""
     role: Id[Role]
+    """The role of the framework whose share the resources count against."""
     resources: Resources
+    """What is offered. Choose a task's part with `take`."""
     attributes: Attributes = Attributes()
+    """What the operator says of the host, such as its rack."""
     executor_ids: Many[Id[ExecutorId]] = ()
     """Custom executors of this framework that already run on the agent."""
     agent_address: Id[Address] = Address("")
+    """Where the driver reaches the agent directly, to read files for example."""
     isolation: Id[str] = ""
     """The agent's isolation mechanism. `process` enforces no limits."""
     http_port: int = 0
@@ -574,7 +623,9 @@ class Launch(Value, frozen=True):
     """Operation: launch these tasks. Each is validated separately. (Mesos: Offer.Operation.Launch)"""
 
     tasks: Tasks[Task]
+    """The tasks, in the order of their launch."""
     operation_id: Id[OperationId] = OperationId("")
+    """If it is set, `on_operation` reports the outcome under this id."""
     preceded_by: ResourceOperation | None = None
     """Applied to the offers before the tasks, of which there may be none. The order within an accept matters."""
     queued_indexes: Indexes = ()
@@ -587,6 +638,7 @@ class Statistics(Value, frozen=True):
     """A container's total resource usage, as counted by the kernel. (Mesos: ResourceStatistics)"""
 
     cpu_time_ms: int = 0
+    """The CPU time of all its processes."""
     memory_peak_bytes: int = 0
     """0: not known."""
     throttled_ms: int = 0
@@ -596,7 +648,9 @@ class Statistics(Value, frozen=True):
     forks_refused: int = 0
     """How often its limit on processes was reached."""
     read_bytes: int = 0
+    """What it has read from disks."""
     write_bytes: int = 0
+    """What it has written to disks."""
     empty_streams: Few[Id[str]] = ()
     """Those of the sandbox's files `stdout` and `stderr` that are known to be empty, so nobody need read them."""
 
@@ -621,18 +675,27 @@ class Status(Value, frozen=True):
     """The status of a task at one moment. (Mesos: TaskStatus)"""
 
     task_id: TaskId
+    """The id that the framework has given the task."""
     state: TaskState
+    """The task's state from this update on."""
     source: Source
+    """Who has made the update."""
     reason: Reason = Reason.NONE
+    """The cause of the state, for programs."""
     message: str = ""
+    """The cause of the state, for people."""
     agent_id: AgentId = AgentId("")
+    """The task's agent; empty if it is not known."""
     executor_id: ExecutorId = ExecutorId("")
+    """The task's custom executor; empty for a command task."""
     container_id: ContainerId = ContainerId("")
+    """The container, which also names the sandbox; empty if the task has got none."""
     timestamp_us: int = 0
     """Microseconds since 1970, on the clock of the update's source."""
     update_id: UpdateId = UpdateId("")
     """Set on reliable updates only: these are repeated until acknowledged."""
     data: bytes = b""
+    """What a custom executor has attached, such as a small result."""
     healthy: bool | None = None
     """With RUNNING: whether the health check and the readiness check pass; False until both have passed; None without
     them. A RUNNING task is *ready* unless this is False. With KILLED: False if the health check killed the task."""
@@ -641,6 +704,7 @@ class Status(Value, frozen=True):
     signal: int | None = None
     """The signal that ended a command, when one did."""
     unreachable_since_us: int = 0
+    """With UNREACHABLE: when the master gave the agent up, in microseconds since 1970."""
     after_update_id: UpdateId = UpdateId("")
     """An earlier update of this task that may still be in transit. A receiver that has not seen it ignores this update
     without acknowledging. Both are then resent in order (actors/agent_parts/update_streams.py)."""
@@ -652,6 +716,7 @@ class Status(Value, frozen=True):
     labels: Many[tuple[str, str]] = ()
     """Keys and values that an executor of Mesos' HTTP API attaches for its scheduler."""
     check_status: CheckStatus | None = None
+    """The latest result of `Task.check`."""
     changed_check: Id[str] = ""
     """The field of Task whose result caused this update: `health_check`, `readiness_check` or `check`."""
     group_executor: Id[ExecutorId] = ExecutorId("")
@@ -801,8 +866,11 @@ class Demand(Value, frozen=True):
     """The number and size of tasks that a framework is waiting to launch. An allocator may ignore it."""
 
     role: Id[Role]
+    """The role in which the tasks will run."""
     shape: Resources
+    """The resources of one task."""
     count: int
+    """The number of such tasks."""
     spread: bool = False
     """True: offer a separate agent for each task, if available. False: offer only as many agents as the tasks need."""
     gang: bool = False

@@ -58,6 +58,7 @@ class Attributes(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """The attributes of one agent, each name once. `parse` and `from_json` sort them by name."""
 
     entries: tuple[Attribute, ...] = ()
+    """The attributes, each with its name and value."""
 
     def __bool__(self) -> bool:
         return bool(self.entries)
@@ -67,14 +68,22 @@ class Attributes(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """From `rack:2;os:ubuntu;ports:[1-5]`, or from JSON when it begins with `[`. Raises InvalidInput."""
+        """From `rack:2;os:ubuntu;ports:[1-5]`, or from JSON when it begins with `[`. Raises InvalidInput.
+
+        Args:
+            text: The text, as the agent's option has it.
+        """
         if text.lstrip().startswith("["):
             return cls.from_json(resource_text.json_of(text, "attributes"))
         return cls._checked(resource_text.parse_attributes_text(text))
 
     @classmethod
     def from_json(cls, value: object) -> Self:
-        """From a decoded list of Mesos' `Attribute` objects. Raises InvalidInput."""
+        """From a decoded list of Mesos' `Attribute` objects. Raises InvalidInput.
+
+        Args:
+            value: The list, as `json.loads` returns it.
+        """
         if not isinstance(value, list | tuple):
             raise resource_text.invalid("attributes", value, "is not a list", 'write [{"name": ...}, ...]')
         return cls._checked(resource_text.parse_json_entry(entry, "attributes") for entry in value)
@@ -96,7 +105,11 @@ class Attributes(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return [_json_of(entry) for entry in self.entries]
 
     def get(self, name: str) -> Attribute | None:
-        """The attribute of that name, or None."""
+        """The attribute of that name, or None.
+
+        Args:
+            name: The name to look for.
+        """
         for entry in self.entries:
             if entry.name == name:
                 return entry

@@ -73,9 +73,16 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     A received bundle may violate this, so check `error()` before computing with it. A received bundle has one kind per
     name; only sums over several agents can have more.
+
+    Example:
+        wanted = Resources.of(cpus=1, mem="2GiB")
+        share = offer.resources.take(wanted)
+        if share is not None:
+            rest = offer.resources - share
     """
 
     entries: tuple[Resource, ...] = ()
+    """One for each name, role and set of details."""
 
     def __bool__(self) -> bool:
         return bool(self.entries)
@@ -106,9 +113,21 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         role: str = "*",
         **others: Amount,
     ) -> Self:
-        """`Resources.of(cpus="0.5", mem="1GiB", ports="[31000-31001]")`, all for `role`.
+        """Return a bundle of these amounts. Each is a number, or a text as `parse` reads it.
 
-        Raises InvalidInput for what is not a number, is negative or has more than three decimals.
+        Example:
+            Resources.of(cpus="0.5", mem="1GiB", ports="[31000-31001]")
+
+        Args:
+            cpus: Cores; may be a fraction.
+            mem: Memory in MiB, or a text with a unit.
+            disk: Disk space in MiB, or a text with a unit.
+            gpus: Whole GPUs.
+            role: The role for which all of them are reserved; `*`: none.
+            others: Further resources by name.
+
+        Raises:
+            InvalidInput: An amount is no number, is negative, or has more than three decimals.
         """
         usual = {"cpus": cpus, "mem": mem, "disk": disk, "gpus": gpus}
         amounts = {name: amount for name, amount in usual.items() if type(amount) is not int or amount} | others
@@ -130,7 +149,12 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
 
     @classmethod
     def from_json(cls, value: object, default_role: str = "*") -> Self:
-        """From a decoded list of Mesos' `Resource` objects. Raises InvalidInput."""
+        """From a decoded list of Mesos' `Resource` objects. Raises InvalidInput.
+
+        Args:
+            value: The list, as `json.loads` returns it.
+            default_role: The role of the entries that name none.
+        """
         if not isinstance(value, list | tuple):
             raise resource_text.invalid("resources", value, "is not a list", 'write [{"name": ...}, ...]')
         return cls._checked(_json_entry(entry, default_role) for entry in value)
@@ -363,7 +387,11 @@ class Resources(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
         return Resources(summed(Resource(e.name, e.scalar, e.ranges, e.items, e.role) for e in self.entries))
 
     def volumes(self, volume_id: str = "") -> Resources:
-        """The persistent volumes, or those with this id. Empty if there are none."""
+        """The persistent volumes, or those with this id. Empty if there are none.
+
+        Args:
+            volume_id: The id of one volume. Empty: all.
+        """
         return Resources(tuple(e for e in self.entries if e.volume_id and volume_id in ("", e.volume_id)))
 
     # -- fitted

@@ -30,6 +30,7 @@ class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     """An amount of one thing for one role. Exactly one of `scalar`, `ranges` and `items` says how much."""
 
     name: str
+    """What it is, such as `cpus`, `mem` or `ports`."""
     scalar: int = 0
     """Thousandths."""
     ranges: tuple[tuple[int, int], ...] = ()
@@ -37,6 +38,7 @@ class Resource(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     items: tuple[str, ...] = ()
     """Sorted, without repeats."""
     role: str = "*"
+    """The role for which it is reserved; `*`: none."""
     details: Details | None = None
     """Its dynamic reservations, disk and volume, if it has any."""
 

@@ -37,6 +37,7 @@ class ResourceOperation(msgspec.Struct, frozen=True, omit_defaults=True, gc=Fals
     (Mesos: Offer.Operation)"""
 
     kind: Kind
+    """Which change it is."""
     resources: Resources
     """The result for RESERVE and CREATE; otherwise the existing reservations or volumes."""
     amount_milli: int = 0
@@ -160,8 +161,20 @@ def reserve(
     principal: str = "",
     operation_id: str = "",
 ) -> ResourceOperation:
-    """Reserve `resources` for `role`. They are unreserved, or reserved for a role above it (a refinement). The
-    operation's `result` is what later operations and tasks of the same accept use."""
+    """Return the operation that reserves resources for a role.
+
+    Its `result` is what later operations and tasks of the same accept use.
+
+    Example:
+        self.accept(offer, operations=[reserve(Resources.of(disk=1024), "db")])
+
+    Args:
+        resources: A part of an offer that is unreserved, or reserved for a role above `role` (a refinement).
+        role: The role that alone will be offered them, with those below it.
+        labels: Keys and values that tell this reservation from others of the role.
+        principal: The name that is recorded with it, as in Mesos.
+        operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
+    """
     reservation = Reservation(role, principal, tuple(sorted((labels or {}).items())))
     entries = []
     for entry in resources:
@@ -173,15 +186,38 @@ def reserve(
 
 
 def unreserve(resources: Resources, *, operation_id: str = "") -> ResourceOperation:
-    """Remove the last dynamic reservation of `resources`, which are given as they were offered."""
+    """Return the operation that removes the last dynamic reservation of resources.
+
+    Example:
+        self.accept(offer, operations=[unreserve(offer.resources.reserved("db"))])
+
+    Args:
+        resources: The reserved resources, as they were offered.
+        operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
+    """
     return ResourceOperation("UNRESERVE", resources, operation_id=operation_id)
 
 
 def create_volume(
     disk: Resources, volume_id: str, path: str, *, shared: bool = False, principal: str = "", operation_id: str = ""
 ) -> ResourceOperation:
-    """Create a volume on `disk`, one entry of reserved disk. A task that has the operation's `result` among its
-    resources sees the volume at `path`. Raises InvalidInput if `disk` has several entries or none."""
+    """Return the operation that creates a persistent volume.
+
+    Example:
+        reservation = reserve(Resources.of(disk=1024), "db")
+        self.accept(offer, operations=[reservation, create_volume(reservation.result, "db-1", "data")])
+
+    Args:
+        disk: One entry of reserved disk, which gives the size.
+        volume_id: The volume's name within its role.
+        path: Where a task sees it that has the operation's `result` among its resources.
+        shared: Whether several tasks may use it at the same time.
+        principal: The name that is recorded with it, as in Mesos.
+        operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
+
+    Raises:
+        InvalidInput: `disk` has several entries or none.
+    """
     if len(disk.entries) != 1:
         raise InvalidInput(f"create_volume: disk is '{disk.brief()}'; give exactly one entry of reserved disk")
     (entry,) = disk
@@ -191,13 +227,32 @@ def create_volume(
 
 
 def destroy_volume(volume: Resources, *, operation_id: str = "") -> ResourceOperation:
-    """Delete an unused volume with its data. Its disk stays reserved."""
+    """Return the operation that deletes an unused volume with its data. Its disk stays reserved.
+
+    Example:
+        self.accept(offer, operations=[destroy_volume(offer.resources.volumes("db-1"))])
+
+    Args:
+        volume: The volume as it was offered, from `offer.resources.volumes(volume_id)`.
+        operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
+    """
     return ResourceOperation("DESTROY", volume, operation_id=operation_id)
 
 
 def resize_volume(volume: Resources, size: Amount, *, operation_id: str = "") -> ResourceOperation:
-    """Grow or shrink an unused volume to `size` (MB, or text with a unit), with disk of the same reservation. Raises
-    InvalidInput for an invalid size."""
+    """Return the operation that grows or shrinks an unused volume, with disk of the same reservation.
+
+    Example:
+        self.accept(offer, operations=[resize_volume(offer.resources.volumes("db-1"), "2GiB")])
+
+    Args:
+        volume: The volume as it was offered, from `offer.resources.volumes(volume_id)`.
+        size: The new size in MiB, or a text with a unit.
+        operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
+
+    Raises:
+        InvalidInput: The size is invalid.
+    """
     change = milli_of("size", size, sized=True) - volume.scalar("disk")
     return ResourceOperation("GROW_VOLUME" if change > 0 else "SHRINK_VOLUME", volume, abs(change), operation_id)
 

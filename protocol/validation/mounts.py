@@ -22,7 +22,17 @@ def mounts_of(command: Command, resources: Resources) -> list[VolumeMount]:
 
 
 def mount_of(volume: Resource, path: str = "", *, read_only: bool = False) -> VolumeMount:
-    """The mount of a volume of an offer, at `path` or else at the volume's own path."""
+    """Return the mount of a persistent volume, for `command_task(mounts=…)`.
+
+    Example:
+        (volume,) = offer.resources.volumes("db-1")
+        mount = mount_of(volume, "input", read_only=True)
+
+    Args:
+        volume: The volume's entry in an offer.
+        path: Where the command sees it. Empty: at the volume's own path.
+        read_only: Whether the command cannot write it.
+    """
     own = "" if volume.details is None else volume.details.volume.path
     return VolumeMount(volume.role, volume.volume_id, path or own, read_only)
 

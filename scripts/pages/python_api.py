@@ -49,7 +49,16 @@ SUBJECTS = {
 }
 DRIVERS = ("FrameworkActor", "ExecutorActor")
 """Their methods are called by the runtime alone, and are not listed."""
-GIVEN = ("BaseCluster", "CommandHandle", "Faults", "Group", "Host", "Ref", "Session", "SimAgent", "SimCluster", "SimFramework", "SimMaster", "SimProgram")
+GIVEN = (
+    "CommandHandle",
+    "Group",
+    "Host",
+    "Ref",
+    "SimAgent",
+    "SimFramework",
+    "SimMaster",
+    "SimProgram",
+)
 """Users get these from methods, so their constructors are not shown."""
 SECTION = re.compile(r"^(Examples?|Args|Returns|Yields|Raises):\n((?:    .*\n?|\n)+)", re.MULTILINE)
 """A section of a docstring in Google's style: its title, and its indented lines."""

@@ -46,9 +46,14 @@ TaskKey = tuple[FrameworkId, TaskId]
 
 
 class ClusterInvariant:
-    """One property of a SimCluster. Subclasses check each event, and the whole state at the end or on request."""
+    """One property of a SimCluster. Subclasses check each event, and the whole state at the end or on request.
+
+    Args:
+        sim: The cluster to check.
+    """
 
     name: ClassVar[str] = ""
+    """The name with which its violations begin."""
     looks_at: ClassVar[tuple[type[Message] | str, ...]] = ()
     """The classes of messages, and the kinds of other events (`timer`, `start`), that `look` is called with.
     `timer NAME` stands for one timer; do not list it beside `timer`."""
@@ -57,7 +62,11 @@ class ClusterInvariant:
         self.sim = sim
 
     def look(self, event: Event) -> None:
-        """Check the state that this event affected."""
+        """Check the state that this event affected.
+
+        Args:
+            event: The event that has just happened.
+        """
 
     def finish(self) -> None:
         """Check the whole state."""
@@ -67,11 +76,19 @@ class ClusterInvariant:
         raise InvariantViolation(f"{self.name}: {text}")
 
     def fail_later(self, text: str) -> None:
-        """Fail after the current event. For listeners, whose exception would count as the sender's own."""
+        """Fail after the current event. For listeners, whose exception would count as the sender's own.
+
+        Args:
+            text: What is wrong.
+        """
         self.sim.world.invariants.append(lambda _world, _event: self.fail(text))
 
     def framework_on(self, host: str) -> SimFramework | None:
-        """The framework on the host of this name, if any."""
+        """The framework on the host of this name, if any.
+
+        Args:
+            host: A host's name.
+        """
         return next((framework for framework in self.sim.frameworks if framework.name == host), None)
 
     def leader_on(self, host: str) -> Master | None:
@@ -80,7 +97,11 @@ class ClusterInvariant:
         return leader.actor if leader is not None and leader.name == host else None
 
     def agent_on(self, host: str) -> SimAgent | None:
-        """The agent on the host of this name, if any."""
+        """The agent on the host of this name, if any.
+
+        Args:
+            host: A host's name.
+        """
         for agent in self.sim.agents:
             if agent.name == host:
                 return agent
@@ -100,7 +121,11 @@ def tasks_in(launch: Launch | RunTasks) -> list[Task]:
 
 
 class Watch:
-    """Dispatches each event of a world to the invariants that subscribe to its kind."""
+    """Dispatches each event of a world to the invariants that subscribe to its kind.
+
+    Args:
+        invariants: The invariants to check.
+    """
 
     def __init__(self, invariants: Iterable[ClusterInvariant]) -> None:
         self._lookers: dict[type[Message] | str, list[ClusterInvariant]] = {}

@@ -172,7 +172,12 @@ class SimAgent:
         return [name for name, container in self.survivors.containers.items() if not container.ended]
 
     def crash(self, *, machine: bool = False, keep_unsynced: int = 0) -> None:
-        """Kill the agent with SIGKILL; its containers survive. With `machine`, cut the power, which ends them too."""
+        """Kill the agent with SIGKILL; its containers survive. With `machine`, cut the power, which ends them too.
+
+        Args:
+            machine: Whether the whole machine loses its power.
+            keep_unsynced: How many batches of writes survive although they were not synced.
+        """
         self.host.crash(machine=machine, keep_unsynced=keep_unsynced)
 
     def start(self) -> None:
@@ -230,7 +235,11 @@ class SimAgent:
     # -- processes of executors, for the containerizer ---------------------------------------------------------------
 
     def begin(self, launch: LaunchContainer) -> None:
-        """Start the process of an executor declared with `add_executor`. Other executors send nothing."""
+        """Start the process of an executor declared with `add_executor`. Other executors send nothing.
+
+        Args:
+            launch: The agent's order to start a container.
+        """
         executor_id = launch.env[environment.EXECUTOR_ID]
         self.executor_principals[f"executor:{launch.container_id}"] = (launch.framework_id, executor_id)
         if launch.command.argv in ((PROGRAM,), (NATIVE_PROGRAM,)):
@@ -245,7 +254,11 @@ class SimAgent:
             self._executors.begin(name, launch, lambda kind: self._executor_down(container_id, kind))
 
     def end(self, container_id: ContainerId) -> None:
-        """Terminate the executor process of a container that has ended."""
+        """Terminate the executor process of a container that has ended.
+
+        Args:
+            container_id: The container's id.
+        """
         host = self._executors.hosts.get(container_id)
         if host is not None:
             host.crash()
@@ -253,7 +266,11 @@ class SimAgent:
             self.http_executors.pop(container_id).end()
 
     def hang(self, container_id: ContainerId) -> None:
-        """Freeze the executor's process until faults end."""
+        """Freeze the executor's process until faults end.
+
+        Args:
+            container_id: The container's id.
+        """
         host = self._executors.hosts.get(container_id)
         if host is not None:
             host.hang()

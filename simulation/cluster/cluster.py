@@ -58,7 +58,16 @@ MAX_UNREST = 6
 
 
 class SimCluster:
-    """A simulated cluster. Create one with `cluster` (simulation/build.py)."""
+    """A simulated cluster. Create one with `cluster` (simulation/build.py).
+
+    Args:
+        world: The world in which its hosts are made.
+        master_settings: The settings of every master.
+        make_allocator: Makes each leader's allocator.
+        runs: Says how each command behaves; see `run_of`.
+        masters: The number of masters.
+        registry_settings: The settings of their replicas.
+    """
 
     def __init__(
         self,
@@ -131,7 +140,14 @@ class SimCluster:
         settings: Mapping[str, Any] | None = None,
         runs: Runs | None = None,
     ) -> SimAgent:
-        """Add and start an agent. `settings` are fields of AgentSettings; `runs` defines how its commands behave."""
+        """Add and start an agent, and return it.
+
+        Args:
+            resources: What an agent has, such as `cpus:4;mem:1024`, with memory in MiB.
+            attributes: An agent's attributes, for constraints.
+            settings: Fields of AgentSettings.
+            runs: Says how each command behaves; see `run_of`.
+        """
         number = len(self.agents)
         total = resources if isinstance(resources, Resources) else Resources.parse(resources)
         fields: dict[str, Any] = {"attributes": Attributes.parse(_attributes(attributes)), **(settings or {})}
@@ -142,7 +158,11 @@ class SimCluster:
         return self._begin(SimAgent(self.world, name, node, own, runs or self.runs, self.executors))
 
     def add_copy(self, agent: SimAgent) -> SimAgent:
-        """Add a machine with a clone of this agent's current disk."""
+        """Add a machine with a clone of this agent's current disk.
+
+        Args:
+            agent: The agent whose disk is cloned.
+        """
         number = len(self.agents)
         name = f"{agent.name}-copy{number}"
         node = f"tcp://10.0.2.{number}:5051"
@@ -163,7 +183,15 @@ class SimCluster:
         self, framework: Framework | Callable[[], Framework], *, name: str = "", principal: str = "", start: bool = True
     ) -> SimFramework:
         """Run a framework in its own process. Pass a class, a factory function, or an instance if the process never
-        restarts. `name` is the host name (by default `framework0`, `framework1`, ...)."""
+        restarts. `name` is the host name (by default `framework0`, `framework1`, ...).
+
+        Args:
+            framework: A class or a function that makes the instance for each process; or an instance, if it never
+                restarts.
+            name: The name of its host. Empty: `framework0`, `framework1`, ...
+            principal: The user whose key it has.
+            start: Whether its process starts at once.
+        """
         name = name or f"framework{len(self.frameworks)}"
         make = _only_once(framework, name) if isinstance(framework, Framework) else framework
         masters = [master.address for master in self.masters]
@@ -182,16 +210,34 @@ class SimCluster:
         self, framework: Framework | Callable[[], Framework], *, name: str = "", principal: str = ""
     ) -> Framework | SimFramework:
         """Run a framework. An instance is returned unchanged; it has one process, which no fault terminates. For a
-        class or factory function, return its SimFramework, whose `framework` is the latest instance."""
+        class or factory function, return its SimFramework, whose `framework` is the latest instance.
+
+        Args:
+            framework: A class or a function that makes the instance for each process; or an instance, if it never
+                restarts.
+            name: The name of its host. Empty: `framework0`, `framework1`, ...
+            principal: The user whose key it has.
+        """
         added = self.add_framework(framework, name=name, principal=principal)
         return framework if isinstance(framework, Framework) else added
 
     def add_executor(self, executor_id: str, make: Callable[[], Executor]) -> None:
-        """Register `make` as the factory for every executor that is launched with this id."""
+        """Register `make` as the factory for every executor that is launched with this id.
+
+        Args:
+            executor_id: The id in the executor's `ExecutorInfo`.
+            make: Makes the instance for each process.
+        """
         self.executors.makers[executor_id] = make
 
     def actors(self, *, namespace: str = "default", role: str = "*", principal: str = "ada") -> SimProgram:
-        """Start a program on a host of its own (`program0`, `program1`, ...), and return its `mesos_actor.Cluster`."""
+        """Start a program on a host of its own (`program0`, `program1`, ...), and return its `mesos_actor.Cluster`.
+
+        Args:
+            namespace: As for `Cluster`.
+            role: As for `Cluster`.
+            principal: The user whose key it has.
+        """
         from ...features.user_actors.api import checked_name
         from ...features.user_actors.supervisor import NamespaceSpec
         from .user_actors import SimProgram
@@ -200,7 +246,11 @@ class SimCluster:
         return SimProgram(self.user_actors, [master.address for master in self.masters], spec, principal)
 
     def play(self, work: Iterable[AnyStep]) -> Play:
-        """Schedule the steps of a workload."""
+        """Schedule the steps of a workload.
+
+        Args:
+            work: The steps of a workload.
+        """
         played = Play(self, work)
         self.plays.append(played)
         return played
@@ -213,7 +263,12 @@ class SimCluster:
 
     def until(self, reached: Callable[[], bool], within_s: float = 60) -> None:
         """Run until `reached()` is true after some event. Raises NotReached, with the end of the trace, if it is not
-        within this virtual time."""
+        within this virtual time.
+
+        Args:
+            reached: The condition, which is checked after every event.
+            within_s: The most virtual seconds to run for.
+        """
         __tracebackhide__ = True
         self.world.until(reached, round(within_s * SECOND_US))
 
@@ -236,6 +291,9 @@ class SimCluster:
 
         The timeout covers the slowest recovery: the 15 minutes after which frameworks reconcile all tasks, and the 10
         minutes that a lost agent has to return.
+
+        Args:
+            within_s: The most virtual seconds to run for.
         """
         self.calm()
         try:

@@ -29,6 +29,13 @@ class Faults:
 
     Every method raises ConfigError, with a suggested fix, for an unknown host, a time in the past, or a position that
     already has a fault. During a replay nothing is added.
+
+    Example:
+        sim.faults.crash("agent0", at_s=5, restart_after_s=60, machine=True)
+
+    Args:
+        world: The cluster's world.
+        frameworks: Its frameworks, so that a fault can name one by its instance.
     """
 
     def __init__(self, world: World, frameworks: Sequence[SimFramework]) -> None:
@@ -39,7 +46,11 @@ class Faults:
         self._awaited: set[str] = set()
 
     def add(self, *added: AnyFault) -> None:
-        """Add faults given as values from `mesos_actor.testing.faults`."""
+        """Add faults given as values from `mesos_actor.testing.faults`.
+
+        Args:
+            added: The faults.
+        """
         for fault in added if not self.fixed else ():
             self._world.add_fault(fault)
 
@@ -54,40 +65,95 @@ class Faults:
     # -- messages ----------------------------------------------------------------------------------------------------
 
     def drop(self, source: Who, destination: Who, *, nth: int) -> None:
-        """Drop the `nth` message of this link."""
+        """Drop the `nth` message of this link.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+            nth: Which one, counted from 0.
+        """
         self.add(faults.Drop(self.host(source), self.host(destination), nth))
 
     def duplicate(self, source: Who, destination: Who, *, nth: int, after_s: float = 0.0) -> None:
-        """Deliver the `nth` message a second time, `after_s` later."""
+        """Deliver the `nth` message a second time, `after_s` later.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+            nth: Which one, counted from 0.
+            after_s: Seconds between the two copies.
+        """
         self.add(faults.Duplicate(self.host(source), self.host(destination), nth, (0, _us("after_s", after_s))))
 
     def delay(self, source: Who, destination: Who, *, nth: int, by_s: float) -> None:
-        """Delay the `nth` message, and with it those that follow."""
+        """Delay the `nth` message, and with it those that follow.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+            nth: Which one, counted from 0.
+            by_s: By how many seconds.
+        """
         self.add(faults.Delay(self.host(source), self.host(destination), nth, _us("by_s", by_s)))
 
     def reorder(self, source: Who, destination: Who, *, nth: int, by_s: float) -> None:
-        """Delay the `nth` message and let later ones overtake it."""
+        """Delay the `nth` message and let later ones overtake it.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+            nth: Which one, counted from 0.
+            by_s: By how many seconds.
+        """
         self.add(faults.Reorder(self.host(source), self.host(destination), nth, _us("by_s", by_s)))
 
     def cut(
         self, one: Who, other: Who, *, at_s: float = 0.0, for_s: float | None = None, one_way: bool = False
     ) -> None:
-        """Partition two hosts for `for_s` or until `calm`. With `one_way`, drop only messages from `one` to `other`."""
+        """Partition two hosts for `for_s` or until `calm`. With `one_way`, drop only messages from `one` to `other`.
+
+        Args:
+            one: The first host.
+            other: The second host.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds. None: until `calm`.
+            one_way: Whether only one direction is cut.
+        """
         self.add(
             faults.Cut(self.host(one), self.host(other), self._not_past(at_s), _us_or_none("for_s", for_s), one_way)
         )
 
     def isolate(self, who: Who, *, at_s: float = 0.0, for_s: float | None = None, one_way: bool = False) -> None:
-        """Partition a host from all others. With `one_way`, drop only its incoming messages."""
+        """Partition a host from all others. With `one_way`, drop only its incoming messages.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds. None: until `calm`.
+            one_way: Whether only one direction is cut.
+        """
         self.add(faults.Isolate(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s), one_way))
 
     def stall(self, source: Who, destination: Who, *, at_s: float = 0.0, for_s: float | None = None) -> None:
-        """Hold messages from `source` to `destination` for `for_s` or until `calm`, then deliver them in order."""
+        """Hold messages from `source` to `destination` for `for_s` or until `calm`, then deliver them in order.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds. None: until `calm`.
+        """
         lasts_us = _us_or_none("for_s", for_s)
         self.add(faults.Stall(self.host(source), self.host(destination), self._not_past(at_s), lasts_us))
 
     def break_links(self, one: Who, other: Who, *, at_s: float) -> None:
-        """Reset the connections between two hosts."""
+        """Reset the connections between two hosts.
+
+        Args:
+            one: The first host.
+            other: The second host.
+            at_s: When, in virtual seconds since the start.
+        """
         self.add(faults.Break(self.host(one), self.host(other), _us("at_s", at_s)))
 
     # -- processes and machines --------------------------------------------------------------------------------------
@@ -101,63 +167,136 @@ class Faults:
         machine: bool = False,
         keep_unsynced: int = 0,
     ) -> None:
-        """Kill a process with SIGKILL (`machine`: a power cut). Without `restart_after_s` it never restarts."""
+        """Kill a process with SIGKILL (`machine`: a power cut). Without `restart_after_s` it never restarts.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            at_s: When, in virtual seconds since the start.
+            restart_after_s: Seconds until a new process starts.
+            machine: Whether the whole machine loses its power, with its containers.
+            keep_unsynced: How many batches of writes survive although they were not synced.
+        """
         self._can_end(who)
         restart_us = _us_or_none("restart_after_s", restart_after_s)
         self.add(faults.Crash(self.host(who), self._not_past(at_s), restart_us, machine, keep_unsynced))
 
     def stop(self, who: Who, *, at_s: float, restart_after_s: float) -> None:
-        """Stop a process with SIGTERM and restart it later."""
+        """Stop a process with SIGTERM and restart it later.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            at_s: When, in virtual seconds since the start.
+            restart_after_s: Seconds until a new process starts.
+        """
         self._can_end(who)
         self.add(faults.Stop(self.host(who), _us("at_s", at_s), _us("restart_after_s", restart_after_s)))
 
     def pause(self, who: Who, *, at_s: float = 0.0, for_s: float | None = None) -> None:
-        """Freeze a process for `for_s` or until `calm`, for example to make a framework unresponsive."""
+        """Freeze a process for `for_s` or until `calm`, for example to make a framework unresponsive.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds. None: until `calm`.
+        """
         self.add(faults.Pause(self.host(who), self._not_past(at_s), _us_or_none("for_s", for_s)))
 
     def clock(self, who: Who, *, offset_s: float = 0.0, drift_ppm: int = 0, at_s: float = 0.0) -> None:
-        """Offset a host's clock by `offset_s` and make it gain `drift_ppm` parts per million."""
+        """Offset a host's clock by `offset_s` and make it gain `drift_ppm` parts per million.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            offset_s: Seconds that the clock is ahead; negative: behind.
+            drift_ppm: Microseconds that it gains each second.
+            at_s: When, in virtual seconds since the start.
+        """
         if not -500_000 <= drift_ppm <= 500_000:
             raise ConfigError(f"drift_ppm {drift_ppm}: must be within 500000 millionths of the true rate")
         self.add(faults.Clock(self.host(who), self._not_past(at_s), round(offset_s * SECOND_US), drift_ppm))
 
     def copy(self, agent: Who, *, at_s: float) -> None:
-        """Start another machine from a clone of the agent's disk."""
+        """Start another machine from a clone of the agent's disk.
+
+        Args:
+            agent: A simulated agent, or the name of its host.
+            at_s: When, in virtual seconds since the start.
+        """
         self.add(faults.Copy(self.host(agent), _us("at_s", at_s)))
 
     def stop_launcher(self, agent: Who, *, at_s: float, for_s: float | None = None) -> None:
-        """Freeze the agent's launcher for `for_s` or until `calm`."""
+        """Freeze the agent's launcher for `for_s` or until `calm`.
+
+        Args:
+            agent: A simulated agent, or the name of its host.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds. None: until `calm`.
+        """
         self.add(faults.Stuck(self.host(agent), _us("at_s", at_s), _us_or_none("for_s", for_s)))
 
     # -- disks and containers ----------------------------------------------------------------------------------------
 
     def crash_at_sync(self, who: Who, *, nth: int) -> None:
-        """Crash the host before its `nth` sync completes, and restart it."""
+        """Crash the host before its `nth` sync completes, and restart it.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            nth: Which one, counted from 0.
+        """
         self._can_end(who)
         self.add(faults.DieAtSync(self.host(who), nth))
 
     def slow_sync(self, who: Who, *, nth: int, by_s: float) -> None:
-        """Delay the host's `nth` sync by `by_s`."""
+        """Delay the host's `nth` sync by `by_s`.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            nth: Which one, counted from 0.
+            by_s: By how many seconds.
+        """
         self.add(faults.SlowSync(self.host(who), nth, _us("by_s", by_s)))
 
     def fail_sync(self, who: Who, *, nth: int) -> None:
-        """Fail the host's `nth` sync. The process exits and is restarted."""
+        """Fail the host's `nth` sync. The process exits and is restarted.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            nth: Which one, counted from 0.
+        """
         self._can_end(who)
         self.add(faults.FailSync(self.host(who), nth))
 
     def fill_disk(self, who: Who, *, at_s: float, for_s: float | None = None) -> None:
-        """Fill the host's disk."""
+        """Fill the host's disk.
+
+        Args:
+            who: A host's name, or the simulated master, agent or framework on it.
+            at_s: When, in virtual seconds since the start.
+            for_s: For how many seconds. None: until `calm`.
+        """
         self._can_end(who)
         self.add(faults.FullDisk(self.host(who), _us("at_s", at_s), _us_or_none("for_s", for_s)))
 
     def rot(self, master: Who, *, at_s: float, restart_after_s: float, place: int = 0) -> None:
-        """Kill a master, flip one bit of its registry on disk, and restart it."""
+        """Kill a master, flip one bit of its registry on disk, and restart it.
+
+        Args:
+            master: A simulated master, or the name of its host.
+            at_s: When, in virtual seconds since the start.
+            restart_after_s: Seconds until a new process starts.
+            place: Any number; it chooses the bit.
+        """
         self._can_end(master)
         restart_us = _us("restart_after_s", restart_after_s)
         self.add(faults.BitRot(self.host(master), _us("at_s", at_s), restart_us, place))
 
     def launch(self, agent: Who, *, nth: int, fate: LaunchFate) -> None:
-        """Set the fate of the agent's `nth` container: fail, oom, lost_exit, unknown_exit, hang, die."""
+        """Set the fate of the agent's `nth` container: fail, oom, lost_exit, unknown_exit, hang, die.
+
+        Args:
+            agent: A simulated agent, or the name of its host.
+            nth: Which one, counted from 0.
+            fate: What happens to the container.
+        """
         if fate not in LAUNCH_FATES:
             raise ConfigError(f"fate {fate!r} of a launch: must be one of {', '.join(LAUNCH_FATES)}")
         host = self.host(agent)

@@ -67,7 +67,11 @@ class SimFramework:
         return self._driver.failure if self._driver is not None else None
 
     def states(self, task_id: str) -> list[TaskState]:
-        """Return the states of one task that `on_update` received, without consecutive duplicates."""
+        """Return the states of one task that `on_update` received, without consecutive duplicates.
+
+        Args:
+            task_id: The id that the framework has given the task.
+        """
         found: list[TaskState] = []
         for status in self.statuses:
             if status.task_id == task_id and found[-1:] != [status.state]:
@@ -75,7 +79,11 @@ class SimFramework:
         return found
 
     def crash(self, keep_unsynced: int = 0) -> None:
-        """Kill the process with SIGKILL. Its tasks survive for its failover timeout."""
+        """Kill the process with SIGKILL. Its tasks survive for its failover timeout.
+
+        Args:
+            keep_unsynced: How many batches of writes survive although they were not synced.
+        """
         self.host.crash(keep_unsynced=keep_unsynced)
 
     def start(self) -> None:

@@ -161,7 +161,11 @@ class SimMaster:
         self._history: SimDatabase | None = None
 
     def keep_history(self, retention: Retention) -> None:
-        """Add the history port. Call this before the first start."""
+        """Add the history port. Call this before the first start.
+
+        Args:
+            retention: How much history is kept.
+        """
         self._history = SimDatabase(self.host)
 
         def port() -> HistoryPort:
@@ -171,7 +175,12 @@ class SimMaster:
         self.host.add_port("history", port)
 
     def read_history(self, sql: str, *values: object) -> list[tuple[Any, ...]]:
-        """Query this master's copy of the history, also while it is down. An unopened copy has no rows."""
+        """Query this master's copy of the history, also while it is down. An unopened copy has no rows.
+
+        Args:
+            sql: A query, with `?` for each value.
+            values: The query's values.
+        """
         if self._history is None or not self._history.connection.execute("SELECT 1 FROM sqlite_master").fetchall():
             return []
         return self._history.connection.execute(sql, values).fetchall()

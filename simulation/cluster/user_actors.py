@@ -215,7 +215,11 @@ class SimProgram(BaseCluster):
         return len(self._calls) + self._callbacks.client.caller.pending
 
     def worker_of(self, actor: Ref[Any] | str) -> Host:
-        """Wait until the actor runs, and return the host of its process, for `sim.faults` or its own `crash`."""
+        """Wait until the actor runs, and return the host of its process, for `sim.faults` or its own `crash`.
+
+        Args:
+            actor: The actor's reference or name.
+        """
         for _ in range(int(ANSWER_S * 10)):
             info = self.info(actor)
             if info.state == "running" and (host := self._actors.worker_of(info.task_id)) is not None:
@@ -224,7 +228,11 @@ class SimProgram(BaseCluster):
         raise NotReached(f"the actor does not run: {self.info(actor)}")
 
     def agent_of(self, actor: Ref[Any] | str) -> str:
-        """Wait until the actor runs, and return the name of its agent, for `sim.faults`."""
+        """Wait until the actor runs, and return the name of its agent, for `sim.faults`.
+
+        Args:
+            actor: The actor's reference or name.
+        """
         return self.worker_of(actor).name.rpartition("-executor")[0]
 
     def _post_frame(self, _node: str, message: LaneFrame) -> None:

@@ -28,7 +28,21 @@ class Step(msgspec.Struct, frozen=True, tag_field="do", tag=lambda name: name.lo
 
 class Submit(Step, frozen=True):
     """Submit a batch of `tasks` tasks that sleep for `milliseconds`, `max_running` at a time. If `staged`, a second
-    group of half the size runs after they succeed, or as `condition` specifies (by index: of the same size)."""
+    group of half the size runs after they succeed, or as `condition` specifies (by index: of the same size).
+
+    Args:
+        at_us: When, in microseconds since the start.
+        tasks: The number of its tasks.
+        milliseconds: How long each of them runs.
+        cpus_milli: The thousandths of a cpu for each task.
+        staged: Whether a second group follows.
+        max_running: The most tasks at a time. 0: no limit.
+        condition: What the second group waits for.
+        team: Its role, after which its user is named. Empty: the defaults.
+        priority: Its priority for preemption.
+        gang: Whether its tasks start together.
+        revocable: Whether it uses revocable resources.
+    """
 
     tasks: int
     milliseconds: int
@@ -61,7 +75,14 @@ class Submit(Step, frozen=True):
 
 class Serve(Step, frozen=True):
     """Start a service, which is removed when faults end. If `checked`, it has a health check and a readiness check.
-    With `volume_mb`, each copy has a persistent volume."""
+    With `volume_mb`, each copy has a persistent volume.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        instances: The number of copies or tasks.
+        checked: Whether its copies have checks.
+        volume_mb: The size of each copy's volume in MiB. 0: none.
+    """
 
     instances: int
     checked: bool = False
@@ -77,7 +98,13 @@ class Serve(Step, frozen=True):
 
 
 class Reserve(Step, frozen=True):
-    """A framework in these roles applies random resource operations to `offers` offers, and runs tasks on volumes."""
+    """A framework in these roles applies random resource operations to `offers` offers, and runs tasks on volumes.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        roles: The framework's roles.
+        offers: The number of offers after which it stops.
+    """
 
     roles: tuple[str, ...] = ("eng", "eng/web")
     offers: int = 30
@@ -85,7 +112,14 @@ class Reserve(Step, frozen=True):
 
 class RunJob(Step, frozen=True):
     """Submit a job, whose scheduler the leading master runs. A cron job runs its batch every minute. Services and cron
-    jobs are removed when faults end."""
+    jobs are removed when faults end.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        kind: `batch`, `service` or `cron`.
+        instances: The number of copies or tasks.
+        milliseconds: How long each of them runs.
+    """
 
     kind: JobKind = "batch"
     instances: int = 2
@@ -102,7 +136,14 @@ class RunJob(Step, frozen=True):
 
 
 class FailProbes(Step, frozen=True):
-    """All probes of an agent fail for `lasts_us`. If `hangs`, they time out instead."""
+    """All probes of an agent fail for `lasts_us`. If `hangs`, they time out instead.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        agent: The agent's index.
+        lasts_us: For how many microseconds.
+        hangs: Whether the probes time out.
+    """
 
     agent: int
     lasts_us: int
@@ -110,7 +151,16 @@ class FailProbes(Step, frozen=True):
 
 
 class DrainAgent(Step, frozen=True):
-    """An operator drains an agent, or only cordons it unless `evicts`, and uncordons it after `lasts_us`."""
+    """An operator drains an agent, or only cordons it unless `evicts`, and uncordons it after `lasts_us`.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        agent: The agent's index.
+        lasts_us: For how many microseconds.
+        evicts: Whether the agent's tasks are moved away.
+        deadline_ms: The drain's deadline, in milliseconds. 0: none.
+        force: As for `mesos-actor drain --force`.
+    """
 
     agent: int
     lasts_us: int
@@ -121,56 +171,104 @@ class DrainAgent(Step, frozen=True):
 
 class Redefine(Step, frozen=True):
     """An operator applies a new definition to an existing service. With `fails`, the new command exits with an
-    error."""
+    error.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        fails: Whether the new definition's command fails.
+        nth: Any number; it chooses which.
+    """
 
     fails: bool = False
     nth: int = 0
 
 
 class DoChores(Step, frozen=True):
-    """A framework that uses everything: custom executors, messages, kills, reconciliation, files, demand."""
+    """A framework that uses everything: custom executors, messages, kills, reconciliation, files, demand.
+
+    Args:
+        at_us: When, in microseconds since the start.
+    """
 
 
 class RunCommands(Step, frozen=True):
-    """A program starts `jobs` random commands through `Commands`, about one a second."""
+    """A program starts `jobs` random commands through `Commands`, about one a second.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        jobs: The number of commands.
+    """
 
     jobs: int = 12
 
 
 class UseActors(Step, frozen=True):
     """A program makes `calls` calls, about three a second, to an actor with a child and a grandchild, and lets some of
-    the three crash. If `shared`, they may share a worker."""
+    the three crash. If `shared`, they may share a worker.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        calls: The number of calls.
+        shared: Whether the actors may share a worker.
+    """
 
     calls: int = 30
     shared: bool = False
 
 
 class AddAgent(Step, frozen=True):
-    """One more machine."""
+    """One more machine.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        cpus: The new agent's cpus.
+    """
 
     cpus: int = 4
 
 
 class KillTask(Step, frozen=True):
-    """An operator kills one of the live tasks."""
+    """An operator kills one of the live tasks.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        nth: Any number; it chooses which.
+    """
 
     nth: int
 
 
 class MarkGone(Step, frozen=True):
-    """An operator marks an agent gone. It must not come back."""
+    """An operator marks an agent gone. It must not come back.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        agent: The agent's index.
+    """
 
     agent: int
 
 
 class Weigh(Step, frozen=True):
-    """An operator changes the weight of the roles' tree."""
+    """An operator changes the weight of the roles' tree.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        weight_milli: The new weight, in thousandths.
+    """
 
     weight_milli: int
 
 
 class SetQuota(Step, frozen=True):
-    """An operator sets a role's guarantee and limit of cpus; 0: none."""
+    """An operator sets a role's guarantee and limit of cpus; 0: none.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        role: The role that gets the quota.
+        guarantee_cpus: The cpus that are kept for it.
+        limit_cpus: The most cpus that it may use.
+    """
 
     role: str
     guarantee_cpus: int = 0
@@ -183,13 +281,25 @@ class SetQuota(Step, frozen=True):
 
 class Transfer(Step, frozen=True):
     """An operator transfers leadership to the given master, or to the most up-to-date one. The old leader keeps
-    running, and its last orders may still be in flight."""
+    running, and its last orders may still be in flight.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        to: The new leader's index. None: the most up-to-date master.
+    """
 
     to: int | None = None
 
 
 class UseRegistry(Step, frozen=True):
-    """Start clients that write and read role weights, one call at a time, until faults end."""
+    """Start clients that write and read role weights, one call at a time, until faults end.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        users: The number of clients.
+        pace_us: Microseconds between two requests.
+        patience_us: Microseconds that a client waits for an answer.
+    """
 
     users: int = 2
     pace_us: int = 40_000
@@ -197,7 +307,12 @@ class UseRegistry(Step, frozen=True):
 
 
 class Intrude(Step, frozen=True):
-    """Start a hostile client with a valid key (cluster/intruder.py). It sends every `pace_us` until faults end."""
+    """Start a hostile client with a valid key (cluster/intruder.py). It sends every `pace_us` until faults end.
+
+    Args:
+        at_us: When, in microseconds since the start.
+        pace_us: Microseconds between two requests.
+    """
 
     pace_us: int = 100_000
 
@@ -211,7 +326,12 @@ AnyStep = (
 
 
 def draw(rng: random.Random, agents: int) -> tuple[AnyStep, ...]:
-    """Generate a random workload for `agents` agents."""
+    """Generate a random workload for `agents` agents.
+
+    Args:
+        rng: The source of every random choice.
+        agents: The number of agents.
+    """
     steps: list[AnyStep] = [
         Submit(rng.randrange(3 * SECOND_US), rng.randrange(1, 25), rng.choice((100, 1_000, 3_000)), staged=bool(number))
         for number in range(rng.randrange(1, 3))
@@ -239,7 +359,14 @@ def draw(rng: random.Random, agents: int) -> tuple[AnyStep, ...]:
 
 
 def draw_operations(rng: random.Random, work: Iterable[AnyStep], agents: int, within_us: int) -> tuple[AnyStep, ...]:
-    """Return the workload with checks on its services, and with random jobs, failing probes and drains."""
+    """Return the workload with checks on its services, and with random jobs, failing probes and drains.
+
+    Args:
+        rng: The source of every random choice.
+        work: The steps of a workload.
+        agents: The number of agents.
+        within_us: The microseconds within which the steps begin.
+    """
 
     def episode() -> tuple[int, int, int]:
         return rng.randrange(within_us), rng.randrange(agents), rng.choice((1, 5, 20)) * SECOND_US
@@ -254,7 +381,11 @@ def draw_operations(rng: random.Random, work: Iterable[AnyStep], agents: int, wi
 
 
 def draw_volumes(rng: random.Random) -> tuple[AnyStep, ...]:
-    """Generate steps with reservations and volumes, for agents that have disk."""
+    """Generate steps with reservations and volumes, for agents that have disk.
+
+    Args:
+        rng: The source of every random choice.
+    """
     steps: list[AnyStep] = [Reserve(rng.randrange(5 * SECOND_US), offers=rng.choice((10, 40)))]
     if rng.random() < 0.6:
         steps.append(Reserve(rng.randrange(10 * SECOND_US), rng.choice((("eng",), ("ads",)))))
@@ -264,7 +395,12 @@ def draw_volumes(rng: random.Random) -> tuple[AnyStep, ...]:
 
 
 def draw_teams(rng: random.Random, within_us: int) -> list[AnyStep]:
-    """Generate the work of teams that compete: a flood, quotas, priorities and gangs. All of it fits on two cpus."""
+    """Generate the work of teams that compete: a flood, quotas, priorities and gangs. All of it fits on two cpus.
+
+    Args:
+        rng: The source of every random choice.
+        within_us: The microseconds within which the steps begin.
+    """
     steps: list[AnyStep] = [Submit(rng.randrange(2 * SECOND_US), 30, 4_000, 500, team="ops")]
     for role, guarantee_cpus, limit_cpus in (("eng", 0, rng.choice((2, 3))), ("eng/web", 1, 0), ("ops", 0, 3)):
         if rng.random() < 0.7:
@@ -289,6 +425,10 @@ def _ordered(step: AnyStep) -> AnyStep:
 
 
 def framework_begins(work: Iterable[AnyStep]) -> dict[str, int]:
-    """Map each framework's host name to its start time, in microseconds since the start of the simulation."""
+    """Map each framework's host name to its start time, in microseconds since the start of the simulation.
+
+    Args:
+        work: The steps of a workload.
+    """
     times = sorted(step.at_us for step in work if isinstance(step, Submit | Serve | DoChores | Reserve | RunCommands))
     return {f"framework{number}": at_us for number, at_us in enumerate(times)}

@@ -87,8 +87,24 @@ def fault_plans(
     max_faults: int = 12,
     within_s: float = 30.0,
 ) -> Plan:
-    """Draw a plan for a cluster of this size; it shrinks towards the empty plan. `kinds` is a subset of KINDS. Timed
-    faults start within `within_s` seconds."""
+    """A hypothesis strategy of plans for a cluster of this size. It shrinks towards the empty plan.
+
+    Example:
+        @given(plan=fault_plans())
+        def test_the_cluster_recovers(plan):
+            sim = cluster(masters=3, plan=plan)
+            sim.run(60)
+            sim.settle()
+
+    Args:
+        draw: Given by hypothesis.
+        masters: The number of masters.
+        agents: The number of agents.
+        frameworks: The number of frameworks.
+        kinds: The kinds of fault to draw; a subset of KINDS.
+        max_faults: The most faults in a plan.
+        within_s: The virtual seconds within which timed faults start.
+    """
     current = recording.current
     if current is not None and (replayed := current.plan()) is not None:
         return replayed
@@ -99,7 +115,20 @@ def fault_plans(
 
 @st.composite
 def workloads(draw: st.DrawFn, *, max_steps: int = 5, within_s: float = 20.0) -> tuple[AnyStep, ...]:
-    """Steps for `SimCluster.play`; at least one batch."""
+    """A hypothesis strategy of steps for `SimCluster.play`, with at least one batch.
+
+    Example:
+        @given(work=workloads())
+        def test_the_work_ends(work):
+            sim = cluster()
+            sim.play(work)
+            sim.settle()
+
+    Args:
+        draw: Given by hypothesis.
+        max_steps: Bounds the number of steps.
+        within_s: The virtual seconds within which they begin.
+    """
     current = recording.current
     if current is not None and (replayed := current.replayed_work()) is not None:
         return replayed
@@ -132,42 +161,73 @@ class ClusterMachine(RuleBasedStateMachine):
     """
 
     MASTERS = 3
+    """The number of masters."""
     AGENTS = 3
+    """The number of agents at the start."""
 
     def make(self, plan: Plan) -> SimCluster:
-        """Build the initial cluster."""
+        """Build the initial cluster.
+
+        Args:
+            plan: The faults of the run.
+        """
         return cluster(self.AGENTS, plan=plan, masters=self.MASTERS, master={"offer_timeout_ms": 5_000})
 
     @initialize(plan=fault_plans(max_faults=6))
     def begin(self, plan: Plan) -> None:
-        """Start the cluster with a random fault plan."""
+        """Start the cluster with a random fault plan.
+
+        Args:
+            plan: The faults of the run.
+        """
         if recording.current is not None:
             recording.current.drawn_steps = True
         self.sim = self.make(plan)
 
     @rule(seconds=st.sampled_from([0.1, 1.0, 5.0]))
     def let_pass(self, seconds: float) -> None:
-        """Advance virtual time."""
+        """Advance virtual time.
+
+        Args:
+            seconds: By how much.
+        """
         self.sim.run(seconds)
 
     @rule(tasks=st.integers(1, 8), milliseconds=st.sampled_from([100, 2_000]))
     def submit(self, tasks: int, milliseconds: int) -> None:
-        """Submit a batch."""
+        """Submit a batch.
+
+        Args:
+            tasks: The number of its tasks.
+            milliseconds: How long each of them runs.
+        """
         self.sim.play([Submit(0, tasks, milliseconds)])
 
     @rule(nth=st.integers(0, 9))
     def kill(self, nth: int) -> None:
-        """An operator kills a task."""
+        """An operator kills a task.
+
+        Args:
+            nth: Any number; it chooses among the live tasks.
+        """
         self.sim.play([KillTask(0, nth)])
 
     @rule(number=st.integers(0, 5))
     def crash_agent(self, number: int) -> None:
-        """Kill an agent with SIGKILL. It restarts in a later step, or when faults end."""
+        """Kill an agent with SIGKILL. It restarts in a later step, or when faults end.
+
+        Args:
+            number: Any number; it chooses which.
+        """
         self.sim.agents[number % len(self.sim.agents)].crash()
 
     @rule(number=st.integers(0, 5))
     def start_agent(self, number: int) -> None:
-        """Restart an agent that is down."""
+        """Restart an agent that is down.
+
+        Args:
+            number: Any number; it chooses which.
+        """
         self.sim.agents[number % len(self.sim.agents)].start()
 
     @precondition(lambda self: len(self.sim.agents) < 6)
@@ -178,14 +238,22 @@ class ClusterMachine(RuleBasedStateMachine):
 
     @rule(number=st.integers(0, 9))
     def crash_framework(self, number: int) -> None:
-        """Kill one of the frameworks that can restart."""
+        """Kill one of the frameworks that can restart.
+
+        Args:
+            number: Any number; it chooses which.
+        """
         mine = self._framework(number)
         if mine is not None and mine.host.restartable:
             mine.crash()
 
     @rule(number=st.integers(0, 9))
     def start_framework(self, number: int) -> None:
-        """Restart a framework."""
+        """Restart a framework.
+
+        Args:
+            number: Any number; it chooses which.
+        """
         mine = self._framework(number)
         if mine is not None and not mine.ended and not mine.host.gone:
             mine.start()

@@ -136,22 +136,35 @@ class Shape(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """The cluster of a trial."""
 
     masters: int = 3
+    """The number of masters."""
     agents: int = 3
+    """The number of agents at the start."""
     cpus: int = 4
+    """The cpus of each agent."""
     fifo: bool = True
     """False: late messages are overtaken."""
     sync_us: int = 500
+    """The time that one sync of a disk takes."""
     offer_timeout_ms: int = 5_000
+    """The masters' setting of this name."""
     oversubscription_permille: int = 0
+    """The agents' setting of this name."""
     compact_entries: int = 10_000
     """Entries of the registry's log between two snapshots."""
     event_write_delay_ms: int = 0
+    """The masters' setting of this name."""
     disk_mb: int = 0
+    """The disk that each agent offers, in MiB."""
     history: bool = False
     """Whether the masters keep the history of tasks and usage."""
 
     def build(self, plan: Plan, seed: int) -> SimCluster:
-        """Build the initial cluster."""
+        """Build the initial cluster.
+
+        Args:
+            plan: The faults of the run.
+            seed: Determines every random choice.
+        """
         return cluster(
             self.agents,
             seed,
@@ -178,11 +191,15 @@ class Trial(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     """Everything that determines a run, apart from the code."""
 
     seed: int = 0
+    """Determines the random choices of the world and its actors."""
     shape: Shape = Shape()
+    """The cluster."""
     bad_us: int = 30 * SECOND_US
     """Duration of the fault phase."""
     work: tuple[AnyStep, ...] = ()
+    """What its users and operators do."""
     faults: tuple[AnyFault, ...] = ()
+    """What goes wrong meanwhile."""
 
 
 class Broken(msgspec.Struct, frozen=True):
@@ -275,7 +292,15 @@ def broken_by(error: AssertionError) -> Broken:
 
 
 def play(trial: Trial, plan: Plan | None = None) -> TrialRun:
-    """Play a trial to its end."""
+    """Play a trial to its end.
+
+    Example:
+        assert play(*draw_trial(seed=7)).error is None
+
+    Args:
+        trial: The cluster, its work and its faults.
+        plan: A plan to use instead of the trial's faults.
+    """
     return TrialRun(trial, plan).finish()
 
 
@@ -284,7 +309,14 @@ def play(trial: Trial, plan: Plan | None = None) -> TrialRun:
 
 def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
     """The trial of a seed, and the plan that draws its counted faults. The enabled fault kinds are also random (swarm
-    testing), because enabling all of them hides bugs that a subset reveals."""
+    testing), because enabling all of them hides bugs that a subset reveals.
+
+    Example:
+        trial, plan = draw_trial(seed=7)
+
+    Args:
+        seed: Determines every random choice.
+    """
     rng = random.Random(f"trial {seed}")
     shape = Shape(
         masters=rng.choice((1, 3, 3, 3, 5)),

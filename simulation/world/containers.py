@@ -57,20 +57,28 @@ MAX_READ_BYTES = 256 << 10
 
 
 class Run(msgspec.Struct, frozen=True, kw_only=True):
-    """How one command behaves."""
+    """How one command behaves.
+
+    Example:
+        sim = cluster(runs=lambda launch: Run(duration_us=5 * SECOND_US, exit_status=1))
+    """
 
     duration_us: int | None = 0
     """None: until it is killed."""
     exit_status: int = 0
+    """The status with which it exits."""
     signal: int | None = None
     """Set: it is ended by this signal instead."""
     ignores_term: bool = False
+    """Whether it survives SIGTERM, so that a kill takes the whole grace period."""
     term_status: int | None = None
     """Exit status on SIGTERM, as for a program that saves its state. None: the signal kills the command."""
     fails: str = ""
     """If not empty, the launch fails with this ContainerFailed reason."""
     text: str = ""
+    """The text that is reported with its end or its failed launch."""
     stdout: bytes = b""
+    """What it prints."""
     dropped_bytes: int = 0
     """Bytes at the start of `stdout` that are already discarded when it is read."""
     copies_input: bool = False
@@ -78,6 +86,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     cpus_milli: int = 1_000
     """The CPU time that it uses, in thousandths of the time that passes."""
     rss_bytes: int = 1 << 20
+    """The memory that it uses."""
     written_bytes: int = 0
     """Bytes that the command writes to its sandbox when it starts."""
     written_files: int = 0
@@ -103,7 +112,15 @@ class Fate(Enum):
 
 def run_of(launch: LaunchContainer) -> Run:
     """What a command does by default: `true`, `false`, `sleep SECONDS`, `echo WORDS`, `exit STATUS`, `no-such-program`;
-    anything else succeeds at once. An executor runs until it is killed."""
+    anything else succeeds at once. An executor runs until it is killed.
+
+    Example:
+        def runs(launch):
+            return Run(exit_status=3) if "flaky" in launch.command.argv else run_of(launch)
+
+    Args:
+        launch: The agent's order to start a container.
+    """
     argv = launch.command.argv
     program = argv[0].rpartition("/")[2] if argv else ""
     words = argv[0].split() if launch.command.shell and argv else list(argv)

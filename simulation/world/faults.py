@@ -66,7 +66,13 @@ class Fault(msgspec.Struct, frozen=True, tag_field="fault", tag=lambda name: nam
 
 
 class LinkFault(Fault, frozen=True):
-    """Base class of the faults that strike the `nth` message from one host to another."""
+    """Base class of the faults that strike the `nth` message from one host to another.
+
+    Args:
+        source: The host that sends.
+        destination: The host that receives.
+        nth: Which one, counted from 0.
+    """
 
     source: str
     destination: str
@@ -78,14 +84,27 @@ class LinkFault(Fault, frozen=True):
 
 
 class Drop(LinkFault, frozen=True):
-    """The message is lost."""
+    """The message is lost.
+
+    Args:
+        source: The host that sends.
+        destination: The host that receives.
+        nth: Which one, counted from 0.
+    """
 
     def text(self) -> str:
         return f"{self.place} is lost"
 
 
 class Duplicate(LinkFault, frozen=True):
-    """The message arrives once per entry of `late_us`, delayed by that entry."""
+    """The message arrives once per entry of `late_us`, delayed by that entry.
+
+    Args:
+        source: The host that sends.
+        destination: The host that receives.
+        nth: Which one, counted from 0.
+        late_us: The delay of each copy, in microseconds.
+    """
 
     late_us: Fate = (0, 0)
 
@@ -94,7 +113,14 @@ class Duplicate(LinkFault, frozen=True):
 
 
 class Delay(LinkFault, frozen=True):
-    """The message is delayed, and holds up later ones."""
+    """The message is delayed, and holds up later ones.
+
+    Args:
+        source: The host that sends.
+        destination: The host that receives.
+        nth: Which one, counted from 0.
+        by_us: By how many microseconds.
+    """
 
     by_us: int
 
@@ -103,7 +129,14 @@ class Delay(LinkFault, frozen=True):
 
 
 class Reorder(LinkFault, frozen=True):
-    """The message is delayed, and later ones overtake it."""
+    """The message is delayed, and later ones overtake it.
+
+    Args:
+        source: The host that sends.
+        destination: The host that receives.
+        nth: Which one, counted from 0.
+        by_us: By how many microseconds.
+    """
 
     by_us: int
 
@@ -115,7 +148,12 @@ class Reorder(LinkFault, frozen=True):
 
 
 class DieAtSync(Fault, frozen=True):
-    """The host crashes before its `nth` sync completes, loses the unsynced data, and restarts at once."""
+    """The host crashes before its `nth` sync completes, loses the unsynced data, and restarts at once.
+
+    Args:
+        host: The host that it strikes.
+        nth: Which one, counted from 0.
+    """
 
     host: str
     nth: int
@@ -125,7 +163,13 @@ class DieAtSync(Fault, frozen=True):
 
 
 class SlowSync(Fault, frozen=True):
-    """The host's `nth` sync is delayed."""
+    """The host's `nth` sync is delayed.
+
+    Args:
+        host: The host that it strikes.
+        nth: Which one, counted from 0.
+        by_us: By how many microseconds.
+    """
 
     host: str
     nth: int
@@ -136,7 +180,12 @@ class SlowSync(Fault, frozen=True):
 
 
 class FailSync(Fault, frozen=True):
-    """The sync fails (EIO) and persists nothing. The process exits, as in production, and is restarted."""
+    """The sync fails (EIO) and persists nothing. The process exits, as in production, and is restarted.
+
+    Args:
+        host: The host that it strikes.
+        nth: Which one, counted from 0.
+    """
 
     host: str
     nth: int
@@ -146,7 +195,13 @@ class FailSync(Fault, frozen=True):
 
 
 class Launch(Fault, frozen=True):
-    """Sets the fate of the `nth` container on an agent's machine."""
+    """Sets the fate of the `nth` container on an agent's machine.
+
+    Args:
+        host: The host that it strikes.
+        nth: Which one, counted from 0.
+        fate: What happens to the container.
+    """
 
     host: str
     nth: int
@@ -170,7 +225,15 @@ class Sometimes(Fault, frozen=True):
 
 
 class Cut(Fault, frozen=True):
-    """A partition between two hosts. With `one_way`, only messages from `one` to `other` are lost."""
+    """A partition between two hosts. With `one_way`, only messages from `one` to `other` are lost.
+
+    Args:
+        one: The first host.
+        other: The second host.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds. None: until `calm`.
+        one_way: Whether only one direction is cut.
+    """
 
     one: str
     other: str
@@ -184,7 +247,14 @@ class Cut(Fault, frozen=True):
 
 
 class Isolate(Fault, frozen=True):
-    """A host is partitioned from all others. With `one_way`, only its incoming messages are lost."""
+    """A host is partitioned from all others. With `one_way`, only its incoming messages are lost.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds. None: until `calm`.
+        one_way: Whether only one direction is cut.
+    """
 
     host: str
     at_us: int
@@ -198,7 +268,14 @@ class Isolate(Fault, frozen=True):
 
 class Stall(Fault, frozen=True):
     """Messages from one host to another are held, then all delivered in order, as with TCP on a bad connection. A stall
-    longer than `silence_us` closes the link and loses the messages in flight."""
+    longer than `silence_us` closes the link and loses the messages in flight.
+
+    Args:
+        source: The host that sends.
+        destination: The host that receives.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds. None: until `calm`.
+    """
 
     source: str
     destination: str
@@ -211,7 +288,13 @@ class Stall(Fault, frozen=True):
 
 
 class Break(Fault, frozen=True):
-    """The connections between two hosts are reset."""
+    """The connections between two hosts are reset.
+
+    Args:
+        one: The first host.
+        other: The second host.
+        at_us: When, in microseconds since the start.
+    """
 
     one: str
     other: str
@@ -223,7 +306,15 @@ class Break(Fault, frozen=True):
 
 class Crash(Fault, frozen=True):
     """SIGKILL or, with `machine`, a power cut that also ends the containers. The first `keep_unsynced` unsynced batches
-    survive. Without `restart_after_us` the host never returns, even after `calm`."""
+    survive. Without `restart_after_us` the host never returns, even after `calm`.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        restart_after_us: Microseconds until a new process starts.
+        machine: Whether the whole machine loses its power.
+        keep_unsynced: How many batches of writes survive although they were not synced.
+    """
 
     host: str
     at_us: int
@@ -238,7 +329,13 @@ class Crash(Fault, frozen=True):
 
 
 class Stop(Fault, frozen=True):
-    """SIGTERM, and a new process later."""
+    """SIGTERM, and a new process later.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        restart_after_us: Microseconds until a new process starts.
+    """
 
     host: str
     at_us: int
@@ -250,7 +347,13 @@ class Stop(Fault, frozen=True):
 
 class Pause(Fault, frozen=True):
     """The process freezes with its connections open: a long garbage collection, a stopped virtual machine, a framework
-    that does not answer any more."""
+    that does not answer any more.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds. None: until `calm`.
+    """
 
     host: str
     at_us: int
@@ -261,7 +364,13 @@ class Pause(Fault, frozen=True):
 
 
 class FullDisk(Fault, frozen=True):
-    """The disk is full. A reserve covers a few writes; after that, writes and everything that depends on them wait."""
+    """The disk is full. A reserve covers a few writes; after that, writes and everything that depends on them wait.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds. None: until `calm`.
+    """
 
     host: str
     at_us: int
@@ -273,7 +382,14 @@ class FullDisk(Fault, frozen=True):
 
 class BitRot(Fault, frozen=True):
     """A master is killed, and one bit of its registry, chosen by `place`, is flipped. The next process either runs
-    normally or refuses to start; then the bit is restored."""
+    normally or refuses to start; then the bit is restored.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        restart_after_us: Microseconds until a new process starts.
+        place: Any number; it chooses the bit.
+    """
 
     host: str
     at_us: int
@@ -287,7 +403,14 @@ class BitRot(Fault, frozen=True):
 
 class Clock(Fault, frozen=True):
     """The host's clock is offset by `offset_us` from true time and then gains `drift_ppm` parts per million. A backward
-    step is deferred until the process restarts."""
+    step is deferred until the process restarts.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        offset_us: Microseconds that the clock is ahead; negative: behind.
+        drift_ppm: Microseconds that it gains each second.
+    """
 
     host: str
     at_us: int
@@ -300,7 +423,12 @@ class Clock(Fault, frozen=True):
 
 
 class Copy(Fault, frozen=True):
-    """Another machine starts from a copy of an agent's disk, as when a virtual machine is cloned."""
+    """Another machine starts from a copy of an agent's disk, as when a virtual machine is cloned.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+    """
 
     host: str
     at_us: int
@@ -310,7 +438,13 @@ class Copy(Fault, frozen=True):
 
 
 class Stuck(Fault, frozen=True):
-    """An agent's launcher freezes: it launches nothing and reports no exits."""
+    """An agent's launcher freezes: it launches nothing and reports no exits.
+
+    Args:
+        host: The host that it strikes.
+        at_us: When, in microseconds since the start.
+        lasts_us: For how many microseconds. None: until `calm`.
+    """
 
     host: str
     at_us: int
@@ -328,7 +462,11 @@ TIMED = (Cut, Isolate, Stall, Break, Crash, Stop, Pause, FullDisk, BitRot, Clock
 
 
 def key_of(fault: Counted) -> Key:
-    """Return a counted fault's key in the plan."""
+    """Return a counted fault's key in the plan.
+
+    Args:
+        fault: A value of `mesos_actor.testing.faults`.
+    """
     if isinstance(fault, LinkFault):
         return (fault.source, fault.destination, fault.nth)
     if isinstance(fault, Launch):
@@ -339,12 +477,20 @@ def key_of(fault: Counted) -> Key:
 
 
 def place_of(fault: AnyFault) -> Key | Timed:
-    """What no two faults of a plan may share: a counted fault's key, or a timed fault itself."""
+    """What no two faults of a plan may share: a counted fault's key, or a timed fault itself.
+
+    Args:
+        fault: A value of `mesos_actor.testing.faults`.
+    """
     return key_of(fault) if isinstance(fault, COUNTED) else fault
 
 
 def entry_of(fault: Counted) -> tuple[Fate | None, str]:
-    """Return a counted fault's entries for the plan's `fates` (or None) and `words`."""
+    """Return a counted fault's entries for the plan's `fates` (or None) and `words`.
+
+    Args:
+        fault: A value of `mesos_actor.testing.faults`.
+    """
     if isinstance(fault, Drop | DieAtSync):
         return (), ""
     if isinstance(fault, Duplicate):
@@ -359,7 +505,13 @@ def entry_of(fault: Counted) -> tuple[Fate | None, str]:
 
 
 def fault_at(key: Key, fates: Mapping[Key, Fate], words: Mapping[Key, str]) -> Counted:
-    """The fault that these tables hold at `key`; the inverse of `entry_of`."""
+    """The fault that these tables hold at `key`; the inverse of `entry_of`.
+
+    Args:
+        key: Where the fault strikes.
+        fates: What happens to the message or sync at each key.
+        words: The kind of fault at each key for which a fate does not say it, such as a launch.
+    """
     first, second, nth = key
     fate = fates.get(key)
     word = words.get(key, "")
@@ -379,7 +531,11 @@ def fault_at(key: Key, fates: Mapping[Key, Fate], words: Mapping[Key, str]) -> C
 
 
 def hosts_of(fault: AnyFault) -> tuple[str, ...]:
-    """The hosts that it names."""
+    """The hosts that it names.
+
+    Args:
+        fault: A value of `mesos_actor.testing.faults`.
+    """
     names = ("source", "destination", "host", "one", "other")
     return tuple(getattr(fault, name) for name in names if hasattr(fault, name))
 

@@ -168,14 +168,22 @@ class Host(Machine):
         return address(self.node, actor)
 
     def actor(self, name: str) -> ActorLike:
-        """Return the running actor. Raises LookupError when the host is down or the actor has ended."""
+        """Return the running actor. Raises LookupError when the host is down or the actor has ended.
+
+        Args:
+            name: The name of its mailbox.
+        """
         cell = self.process.cells.get(name) if self.process else None
         if cell is None or cell.actor is None:
             raise LookupError(f"{self.name}: actor {name!r} does not run")
         return cell.actor
 
     def port(self, name: str) -> Port:
-        """Return a port. A surviving port is available even while the process is down. Raises LookupError."""
+        """Return a port. A surviving port is available even while the process is down. Raises LookupError.
+
+        Args:
+            name: The name of its mailbox.
+        """
         if name in self._survivors:
             return self._survivors[name][0]
         if self.process is None or name not in self.process.ports:
@@ -185,7 +193,14 @@ class Host(Machine):
     # -- set-up ---------------------------------------------------------------------------------------------------
 
     def spawn(self, name: str, factory: Factory, *, durable: bool = False, restart: RestartType = "transient") -> Host:
-        """Like Runtime.spawn. Returns the host for chaining."""
+        """Like Runtime.spawn. Returns the host for chaining.
+
+        Args:
+            name: The name of its mailbox.
+            factory: Makes it anew for each process.
+            durable: Whether the actor's records are stored.
+            restart: When the supervisor restarts it: `permanent`, `transient` or `temporary`.
+        """
         if name in self._actors or name in self._ports:
             raise ConfigError(f"actor {name!r}: this name is taken on {self.name}; choose another")
         self._actors[name] = (factory, durable, restart)
@@ -197,7 +212,13 @@ class Host(Machine):
     def add_port(self, name: str, factory: PortFactory, *, survives: bool = False) -> Host:
         """As Runtime.add_port, with a factory. `survives`: the object is made once and outlives crashes of the process,
         as a launcher does: its `call_later` goes on, what it sends meanwhile is lost, and `start` is called again with
-        the same outlet for each new process. Only `crash(machine=True)` ends it."""
+        the same outlet for each new process. Only `crash(machine=True)` ends it.
+
+        Args:
+            name: The name of its mailbox.
+            factory: Makes it anew for each process.
+            survives: Whether it outlives crashes of the process.
+        """
         if self.process is not None:
             raise ConfigError(f"port {name!r}: ports are added before the process starts")
         if name in self._actors or name in self._ports:
@@ -289,7 +310,11 @@ class Host(Machine):
             self.kernel.schedule.hurry(self._never_us)
 
     def fill_disk(self, full: bool) -> None:
-        """Fill the disk, leaving only the reserve. With False, free it again."""
+        """Fill the disk, leaving only the reserve. With False, free it again.
+
+        Args:
+            full: Whether the disk is full from now on.
+        """
         self.disk_full = self.files.full = full
         self.files.full_at_sync ^= full  # every other time, fail only at the sync, like a network file system
         self.reserve = self.files.reserve = RESERVE if full else 0
@@ -298,7 +323,12 @@ class Host(Machine):
 
     def set_clock(self, offset_us: int, drift_ppm: int = 0) -> None:
         """Offset the clock from true time and make it gain `drift_ppm` parts per million. A backward step is deferred
-        until the process restarts."""
+        until the process restarts.
+
+        Args:
+            offset_us: Microseconds that the clock is ahead; negative: behind.
+            drift_ppm: Microseconds that it gains each second.
+        """
         now_us = self.kernel.schedule.now_us
         off_us = self.clock_us() - now_us
         self.clock_was_set = True
@@ -322,7 +352,13 @@ class Host(Machine):
         self._begin_again()
 
     def post(self, actor: str, message: Message, cause: str = "") -> None:
-        """Put a message into a mailbox of this host, as sent by `/post` of its own process."""
+        """Put a message into a mailbox of this host, as sent by `/post` of its own process.
+
+        Args:
+            actor: The actor's name.
+            message: The message.
+            cause: The id of the request that led to it, for the trace.
+        """
         if self.process is None:
             raise ConfigError(f"{self.name}: is down; start it before posting to {actor!r}")
         self.process.send_from("post", local("post"), cause, local(actor), message)

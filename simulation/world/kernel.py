@@ -18,6 +18,7 @@ class WorldSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Settings of a world. Times are in virtual microseconds."""
 
     network: NetworkSettings = NetworkSettings()
+    """The latency and timeouts of the links."""
     sync_us: int = 500
     """Time to sync one batch to disk."""
     restart_us: int = 100_000

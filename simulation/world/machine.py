@@ -110,7 +110,12 @@ class Machine(ABC):
 
     @abstractmethod
     def process_over(self, kind: str, *, again: bool = False) -> None:
-        """Handle the end of the process: `exit`, `failed` (see `failure`) or `crash`. With `again`, restart it soon."""
+        """Handle the end of the process: `exit`, `failed` (see `failure`) or `crash`. With `again`, restart it soon.
+
+        Args:
+            kind: How the process has ended.
+            again: Whether a new one starts.
+        """
 
     @abstractmethod
     def begin_again_later(self) -> None:
@@ -124,7 +129,11 @@ class Machine(ABC):
         return now_us + self.skew_us + (now_us - self._drift_since_us) * self.drift_ppm // 1_000_000
 
     def true_us(self, delay_us: int) -> int:
-        """Convert a delay on this machine's clock to true time."""
+        """Convert a delay on this machine's clock to true time.
+
+        Args:
+            delay_us: The delay in microseconds.
+        """
         return -(-delay_us * 1_000_000 // (1_000_000 + self.drift_ppm)) if self.drift_ppm else delay_us
 
     def next_sync(self) -> Fate:

@@ -44,6 +44,7 @@ class NetworkSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Settings of the network. Times are in virtual microseconds."""
 
     latency_us: int = 500
+    """The time that a message takes from one host to another."""
     jitter_us: int = 200
     """Maximum random extra latency per frame. A link's n-th frame gets the same jitter in all runs of a seed."""
     silence_us: int = 6_000_000

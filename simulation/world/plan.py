@@ -67,6 +67,14 @@ class Plan:
     """An explicit set of faults; everything else behaves normally. It counts lookups, so each plan serves only one run.
 
     Raises ConfigError for an invalid fault.
+
+    Example:
+        sim = cluster(plan=Plan.of([faults.Crash("agent0", at_us=5 * SECOND_US)]))
+
+    Args:
+        fates: What happens to the message or sync at each key.
+        words: The kind of fault at each key for which a fate does not say it, such as a launch.
+        timed: The faults that start at a time.
     """
 
     def __init__(
@@ -94,14 +102,22 @@ class Plan:
 
     @classmethod
     def of(cls, faults: Iterable[AnyFault]) -> Plan:
-        """Build a plan from faults. Raises ConfigError if one is invalid or two have the same key."""
+        """Build a plan from faults. Raises ConfigError if one is invalid or two have the same key.
+
+        Args:
+            faults: Values of `mesos_actor.testing.faults`.
+        """
         plan = Plan()
         for fault in faults:
             plan.add(fault)
         return plan
 
     def add(self, fault: AnyFault) -> None:
-        """Add a fault. Raises ConfigError like `of`."""
+        """Add a fault. Raises ConfigError like `of`.
+
+        Args:
+            fault: A value of `mesos_actor.testing.faults`.
+        """
         if not isinstance(fault, COUNTED):
             _check_times(fault)
             self.timed.append(fault)
@@ -143,7 +159,11 @@ class Plan:
 
     @classmethod
     def from_json(cls, text: str | bytes) -> Plan:
-        """The inverse of `to_json`. Raises InvalidInput, saying where it is wrong, or ConfigError."""
+        """The inverse of `to_json`. Raises InvalidInput, saying where it is wrong, or ConfigError.
+
+        Args:
+            text: What `to_json` has returned.
+        """
         try:
             return cls.of(_FAULTS.decode(text))
         except msgspec.MsgspecError as error:
@@ -163,7 +183,12 @@ class Plan:
     # -- asked by the world ---------------------------------------------------------------------------------------
 
     def fate(self, source: str, destination: str) -> Fate:
-        """What happens to the next message of this link; `fate("disk", host)`: to the next sync, FAILED if it fails."""
+        """What happens to the next message of this link; `fate("disk", host)`: to the next sync, FAILED if it fails.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+        """
         link = (source, destination)
         n = self._asked.get(link, 0)
         self._asked[link] = n + 1
@@ -175,7 +200,12 @@ class Plan:
         return fate
 
     def last(self, source: str, destination: str) -> Key:
-        """Return the key of the last lookup on this link."""
+        """Return the key of the last lookup on this link.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+        """
         return (source, destination, self._asked[source, destination] - 1)
 
     def asked(self, fault: Counted) -> int:
@@ -183,11 +213,21 @@ class Plan:
         return self._asked.get(key_of(fault)[:2], 0)
 
     def overtaken(self, source: str, destination: str) -> bool:
-        """Whether later messages may overtake the message that was looked up last."""
+        """Whether later messages may overtake the message that was looked up last.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+        """
         return self.words.get(self.last(source, destination)) == OVERTAKEN
 
     def word(self, kind: str, who: str) -> str:
-        """Return the `words` entry for the next lookup of this kind, or an empty string if there is no fault."""
+        """Return the `words` entry for the next lookup of this kind, or an empty string if there is no fault.
+
+        Args:
+            kind: What is counted, such as `launch`.
+            who: The host or site at which it is counted.
+        """
         n = self._asked.get((kind, who), 0)
         self._asked[kind, who] = n + 1
         if self.calm:
@@ -233,13 +273,19 @@ class Chances(msgspec.Struct, frozen=True, kw_only=True):
     """Fault rates of a SeededPlan: probabilities from 0 to 1, times in microseconds."""
 
     drop: float = 0.02
+    """Probability that a message is lost."""
     double: float = 0.02
+    """Probability that a message arrives twice."""
     delay: float = 0.1
+    """Probability that a message is late."""
     delay_max_us: int = 200_000
+    """The longest such delay."""
     reorder: float = 0.0
     """Probability that a late message is overtaken."""
     disk_death: float = 0.005
+    """Probability that a host crashes during a sync."""
     slow_disk: float = 0.02
+    """Probability that a sync is slow."""
     disk_failure: float = 0.0
     """Probability that a sync fails."""
     launch: float = 0.0
@@ -252,7 +298,13 @@ class Chances(msgspec.Struct, frozen=True, kw_only=True):
 
 class SeededPlan(Plan):
     """Draws fates from a seed and writes the unusual ones into `fates` and `words`: `Plan.of(plan.faults())` then
-    repeats the run without the seed."""
+    repeats the run without the seed.
+
+    Args:
+        seed: Determines every random choice.
+        chances: How likely each kind of fault is.
+        timed: The faults that start at a time.
+    """
 
     def __init__(self, seed: int, chances: Chances | None = None, timed: Iterable[Timed] = ()) -> None:
         super().__init__(timed=timed)

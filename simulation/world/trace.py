@@ -37,14 +37,23 @@ class Event(msgspec.Struct, frozen=True, gc=False, array_like=True):
     one actor), `port_timer`."""
 
     number: int
+    """Its position in the trace, counted from 1."""
     time_us: int
+    """The true time, in microseconds since 1970."""
     kind: str
+    """One of the kinds above."""
     host: str
+    """The host on which it happened."""
     actor: str
+    """The actor or port that handled it, if one did."""
     sender: str
+    """The address of a message's sender."""
     cause: str
+    """The id of the request that led to it."""
     message: Message | None
+    """The message that was delivered, if one was."""
     detail: str
+    """Further text, such as a timer's name."""
 
     @property
     def tells(self) -> bool:

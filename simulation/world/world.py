@@ -48,7 +48,16 @@ class NotReached(AssertionError):
 
 class World:
     """A set of simulated hosts. With `tolerate_failures`, an actor that raises is restarted by its supervisor, as in
-    production, and recorded in `failures`; without, the run stops with ActorFailed."""
+    production, and recorded in `failures`; without, the run stops with ActorFailed.
+
+    Args:
+        plan: The faults. None: there are none.
+        seed: Determines every random choice.
+        settings: The speed of the network and the disks.
+        invariants: Functions that are called after every event.
+        tolerate_failures: Whether an actor that raises is restarted, as in production. Otherwise the run stops with
+            ActorFailed.
+    """
 
     def __init__(
         self,
@@ -89,7 +98,12 @@ class World:
         return host
 
     def listen(self, kind: type[Message], told: Callable[[str, Message], None]) -> None:
-        """Call `told(host, message)` for each message of this class that an actor or port sends, even if it is lost."""
+        """Call `told(host, message)` for each message of this class that an actor or port sends, even if it is lost.
+
+        Args:
+            kind: The class of the messages.
+            told: Gets the sender's host and the message.
+        """
         self.kernel.listeners.setdefault(kind, []).append(told)
 
     # -- time -----------------------------------------------------------------------------------------------------
@@ -130,7 +144,12 @@ class World:
         self.schedule.now_us = end_us
 
     def until(self, reached: Callable[[], bool], within_us: int) -> None:
-        """Run until `reached()` is true after some event. Raises NotReached when it is not within this time."""
+        """Run until `reached()` is true after some event. Raises NotReached when it is not within this time.
+
+        Args:
+            reached: The condition, which is checked after every event.
+            within_us: The most virtual microseconds to run for.
+        """
         end_us = self.schedule.now_us + within_us
         if not reached() and not self._run(end_us, reached):
             self.schedule.now_us = end_us
@@ -165,7 +184,11 @@ class World:
     # -- faults ---------------------------------------------------------------------------------------------------
 
     def add_fault(self, fault: AnyFault) -> None:
-        """Add a fault to the plan. Raises ConfigError if it is invalid or lies in the past."""
+        """Add a fault to the plan. Raises ConfigError if it is invalid or lies in the past.
+
+        Args:
+            fault: A value of `mesos_actor.testing.faults`.
+        """
         if isinstance(fault, TIMED) and fault.at_us < self.elapsed_us:
             at_s = fault.at_us / 1e6
             now_s = self.elapsed_us / 1e6
@@ -182,17 +205,33 @@ class World:
         self.network.cut(one, other, one_way=one_way)
 
     def heal(self, one: str | None = None, other: str | None = None) -> None:
-        """Undo the cuts between two hosts; or all of them, and all stalls."""
+        """Undo the cuts between two hosts; or all of them, and all stalls.
+
+        Args:
+            one: The first host.
+            other: The second host.
+        """
         self.kernel.trace.happened("heal", one or "", detail=other or "all")
         self.network.heal(one, other)
 
     def stall(self, source: str, destination: str, lasts_us: int | None = None) -> None:
-        """Hold messages from one host to another for `lasts_us`, or until all links are healed."""
+        """Hold messages from one host to another for `lasts_us`, or until all links are healed.
+
+        Args:
+            source: The host that sends.
+            destination: The host that receives.
+            lasts_us: For how many microseconds. None: until `heal` or `calm`.
+        """
         self.kernel.trace.happened("stall", source, detail=f"to {destination}")
         self.network.stall(source, destination, lasts_us)
 
     def break_links(self, one: str, other: str) -> None:
-        """Reset the connections between two hosts; both sides are notified, and may open new ones at once."""
+        """Reset the connections between two hosts; both sides are notified, and may open new ones at once.
+
+        Args:
+            one: The first host.
+            other: The second host.
+        """
         self.kernel.trace.happened("break", one, detail=f"and {other}")
         self.network.break_links(one, other)
 
@@ -308,5 +347,9 @@ class World:
         return [event.line() for event in self.kernel.trace.newest]
 
     def logged(self, event: str) -> list[dict[str, Any]]:
-        """The log lines of this event."""
+        """The log lines of this event.
+
+        Args:
+            event: The event's name.
+        """
         return [line for line in self.logs if line["event"] == event]

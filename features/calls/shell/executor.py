@@ -59,25 +59,53 @@ R = TypeVar("R")
 
 
 class ClusterExecutor(Executor):
-    """Runs calls on the cluster's agents, each on `cpus` and `mem_mb`, at most `max_workers` at the same time.
+    """Runs Python functions on the cluster's agents, as `ProcessPoolExecutor` does on one host.
 
-    Each call runs in its own process, which later calls reuse; `slots` of them share a worker, which saves memory.
-    `initializer`, `initargs` and `max_tasks_per_child` are as for ProcessPoolExecutor. A worker holds `gpus`, and runs
-    with the variables `env` on a host that meets the `constraints`. `resources` are further amounts for each call.
-    `secrets` names secrets of the role, which calls find as files in MESOS_ACTOR_SECRETS. With `credential`, calls may
-    use the cluster with your rights. With `show_output`, what they print appears in this program.
+    Each call runs in a process of its own, which later calls reuse. See docs/python/calls.md.
 
-    Workers use our interpreter if their host has it, or else the agent's. `packages` (a list, a requirements or lock
-    file, or "same") builds an environment instead; `python` and `image` choose one that has mesos-actor. Its Python
-    must have the same minor version as ours.
+    Example:
+        with ClusterExecutor(cpus=2, mem_mb=1024) as executor:
+            powers = list(executor.map(pow, range(5), range(5)))
 
-    `retries`: how often a call is retried if its process is lost; by default never, because the call may have had side
-    effects. `max_pending` is the number of unfinished calls at which `submit` blocks. With `lane`, calls go directly to
-    the workers, which listen on one of `lane_ports` (default: any free port); without it every call is a task. Calls
-    survive `failover_timeout_s` without contact with the cluster; after that those that may have started are lost, and
-    the executor goes on with the others. `masters`, `key_dir`, `insecure` and `log` are the same as for `run`.
+    Args:
+        max_workers: The most calls that run at the same time. None: as many as the cluster has room for.
+        cpus: The cores for each call; may be a fraction.
+        mem_mb: The memory for each call, in MiB.
+        gpus: The GPUs that each worker holds.
+        resources: Further amounts for each call, such as `{"licences": 1}`.
+        constraints: What a worker's host must meet, such as `["rack==r1"]`.
+        env: Environment variables of the workers.
+        credential: Whether calls may use the cluster themselves, with your rights.
+        initializer: Called once in each process, before its first call.
+        initargs: The arguments of `initializer`.
+        max_tasks_per_child: The number of calls after which a process is replaced. None: it is not.
+        slots: How many processes share a worker, which saves memory.
+        retries: How often a call is run again if its process is lost. The first run may have had side effects.
+        role: The role whose share the calls use.
+        name: The name that `mesos-actor jobs` shows.
+        max_pending: The number of unfinished calls at which `submit` blocks.
+        show_output: Whether what the calls print appears in this program.
+        lane: Whether calls go directly to the workers. Otherwise every call is a task, which is slower.
+        lane_ports: The ports on which workers may listen for calls. None: any free port.
+        secrets: Names of the role's secrets, which calls find as files in MESOS_ACTOR_SECRETS.
+        packages: An environment to build for the workers: a list of requirements, a requirements or lock file, or
+            "same". By default workers use this interpreter if their host has it, or else the agent's.
+        python: An interpreter on the agents that has mesos-actor, with the minor version of this one.
+        image: A container image that has such an interpreter.
+        failover_timeout_s: Seconds that calls survive without contact with the cluster. After that, those that may have
+            started are lost, and the executor goes on with the others.
+        masters: `host:port[,host:port…]` or a list. By default MESOS_ACTOR_MASTERS, or else those of the current
+            context.
+        key_dir: The directory of your keys. By default MESOS_ACTOR_KEY_DIR, or else that of the current context.
+        insecure: Switches encryption and authentication off. The cluster must do the same.
+        log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
 
-    Raises InvalidInput, ConfigError, SecurityError; and ValueError or TypeError where ProcessPoolExecutor does.
+    Raises:
+        InvalidInput: An amount, a constraint or the environment is invalid.
+        ConfigError: The masters' addresses or another setting cannot be used.
+        SecurityError: The keys cannot be used.
+        ValueError: As for ProcessPoolExecutor, for example if `max_workers` is 0.
+        TypeError: As for ProcessPoolExecutor, for example if `initializer` is not callable.
     """
 
     def __init__(
@@ -188,8 +216,21 @@ class ClusterExecutor(Executor):
     def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> CallFuture[R]:
         """Schedule `fn(*args, **kwargs)` on the cluster. Blocks while `max_pending` calls are unfinished.
 
-        Raises RuntimeError after `shutdown`, and BrokenExecutor if the scheduler or an initializer has failed.
-        Pickling errors, and InvalidInput for a call that is too large, are set on the future.
+        Example:
+            executor.submit(pow, 2, 10).result()
+
+        Args:
+            fn: A function that cloudpickle can pickle.
+            args: Its positional arguments.
+            kwargs: Its keyword arguments.
+
+        Returns:
+            The call's future. It also carries a pickling error, InvalidInput for a call that is too large, and
+                WorkerLost.
+
+        Raises:
+            RuntimeError: The executor was shut down.
+            BrokenExecutor: The scheduler or an initializer has failed.
         """
         return self._submit(partial(self._functions.call, fn), args, kwargs)
 
@@ -209,8 +250,23 @@ class ClusterExecutor(Executor):
         chunksize: int = 1,
         buffersize: int | None = None,
     ) -> Iterator[R]:
-        """Like `Executor.map` in Python 3.14. Each call handles `chunksize` items. With `buffersize`, only that many
-        calls are submitted ahead of the result being read, so `iterables` may be infinite."""
+        """Call `fn` for each item, and yield the results in order, like `Executor.map` in Python 3.14.
+
+        Example:
+            total = sum(executor.map(len, texts, chunksize=100))
+
+        Args:
+            fn: A function that takes one item of each iterable.
+            iterables: The items.
+            timeout: Seconds from now within which all results must arrive. None: no limit.
+            chunksize: The items that one call handles.
+            buffersize: The most calls that are submitted ahead of the result being read, so that `iterables` may be
+                infinite. None: all are submitted at once.
+
+        Raises:
+            TimeoutError: A result that is read has not arrived within `timeout`.
+            RuntimeError: The executor was shut down.
+        """
         if chunksize < 1:
             raise ValueError("chunksize must be >= 1.")
         if buffersize is not None and not isinstance(buffersize, int):

@@ -39,12 +39,32 @@ from .threaded import ThreadedCluster
 class Cluster(ThreadedCluster):
     """Spawns and calls actors on the cluster's agents. Thread-safe; see docs/python/actors.md.
 
-    Actors' names are unique within a `namespace`, and each principal has namespaces of its own. The first program to
-    use a namespace chooses the `role` of its resources. `timeout_s` limits the wait for the supervisor in `spawn`,
-    `lookup` and `stop`. Calls, and actors that are not detached, survive `failover_timeout_s` without contact with the
-    cluster. With `show_output`, what its actors and their children print appears in this program.
-    `masters`, `key_dir`, `insecure` and `log` are the same as for `run`. Raises InvalidInput,
-    ConfigError, SecurityError. `packages`, `python` and `image` choose the environment, as for `ClusterExecutor`.
+    Example:
+        with Cluster() as cluster:
+            counter = cluster.spawn(Counter)
+            print(counter.ask(Counter.add, 2).result())
+
+    Args:
+        masters: `host:port[,host:port…]` or a list. By default MESOS_ACTOR_MASTERS, or else those of the current
+            context.
+        namespace: Actors' names are unique within it. Each principal has namespaces of its own.
+        role: The role of the namespace's resources. The first program to use a namespace chooses it.
+        show_output: Whether what its actors and their children print appears in this program.
+        timeout_s: Seconds that `spawn`, `lookup` and `stop` wait for the supervisor.
+        packages: An environment to build for the workers: a list of requirements, a requirements or lock file, or
+            "same". By default workers use this interpreter if their host has it, or else the agent's.
+        python: An interpreter on the agents that has mesos-actor, with the minor version of this one.
+        image: A container image that has such an interpreter.
+        failover_timeout_s: Seconds that calls, and actors that are not detached, survive without contact with the
+            cluster.
+        key_dir: The directory of your keys. By default MESOS_ACTOR_KEY_DIR, or else that of the current context.
+        insecure: Switches encryption and authentication off. The cluster must do the same.
+        log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
+
+    Raises:
+        InvalidInput: The namespace, the timeout or the environment is invalid.
+        ConfigError: The role or the masters' addresses cannot be used.
+        SecurityError: The keys cannot be used.
     """
 
     def __init__(

@@ -31,6 +31,13 @@ class InProcessCluster(ThreadedCluster):
 
     Messages are encoded and checked as on a cluster. Persisted state survives restarts of an actor, but is kept in
     memory and ends with `close`. Resources, constraints, `env` and processes have no meaning here.
+
+    Example:
+        with InProcessCluster() as cluster:
+            assert cluster.spawn(Counter).ask(Counter.add, 2).result() == 2
+
+    Args:
+        log: Where warnings and errors go. By default to the logger `mesos_actor` of Python's `logging`.
     """
 
     def __init__(self, *, log: Log | None = None) -> None:

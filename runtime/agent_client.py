@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from ..actors.file_cursor import PIECE_BYTES, FileCursor
 from ..protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
@@ -13,7 +13,11 @@ from ..protocol.messages.containers import DirectoryEntry, FileData, FileList, L
 from ..protocol.messages.exec_sessions import ExecResult, SignalContainer
 from ..protocol.messages.scheduler import Refused
 from ..protocol.task_state import TERMINAL, TaskState
-from .client import Client, Row, new_id
+from .client import Client, new_id
+
+if TYPE_CHECKING:
+    from ..protocol.rows.tasks import LocatedTask, TaskRow
+
 
 MAX_SILENCES = 3
 """A client with a failover timeout asks a silent agent so often. After a short outage, two requests can be lost."""
@@ -31,7 +35,7 @@ class SandboxClient:
     """The sandbox of `task`, a row of the query `tasks`. Raises NotFound if the sandbox or a path does not exist,
     Unavailable if the agent does not answer, and MesosActorError if the agent refuses."""
 
-    def __init__(self, client: Client, task: Row) -> None:
+    def __init__(self, client: Client, task: LocatedTask) -> None:
         self.task_id: str = task["task_id"]
         self.framework_id: FrameworkId = task["framework_id"]
         if not task["agent_address"] or not task["container_id"]:
@@ -132,7 +136,7 @@ class SandboxClient:
                 await self.client.sleep(0 if is_last_round else cursor.next_pause_s())
 
 
-async def send_signal(client: Client, task: Row, number: int) -> None:
+async def send_signal(client: Client, task: TaskRow, number: int) -> None:
     """Signal the command of `task`, a row of the query `tasks`, at most once.
 
     Raises NotFound if the task does not run, Unavailable if its agent does not answer, InvalidInput for an executor's
@@ -146,14 +150,14 @@ async def send_signal(client: Client, task: Row, number: int) -> None:
         raise Unavailable(f"the agent at {agent} did not answer; the signal may or may not have been sent")
 
 
-def agent_of(task: Row) -> Address:
+def agent_of(task: TaskRow) -> Address:
     """Return the address of a running task's agent. Raises NotFound if the task does not run."""
     if task["state"] in TERMINAL or not task["agent_address"] or not task["container_id"]:
         raise NotFound(f"task {task['task_id']!r} is {task['state']}; this command needs a running task")
     return Address(task["agent_address"])
 
 
-async def read_task(client: Client, task_id: str, framework_id: str) -> Row | None:
+async def read_task(client: Client, task_id: str, framework_id: str) -> TaskRow | None:
     """Return the row of a task's latest launch; None if the leader does not remember the task."""
     rows = await client.query("tasks", {"task_id": task_id, "framework_id": framework_id})
     return max(rows, key=lambda row: row["launched_us"], default=None)

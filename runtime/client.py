@@ -12,7 +12,7 @@ import math
 import os
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 from ..actors.leader_search import LeaderSearch
 from ..protocol.durations import rounded_up
@@ -44,8 +44,14 @@ if TYPE_CHECKING:
     from ..protocol.messages.clients import Order
     from ..protocol.messages.history import QueryHistory
     from ..protocol.messages.jobs import ReadJob, SubmitJob
+    from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
+    from ..protocol.rows.explanations import Explanation
+    from ..protocol.rows.hosts import HostRow
+    from ..protocol.rows.jobs import JobRow
+    from ..protocol.rows.tasks import TaskRow
 
-Row = dict[str, Any]
+Match = dict[str, str] | None
+"""The values that the keys of a query's rows must have."""
 
 ASK_FIRST_S = 0.3
 ASK_AGAIN_S = 1.0
@@ -138,16 +144,34 @@ class Client:
                 store_published(keys.directory, PublishedKeys(row["text"]))
                 (keys.directory / "cluster.pub").touch()
 
-    async def query(self, what: str, match: dict[str, str] | None = None, after: str = "") -> list[Row]:
+    @overload
+    async def query(self, what: Literal["frameworks"], match: Match = None, after: str = "") -> list[JobRow]: ...
+    @overload
+    async def query(self, what: Literal["tasks"], match: Match = None, after: str = "") -> list[TaskRow]: ...
+    @overload
+    async def query(self, what: Literal["agents"], match: Match = None, after: str = "") -> list[HostRow]: ...
+    @overload
+    async def query(self, what: Literal["why"], match: Match = None, after: str = "") -> list[Explanation]: ...
+    @overload
+    async def query(self, what: Literal["status"], match: Match = None, after: str = "") -> list[StatusRow]: ...
+    @overload
+    async def query(self, what: Literal["offers"], match: Match = None, after: str = "") -> list[OfferRow]: ...
+    @overload
+    async def query(self, what: Literal["roles"], match: Match = None, after: str = "") -> list[RoleRow]: ...
+    @overload
+    async def query(self, what: Literal["quotas"], match: Match = None, after: str = "") -> list[QuotaRow]: ...
+    @overload
+    async def query(self, what: str, match: Match = None, after: str = "") -> list[Any]: ...
+    async def query(self, what: str, match: Match = None, after: str = "") -> list[Any]:
         """Fetch all pages of a query (see messages.clients.Query). Raises Unavailable, InvalidInput."""
-        rows: list[Row] = []
+        rows: list[Any] = []
         with activity(f"reading {what}") as reading:
             async for page in self.pages(what, match, after):
                 rows += page
                 reading.text = f"reading {what}: {len(rows):,} so far"
         return rows
 
-    async def pages(self, what: str, match: dict[str, str] | None = None, after: str = "") -> AsyncIterator[list[Row]]:
+    async def pages(self, what: str, match: Match = None, after: str = "") -> AsyncIterator[list[Any]]:
         """Like `query`, but yields the rows page by page."""
         count = 0
         while count < MAX_ROWS:
@@ -157,14 +181,14 @@ class Client:
             if not after:
                 break
 
-    async def page(self, query: Query | QueryHistory) -> tuple[list[Row], str]:
+    async def page(self, query: Query | QueryHistory) -> tuple[list[Any], str]:
         """Fetch one page, and the cursor of the next, which is empty at the end. Raises Unavailable, InvalidInput."""
         answer = await self._ask_leader(query, query.operation_id)
         if not isinstance(answer, QueryResult):
             raise MesosActorError(f"the master answered a question with {type(answer).__name__}")
         return [json.loads(row) for row in answer.rows], answer.next
 
-    async def wait_for(self, framework_id: str, until: str, limit_s: float) -> Row | None:
+    async def wait_for(self, framework_id: str, until: str, limit_s: float) -> JobRow | None:
         """Return a job's row of the query `frameworks` as soon as it is `started` or `over` (see `CONDITIONS`), or as
         it is after `limit_s`; None if the leader knows no such job. Raises Unavailable."""
         deadline_s = time.monotonic() + limit_s

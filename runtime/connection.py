@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, TypeVar, overload
 
 from ..protocol.ids import OperationId
 
@@ -16,7 +16,12 @@ if TYPE_CHECKING:
 
     from ..protocol.messages.clients import Order
     from ..protocol.messages.scheduler import OperationResult
-    from .client import Client, Row
+    from ..protocol.rows.cluster import OfferRow, QuotaRow, RoleRow, StatusRow
+    from ..protocol.rows.explanations import Explanation
+    from ..protocol.rows.hosts import HostRow
+    from ..protocol.rows.jobs import JobRow
+    from ..protocol.rows.tasks import TaskRow
+    from .client import Client, Match
 
 T = TypeVar("T")
 
@@ -60,7 +65,25 @@ class Connection(NamedTuple):
 
         return complete(_connected(self.client(is_blocking=True), ask))
 
-    def query(self, what: str, match: dict[str, str] | None = None) -> list[Row]:
+    @overload
+    def query(self, what: Literal["frameworks"], match: Match = None) -> list[JobRow]: ...
+    @overload
+    def query(self, what: Literal["tasks"], match: Match = None) -> list[TaskRow]: ...
+    @overload
+    def query(self, what: Literal["agents"], match: Match = None) -> list[HostRow]: ...
+    @overload
+    def query(self, what: Literal["why"], match: Match = None) -> list[Explanation]: ...
+    @overload
+    def query(self, what: Literal["status"], match: Match = None) -> list[StatusRow]: ...
+    @overload
+    def query(self, what: Literal["offers"], match: Match = None) -> list[OfferRow]: ...
+    @overload
+    def query(self, what: Literal["roles"], match: Match = None) -> list[RoleRow]: ...
+    @overload
+    def query(self, what: Literal["quotas"], match: Match = None) -> list[QuotaRow]: ...
+    @overload
+    def query(self, what: str, match: Match = None) -> list[Any]: ...
+    def query(self, what: str, match: Match = None) -> list[Any]:
         """Return all rows of a query; see `Client.query`."""
         return self.ask(lambda client: client.query(what, match))
 

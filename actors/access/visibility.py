@@ -6,7 +6,7 @@ new query needs no code of its own if its rows name their framework or role, and
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from functools import cached_property, partial
 from operator import attrgetter
 from typing import Any
@@ -23,8 +23,6 @@ from ...protocol.resources.bundle import Resources
 from ...protocol.resources.operations import redacted
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import FrameworkEntry
-
-Row = dict[str, Any]
 
 
 class Viewer:
@@ -82,7 +80,7 @@ class Viewer:
             self._seen[name] = known is not None and cluster.access.may_see(self.principal, known.info)
         return self._seen[framework_id]
 
-    def visible(self, row: Row) -> Row | None:
+    def visible(self, row: Mapping[str, Any]) -> Mapping[str, Any] | None:
         """Return the row without the hidden objects in its lists; None if the row itself is hidden."""
         if self.sees_all:
             return row

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING
 
 from ...protocol.ids import Role
 from ...protocol.resources.bundle import MILLI, Resources
@@ -14,6 +15,10 @@ from ..allocator.quota_book import Meter, QuotaBook
 from ..tables.cluster_state import ClusterState
 from ..tables.offer_table import OfferTable
 from .queries import Candidate, View
+
+if TYPE_CHECKING:
+    from ...protocol.rows.cluster import QuotaRow
+
 
 Holding = tuple[str, Resources]
 """A role, and resources that it holds."""
@@ -77,9 +82,14 @@ def quota_rows(view: View, _match: Mapping[str, str], after: str) -> Iterator[Ca
     )
     for role in sorted(role for role in roles if role > after):
         quota = quotas[role]
-        parts = {"guarantees": quota.guarantees, "limits": quota.limits}
-        parts |= {"consumed": in_use[role], "offered": offered[role]}
-        yield role, ({"role": role} | {key: _numbers(part) for key, part in parts.items()}).copy, 1
+        row: QuotaRow = {
+            "role": role,
+            "guarantees": _numbers(quota.guarantees),
+            "limits": _numbers(quota.limits),
+            "consumed": _numbers(in_use[role]),
+            "offered": _numbers(offered[role]),
+        }
+        yield role, row.copy, 1
 
 
 def limit_in_the_way(view: View, roles: Iterable[str], wanted: Iterable[Resources]) -> str:

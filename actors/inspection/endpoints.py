@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
 from ...protocol.messages.jobs import claimed_properties
@@ -26,6 +26,10 @@ from ..access.visibility import Viewer
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import FrameworkEntry, TaskEntry
 from ..tables.framework_index import ending_of
+
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+
 
 ALL = "all"
 MAX_PORTS = 100
@@ -39,7 +43,6 @@ AT_ONCE_US = 60_000_000
 NEARLY_ALL = 4
 """Nearly all agents are lost if at most one in so many is connected."""
 
-Row = dict[str, Any]
 Source = tuple[FrameworkEntry, str]
 
 
@@ -51,7 +54,7 @@ def position(after: str) -> tuple[int, int]:
 
 def candidates(
     viewer: Viewer, cluster: ClusterState, term: int, match: Mapping[str, str], after: tuple[int, int], now_us: int
-) -> Iterator[tuple[str, Callable[[], Row] | None, int]]:
+) -> Iterator[tuple[str, Callable[[], JsonObject] | None, int]]:
     """Yield the rows of `match["service"]` after a cursor, as `queries.Candidate`s."""
     sources = _sources(viewer, cluster, match.get("service", ""))
     last = after[1] if after[0] == term else -1
@@ -163,8 +166,10 @@ def _named(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Source]:
     for framework in frameworks:
         name = dns_name(framework.info.name)
         if _is_service(framework):
-            found += [(framework, "")] if name == wanted else []
-            found += [(framework, copy)] if name == rest and (copy == ALL or copy.isdecimal()) else []
+            if name == wanted:
+                found.append((framework, ""))
+            if name == rest and (copy == ALL or copy.isdecimal()):
+                found.append((framework, copy))
         elif wanted.endswith(f".{name}"):
             found.append((framework, wanted.removesuffix(f".{name}")))
     return found
@@ -224,7 +229,7 @@ def _ports_of(task: TaskEntry) -> tuple[NamedPort, ...]:
     return tuple(map(NamedPort, islice(numbers, MAX_PORTS)))
 
 
-def _endpoint_row(cluster: ClusterState, task: TaskEntry) -> Row:
+def _endpoint_row(cluster: ClusterState, task: TaskEntry) -> JsonObject:
     agent = (cluster.agents.get(task.agent_id) or cluster.inactive_agents[task.agent_id]).info
     return {
         "kind": "endpoint",

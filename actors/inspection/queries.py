@@ -14,10 +14,9 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from operator import attrgetter
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
-from msgspec.structs import asdict
 
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, id_number
@@ -36,6 +35,14 @@ from ..tables.event_journal import EventJournal
 from ..tables.offer_table import OfferTable
 from . import endpoints
 
+if TYPE_CHECKING:
+    from ...protocol.rows import Amounts, JsonObject
+    from ...protocol.rows.cluster import OfferRow, RoleRow, StatusRow
+    from ...protocol.rows.hosts import HostCondition, HostRow
+    from ...protocol.rows.jobs import JobRow
+    from ...protocol.rows.tasks import TaskRow
+
+
 MAX_SCAN = 10_000
 """Limit on candidates scanned for one page."""
 MAX_PAGE_BYTES = 1 << 20
@@ -45,10 +52,8 @@ TASKS_PER_CANDIDATE = 16
 """Summing the resources of this many tasks costs as much as one row."""
 REPORTS_DUE_US = 30_000_000
 """A new leader waits this long for its agents before it says that the tasks of a removed framework have stopped."""
-PROGRESS_FIELDS = ("wanted", "running", "ready", "done", "failed", "skipped")
 _NUMBER_OF = attrgetter("number")
-Row = dict[str, Any]
-Candidate = tuple[str, Callable[[], Row] | None, int]
+Candidate = tuple[str, Callable[[], Mapping[str, Any]] | None, int]
 """(position, function that builds the row or None if it does not match, cost in candidates)"""
 MAX_WARNINGS = 10
 MAX_HOSTS = 3
@@ -113,16 +118,16 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
     return QueryResult(query.operation_id, tuple(rows))
 
 
-def _encoded(row: Row) -> str:
+def _encoded(row: Mapping[str, Any]) -> str:
     data = msgspec.json.encode(row)
     if len(data) > MAX_ROW_BYTES and "labels" in row:
-        data = msgspec.json.encode(row | {"labels": {}})
+        data = msgspec.json.encode({**row, "labels": {}})
     return data.decode()
 
 
-def amounts(resources: Resources) -> dict[str, int | float | str]:
+def amounts(resources: Resources) -> Amounts:
     """Resources for people and programs: scalars as numbers, the rest as text; `name(role)` when reserved."""
-    found: dict[str, int | float | str] = {}
+    found: Amounts = {}
     for entry in resources.without_details():
         name = entry.name if entry.role == "*" else f"{entry.name}({entry.role})"
         if entry.scalar:
@@ -171,7 +176,8 @@ def agent_mode(cluster: ClusterState, agent: AgentEntry | AgentRecord) -> str:
         return "scheduled" if agent.agent_id in cluster.vacating else ""
     if agent.cordon.drain is None:
         return "cordoned"
-    return "drained" if (agent.drained if isinstance(agent, AgentEntry) else agent.state == "gone") else "draining"
+    is_drained = agent.drained if isinstance(agent, AgentEntry) else agent.state == "gone"
+    return "drained" if is_drained else "draining"
 
 
 def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
@@ -184,9 +190,9 @@ def _agents(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
         yield str(number), partial(agent_row, view, agent), 1
 
 
-def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
+def agent_row(view: View, agent: AgentEntry | AgentRecord) -> HostRow:
     info = agent.info
-    row: Row = {
+    row: HostRow = {
         "agent_id": agent.agent_id,
         "hostname": info.hostname,
         "address": info.address,
@@ -198,23 +204,36 @@ def agent_row(view: View, agent: AgentEntry | AgentRecord) -> Row:
         "warning": info.warning,
         "unenforced": list(info.unenforced),
         "mode": agent_mode(view.cluster, agent),
-        "cordon": agent.cordon,
+        "cordon": msgspec.to_builtins(agent.cordon),
     }
-    if isinstance(agent, AgentEntry):
-        row |= {"revocable": amounts(agent.revocable)} if agent.revocable else {}
-        row |= {"origin": agent.origin} if agent.origin else {}
-        row["used"] = amounts(total(agent.used.values()))
-        row["offered"] = amounts(
-            total(outstanding.offer.resources for outstanding in view.offers.on_agent(agent.agent_id))
-        )
-        row["tasks"] = len(agent.tasks)
-        row["failures"] = len(suspect.streak) if (suspect := view.cluster.suspects.get(agent.agent_id)) else 0
-        row["unavailability"] = agent.unavailability
-        row["executors"] = sum(map(len, agent.executors.values()))
-        row["conditions"] = list(map(asdict, agent.conditions_by_our_clock()))
-    else:
+    if isinstance(agent, AgentRecord):
         row["since_us"] = agent.since_us
+        return row
+
+    if agent.revocable:
+        row["revocable"] = amounts(agent.revocable)
+    if agent.origin:
+        row["origin"] = agent.origin
+
+    offers = view.offers.on_agent(agent.agent_id)
+    suspect = view.cluster.suspects.get(agent.agent_id)
+    row["used"] = amounts(total(agent.used.values()))
+    row["offered"] = amounts(total(outstanding.offer.resources for outstanding in offers))
+    row["tasks"] = len(agent.tasks)
+    row["failures"] = len(suspect.streak) if suspect else 0
+    row["unavailability"] = msgspec.to_builtins(agent.unavailability)
+    row["executors"] = sum(map(len, agent.executors.values()))
+    row["conditions"] = [_condition_row(condition) for condition in agent.conditions_by_our_clock()]
     return row
+
+
+def _condition_row(condition: Condition) -> HostCondition:
+    return {
+        "kind": condition.kind,
+        "text": condition.text,
+        "since_us": condition.since_us,
+        "blocks_launches": condition.blocks_launches,
+    }
 
 
 # -- frameworks and roles -------------------------------------------------------------------------------------------
@@ -236,9 +255,9 @@ def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Ca
         yield str(number), partial(framework_row, view, framework), work
 
 
-def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Row:
+def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> JobRow:
     info = framework.info
-    row: Row = {
+    row: JobRow = {
         "framework_id": framework.framework_id,
         "number": id_number(framework.framework_id),
         "name": info.name,
@@ -253,26 +272,41 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Ro
         "deadline_us": framework.deadline_us,
     }
     if framework.job is not None:
-        row["job"] = {"kind": framework.job.kind, "complete": framework.job.is_complete}
-        row["job"]["problem"] = framework.scheduler_problem if isinstance(framework, FrameworkEntry) else ""
-    if isinstance(framework, FrameworkRecord):
-        row["outcome"] = framework.outcome
-        row["since_us"] = framework.since_us
-        return row | {"stopping": True} if is_stopping(view, framework) else row
-    row["state"] = "active" if framework.connected else "disconnected"
-    if not framework.connected:
-        row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000  # until it is removed
-    row |= {"origin": framework.origin} if framework.origin else {}
+        problem = framework.scheduler_problem if isinstance(framework, FrameworkEntry) else ""
+        row["job"] = {"kind": framework.job.kind, "complete": framework.job.is_complete, "problem": problem}
+
+    if isinstance(framework, FrameworkEntry):
+        _add_live_state(view, framework, row)
+        return row
+
+    row["outcome"] = framework.outcome
+    row["since_us"] = framework.since_us
+    if is_stopping(view, framework):
+        row["stopping"] = True
+    return row
+
+
+def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
+    if framework.connected:
+        row["state"] = "active"
+    else:
+        row["state"] = "disconnected"
+        row["left_ms"] = max(0, framework.deadline_us - view.now_us) // 1_000
+    if framework.origin:
+        row["origin"] = framework.origin
     row["suppressed_roles"] = list(framework.suppressed)
     row["tasks"] = len(framework.tasks)
-    if framework.progress is not None:
-        row["progress"] = {name: getattr(framework.progress, name) for name in PROGRESS_FIELDS}
-        if framework.progress.paused:
-            row |= {"paused": framework.progress.paused, "start_us": framework.progress.next_run_us}
+
+    progress = framework.progress
+    if progress is not None:
+        row["progress"] = progress.counts()
+        if progress.paused:
+            row["paused"] = progress.paused
+            row["start_us"] = progress.next_run_us
         row["ends_in_ms"] = _ends_in_ms(framework, view.now_us)
+
     row["offers"] = view.offers.count_of(framework.framework_id)
     row["used"] = amounts(total(task.resources for task in framework.tasks.values() if task.held))
-    return row
 
 
 def is_stopping(view: View, removed: FrameworkRecord) -> bool:
@@ -287,7 +321,7 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
     """Estimate a running batch's remaining time from its speed since its first report to this leader, as the web page
     does. None for other frameworks, and until an instance has ended."""
     progress = framework.progress
-    (first_us, ended_then) = framework.first_report
+    first_us, ended_then = framework.first_report
     if progress is None or framework.job is None or not framework.connected:
         return None
     if not framework.job.properties.runs_to_completion:
@@ -307,7 +341,7 @@ def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candida
     members = Counter(role for framework in seen for role in framework.info.roles)
     for role in sorted({*shares, *members, *view.cluster.weights, *view.cluster.quotas}):
         if role > after:
-            row = {
+            row: RoleRow = {
                 "role": role,
                 "weight_milli": view.cluster.weights.get(role, MILLI),
                 "share_millionths": shares.get(role, 0),
@@ -340,8 +374,10 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
             if here < start[:2] or match.get("framework_id", framework.framework_id) != framework.framework_id:
                 continue
             for group, tasks in enumerate(task_groups(framework, match.get("task_id"))):
+                if (*here, group) < start[:3]:
+                    continue
                 first = bisect_right(tasks, start[3], key=_NUMBER_OF) if (*here, group) == start[:3] else 0
-                for at in range(first if (*here, group) >= start[:3] else len(tasks), len(tasks)):
+                for at in range(first, len(tasks)):
                     task = tasks[at]
                     place = f"{section}.{framework.number}.{group}.{task.number}"
                     if all(str(read(task)) == value for read, value in wanted):
@@ -362,7 +398,7 @@ def task_groups(framework: FrameworkEntry, task_id: str | None) -> Iterator[Sequ
     yield sorted(framework.completed, key=lambda t: t.number)
 
 
-def task_row(view: View, task: TaskEntry) -> Row:
+def task_row(view: View, task: TaskEntry) -> TaskRow:
     agent = view.cluster.agents.get(task.agent_id) or view.cluster.inactive_agents.get(task.agent_id)
     framework = view.cluster.frameworks.get(task.framework_id) or view.cluster.removed.get(task.framework_id)
     updated_us, _, reason, message = task.history[-1]
@@ -372,7 +408,7 @@ def task_row(view: View, task: TaskEntry) -> Row:
         "framework_name": "" if framework is None else framework.info.name,
         "agent_id": task.agent_id,
         "hostname": "" if agent is None else agent.info.hostname,
-        "agent_address": "" if agent is None else agent.info.address,
+        "agent_address": Address("") if agent is None else agent.info.address,
         "name": task.summary.name,
         "role": task.role,
         "state": task.state.value,
@@ -395,7 +431,7 @@ def _offers(view: View, match: Mapping[str, str], after: int) -> Iterator[Candid
     owners = None if view.viewer.sees_all else [framework.framework_id for framework in view.viewer.frameworks()]
     for outstanding in view.offers.after(after, MAX_SCAN + 1, owners):
         offer = outstanding.offer
-        row = {
+        row: OfferRow = {
             "offer_id": offer.offer_id,
             "framework_id": outstanding.framework_id,
             "agent_id": offer.agent_id,
@@ -422,7 +458,7 @@ SOURCES: Sources = {
 """Query name -> (function that yields its rows from a position on, parser of that position)."""
 
 
-def status_row(view: View) -> Row:
+def status_row(view: View, problems: list[JsonObject], problem_count: int) -> StatusRow:
     """The cluster in one row."""
     cluster = view.cluster
     agents: Counter[str] = Counter(agent_state(agent) for agent in cluster.agents.values())
@@ -459,6 +495,8 @@ def status_row(view: View) -> Row:
             *_warnings(here, view.now_us),
         ],
         "now_us": view.now_us,
+        "problems": problems,
+        "problem_count": problem_count,
     }
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from functools import partial
+from typing import TYPE_CHECKING
 
 from ...protocol.ids import id_number
 from ...protocol.messages.registry import AgentRecord
@@ -11,7 +12,11 @@ from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import NO_DETAILS
 from ...protocol.resources.entry import json_of
 from ..tables.entries import AgentEntry, users_of
-from .queries import Candidate, Row, View, amounts
+from .queries import Candidate, View, amounts
+
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+
 
 MAX_USERS = 100
 """Tasks named in the row of a shared volume."""
@@ -78,7 +83,7 @@ def volumes(view: View, match: Mapping[str, str], after: Position) -> Iterator[C
         yield from ((f"{number}:{index}", row.copy, 1) for index, row in enumerate(rows) if (number, index) > after)
 
 
-def _row(agent: AgentEntry, entry: Resource, free: Resources) -> Row:
+def _row(agent: AgentEntry, entry: Resource, free: Resources) -> JsonObject:
     details = entry.details or NO_DETAILS
     alone = Resources((entry,))
     last = details.reservations[-1] if details.reservations else None
@@ -91,7 +96,7 @@ def _row(agent: AgentEntry, entry: Resource, free: Resources) -> Row:
         "amount": next(iter(amounts(alone).values())),
         "free": next(iter(amounts(unused).values()), 0),
         "reserved": entry.role != "*",
-        "reservation": "dynamic" if last else "static" if entry.role != "*" else "",
+        "reservation": _reservation_kind(entry),
         "principal": last.principal if last else "",
         "labels": dict(last.labels) if last else {},
         "disk": details.root,
@@ -101,10 +106,20 @@ def _row(agent: AgentEntry, entry: Resource, free: Resources) -> Row:
     }
 
 
-def _volume_row(agent: AgentEntry, entry: Resource, prefix: str) -> Row:
+def _volume_row(agent: AgentEntry, entry: Resource, prefix: str) -> JsonObject:
     row = _row(agent, entry, Resources())
     del row["free"], row["unused"], row["reserved"], row["name"]
     users = [{"framework_id": framework_id, "task_id": name} for framework_id, name in users_of(agent, entry)]
-    state = "disconnected" if not agent.connected else "in-use" if users else "unused"
+    state = "in-use" if users else "unused"
+    if not agent.connected:
+        state = "disconnected"
     row |= {"state": state, "shared": entry.is_shared, "used_by": users[:MAX_USERS]}
-    return row | ({"prefix": prefix} if prefix else {})
+    if prefix:
+        row["prefix"] = prefix
+    return row
+
+
+def _reservation_kind(entry: Resource) -> str:
+    if entry.details is not None and entry.details.reservations:
+        return "dynamic"
+    return "" if entry.role == "*" else "static"

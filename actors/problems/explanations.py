@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
+from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import asdict, replace
 
@@ -23,7 +24,6 @@ from ..inspection import queries, reservations
 from ..inspection.consumption import limit_in_the_way, quota_rows
 from ..inspection.queries import (
     Candidate,
-    Row,
     View,
     agent_mode,
     agent_row,
@@ -36,6 +36,22 @@ from ..inspection.queries import (
 from ..tables.entries import AgentEntry, FrameworkEntry
 from . import listing
 from .problem import counted
+
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+    from ...protocol.rows.explanations import (
+        ExplainedHost,
+        ExplainedJob,
+        ExplainedTask,
+        Explanation,
+        HostRefusal,
+        JobFindings,
+        RefusedLaunch,
+        Shortage,
+        TaskUpdate,
+    )
+    from ...protocol.rows.jobs import JobRow
+
 
 MAX_HOLDERS = 3
 MAX_SHAPES = 10
@@ -60,7 +76,7 @@ _OWN_QUOTA = ("role '", "the cluster has only ")
 """The beginnings of the texts of the reason `quota` that name only the framework's role or its parents."""
 
 
-def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Role) -> Row:
+def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Role) -> Shortage:
     """Return the fields `missing` (for the declared task that lacks least), `holders` and `advice`."""
     borrowed = total(demand.shape.revocable() for demand in framework.demands if demand.role == role)
     if borrowed:
@@ -88,7 +104,7 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     weights = {
         key: share({name: resources.scalar(name) for name in missing or capacity}) for key, resources in held.items()
     }
-    holders: list[Row] = []
+    holders: list[JsonObject] = []
     named = []
     for key in sorted(filter(weights.get, weights), key=lambda key: -weights[key])[:MAX_HOLDERS]:
         holder, how = key
@@ -121,8 +137,8 @@ def _text(some: dict[str, float]) -> str:
     return ";".join(f"{name}:{amount:.12g}" for name, amount in some.items() if amount)
 
 
-def _numbered(rows: Iterable[Row], after: int) -> Iterator[Candidate]:
-    return ((str(place), row.copy, 1) for place, row in enumerate(rows) if place > after)
+def _numbered(rows: Iterable[Mapping[str, Any]], after: int) -> Iterator[Candidate]:
+    return ((str(place), partial(dict, row), 1) for place, row in enumerate(rows) if place > after)
 
 
 def _event_place(after: str) -> tuple[int, ...]:
@@ -133,7 +149,7 @@ def _event_id(event: ClusterEvent | AuditLine) -> str:
     return ".".join(map(str, event.position))
 
 
-def _event_row(event: ClusterEvent | AuditLine) -> Row:
+def _event_row(event: ClusterEvent | AuditLine) -> JsonObject:
     return asdict(event) | {"position": _event_id(event)}
 
 
@@ -172,7 +188,7 @@ def _cluster_keys(view: View, match: Mapping[str, str], after: str) -> Iterator[
     yield "", partial(dict, text=view.cluster.keys.files.published.text), 1
 
 
-def _recent(view: View, **match: str) -> list[Row]:
+def _recent(view: View, **match: str) -> list[JsonObject]:
     return [_event_row(event) for event in view.journal.find(match, (), view.viewer.events)[-MAX_RECENT:]]
 
 
@@ -199,19 +215,18 @@ def _maintenance(view: View, match: Mapping[str, str], after: int) -> Iterator[C
 def _why(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
     """Explain a task (its history), an agent (what keeps it busy) or a framework (why it gets no offers)."""
     if match.get("task_id"):
-        explain = _why_task
-    elif match.get("agent_id"):
-        explain = _why_agent
-    else:
-        explain = _why_framework
-    return _numbered(explain(view, match), after)
+        return _numbered(_why_task(view, match), after)
+    if match.get("agent_id"):
+        return _numbered(_why_agent(view, match), after)
+    return _numbered(_why_framework(view, match), after)
 
 
-def _why_agent(view: View, match: Mapping[str, str]) -> Iterator[Row]:
+def _why_agent(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
     agent = view.cluster.any_agent(AgentId(match["agent_id"]))
     if agent is None:
         return
-    yield {"kind": "host", **agent_row(view, agent), "events": _recent(view, agent_id=agent.agent_id)}
+    host: ExplainedHost = {"kind": "host", **agent_row(view, agent), "events": _recent(view, agent_id=agent.agent_id)}
+    yield host
     if isinstance(agent, AgentEntry):
         tasks = Counter(task.framework_id for task in agent.tasks if task.state not in TERMINAL)
         holders = dict.fromkeys((*(task.framework_id for task in agent.tasks), *agent.executors))
@@ -242,7 +257,7 @@ def _eviction(view: View, agent: AgentEntry, framework: FrameworkEntry) -> str:
     return f"its scheduler ends them when that is safe; if it takes long, see: mesos-actor why {framework.framework_id}"
 
 
-def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
+def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
     task_id = match["task_id"]
     framework_id = match.get("framework_id")
     found = False
@@ -253,11 +268,12 @@ def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
             for task in group:
                 if task.task_id == task_id:
                     found = True
-                    history = [
+                    history: list[TaskUpdate] = [
                         {"time_us": time_us, "state": state, "reason": reason, "message": message}
                         for time_us, state, reason, message in task.history
                     ]
-                    yield {"kind": "task", **task_row(view, task), "history": history}
+                    row: ExplainedTask = {"kind": "task", **task_row(view, task), "history": history}
+                    yield row
         yield from _refused(framework, task_id)
     wanted = {"task_id": task_id} | ({"framework_id": framework_id} if framework_id else {})
     yield from _refused_earlier(view, wanted)
@@ -265,14 +281,14 @@ def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Row]:
         yield {"kind": "forgotten-task", "task_id": task_id, "events": events}
 
 
-def _refused_earlier(view: View, match: dict[str, str]) -> Iterator[Row]:
+def _refused_earlier(view: View, match: dict[str, str]) -> Iterator[RefusedLaunch]:
     """The launches that former leaders refused."""
     for event in view.journal.find(match | {"kind": "task-refused"})[-MAX_RECENT:]:
         if event.position[0] < view.term:
-            yield _event_row(event) | {"kind": "refused-launch", "text": event.cause}
+            yield cast("RefusedLaunch", _event_row(event) | {"kind": "refused-launch", "text": event.cause})
 
 
-def _refused(framework: FrameworkEntry, task_id: str = "") -> Iterator[Row]:
+def _refused(framework: FrameworkEntry, task_id: str = "") -> Iterator[RefusedLaunch]:
     for time_us, agent_id, refused_id, text in framework.refusals:
         if task_id in ("", refused_id):
             yield {
@@ -285,40 +301,64 @@ def _refused(framework: FrameworkEntry, task_id: str = "") -> Iterator[Row]:
             }
 
 
-def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Row]:
+def _why_framework(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
     framework_id = FrameworkId(match.get("framework_id", ""))
     if framework_id and not view.viewer.sees(framework_id):
         return
+
     framework = view.cluster.frameworks.get(framework_id)
-    if framework is None:
-        removed = view.cluster.removed.get(framework_id)
-        if removed is not None:
-            yield {"kind": "framework", "text": f"It has ended: {removed.outcome or 'no outcome was given'}"} | (
-                framework_row(view, removed)
-            )
-        return
-    events = _recent(view, framework_id=framework.framework_id)
+    removed = view.cluster.removed.get(framework_id)
+    if framework is not None:
+        yield _explain_live_job(view, framework)
+        yield from _refusals(view, framework)
+        yield from _refused_earlier(view, {"framework_id": framework.framework_id})
+        yield from _refused(framework)
+    elif removed is not None:
+        text = f"It has ended: {removed.outcome or 'no outcome was given'}"
+        yield _explain_job(framework_row(view, removed), text, {})
+
+
+def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
+    info = framework.info
     # The allocator names one reason for each agent, so a busy or offered agent would hide the limit.
     waiting = (pending.resources for pending in framework.progress.pending) if framework.progress else ()
-    limit = limit_in_the_way(view, framework.info.roles, waiting)
-    standing: Row = {"kind": "framework", "text": _standing(view, framework), "events": events}
-    if lost := [
-        role for role in framework.info.roles if not view.cluster.access.may_use_role(framework.info.principal, role)
-    ]:
-        standing["text"] = f"Its owner may not use the role '{lost[0]}' any more, so it gets no offers there"
-    yield standing | framework_row(view, framework) | ({"limit": limit} if limit else {})
+    limit = limit_in_the_way(view, info.roles, waiting)
+
+    text = _standing(view, framework)
+    lost_roles = [role for role in info.roles if not view.cluster.access.may_use_role(info.principal, role)]
+    if lost_roles:
+        text = f"Its owner may not use the role '{lost_roles[0]}' any more, so it gets no offers there"
+
+    findings: JobFindings = {"events": _recent(view, framework_id=framework.framework_id)}
+    if limit:
+        findings["limit"] = limit
+    return _explain_job(framework_row(view, framework), text, findings)
+
+
+def _explain_job(job: JobRow, text: str, findings: JobFindings) -> ExplainedJob:
+    return {"kind": "framework", "text": text, **findings, **job}
+
+
+def _refusals(view: View, framework: FrameworkEntry) -> Iterator[HostRefusal]:
     detailed = 0
     for found in view.allocator.explain(framework.framework_id, view.now_us):
         refusal = found if view.viewer.sees_all else _without_names(found)
-        row = {"kind": "agent", "hostname": "", **asdict(refusal)}
-        if (agent := view.cluster.agents.get(refusal.agent_id)) is not None:
-            row |= {"hostname": agent.info.hostname} | _obstacle(view, framework, agent, refusal)
+        row: HostRefusal = {
+            "kind": "agent",
+            "hostname": "",
+            "agent_id": refusal.agent_id,
+            "role": refusal.role,
+            "reason": refusal.reason,
+            "text": refusal.text,
+        }
+        agent = view.cluster.agents.get(refusal.agent_id)
+        if agent is not None:
+            row["hostname"] = agent.info.hostname
+            _add_details(view, framework, agent, row)
             if detailed < MAX_DETAILED and refusal.reason in ("taken", "too-small"):
                 detailed += 1
-                row |= shortage(view, framework, agent, refusal.role)
+                row = {**row, **shortage(view, framework, agent, refusal.role)}
         yield row
-    yield from _refused_earlier(view, {"framework_id": framework.framework_id})
-    yield from _refused(framework)
 
 
 def _without_names(refusal: Refusal) -> Refusal:
@@ -331,24 +371,25 @@ def _without_names(refusal: Refusal) -> Refusal:
     return replace(refusal, text=_UNNAMED.get(refusal.reason, "it is not offered now; the right 'view' shows why"))
 
 
-def _obstacle(view: View, framework: FrameworkEntry, agent: AgentEntry, refusal: Refusal) -> Row:
-    """The details of a refusal that the allocator does not know."""
-    if refusal.reason == "filtered" and (why := framework.declines.get(agent.agent_id)):
-        return {"text": f"{refusal.text} ({why})"}
-    if refusal.reason == "quota":
-        return {"advice": "wait for tasks to end, or change the quota; see: mesos-actor quota list"}
-    if refusal.reason != "inactive-agent" or not agent.connected:
-        return {}
+def _add_details(view: View, framework: FrameworkEntry, agent: AgentEntry, row: HostRefusal) -> None:
+    """Add to a refusal what the allocator does not know."""
+    if row["reason"] == "filtered" and (why := framework.declines.get(agent.agent_id)):
+        row["text"] += f" ({why})"
+    if row["reason"] == "quota":
+        row["advice"] = "wait for tasks to end, or change the quota; see: mesos-actor quota list"
+    if row["reason"] != "inactive-agent" or not agent.connected:
+        return
+
     if agent.cordon is None and not agent.down:
-        text = f"the host starts nothing: {obstacles(agent.all_conditions, view.now_us - agent.shift_us)}"
-        return {"reason": "agent-not-ready", "text": text}
-    mode = agent_mode(view.cluster, agent)
-    reason = agent.cordon.reason if agent.cordon else ""
-    return {
-        "reason": mode,
-        "text": f"the host is {mode}" + (f": {reason}" if reason else ""),
-        "advice": f"mesos-actor {'maintenance up' if agent.down else 'uncordon'} {agent.info.hostname}",
-    }
+        row["reason"] = "agent-not-ready"
+        row["text"] = f"the host starts nothing: {obstacles(agent.all_conditions, view.now_us - agent.shift_us)}"
+        return
+
+    row["reason"] = agent_mode(view.cluster, agent)
+    row["text"] = f"the host is {row['reason']}"
+    if agent.cordon and agent.cordon.reason:
+        row["text"] += f": {agent.cordon.reason}"
+    row["advice"] = f"mesos-actor {'maintenance up' if agent.down else 'uncordon'} {agent.info.hostname}"
 
 
 def _standing(view: View, framework: FrameworkEntry) -> str:

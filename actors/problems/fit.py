@@ -71,19 +71,20 @@ class Fit:
                 unmet[failed] = None
                 continue
             ports = offer.resources.ranges("ports")
-            sizes.append(size := offer.resources.scalars() | {"ports": ranges.size(ports) * MILLI})
+            size = offer.resources.scalars() | {"ports": ranges.size(ports) * MILLI}
+            sizes.append(size)
             is_large = all(size.get(name, 0) >= milli for name, milli in wanted.items())
-            fixed = needs.resources.ranges("ports")
-            if self._has_unlisted_ports:
-                fixed = ranges.intersect(fixed, host.info.resources.ranges("ports"))
-            if is_large and ranges.contains(ports, fixed):
-                if isinstance(host, AgentEntry) and host.connected and host.ready:
-                    counts = (size[name] // milli for name, milli in wanted.items() if milli > 0)
-                    room += 1 if is_unique or needs.resources.ranges("ports") else min(counts, default=1)
-                    if room >= needs.together:
-                        return self._of_limit(needs.role, wanted)
-                else:
-                    closed.append(host)
+            if not is_large or not ranges.contains(ports, self._fixed_ports(needs, host)):
+                continue
+            if not (isinstance(host, AgentEntry) and host.connected and host.ready):
+                closed.append(host)
+                continue
+
+            counts = (size[name] // milli for name, milli in wanted.items() if milli > 0)
+            room += 1 if is_unique or needs.resources.ranges("ports") else min(counts, default=1)
+            if room >= needs.together:
+                return self._of_limit(needs.role, wanted)
+
         if room:
             text = f"the gang has {needs.together} tasks, and the hosts that take tasks can hold {room} at once"
             return Obstacle(text, "ask for fewer or smaller ones, or add hosts", command("agents"))
@@ -92,6 +93,13 @@ class Fit:
         if sizes:
             return _of_size(needs, wanted, sizes, "no host that meets its constraints" if unmet else "no host")
         return _of_constraints(list(unmet)) if unmet else None
+
+    def _fixed_ports(self, needs: Needs, host: Host) -> ranges.Ranges:
+        """The task's fixed ports that must be among what its role can get on the host."""
+        fixed = needs.resources.ranges("ports")
+        if self._has_unlisted_ports:
+            return ranges.intersect(fixed, host.info.resources.ranges("ports"))
+        return fixed
 
     def _of_limit(self, role: str, wanted: Mapping[str, int]) -> Obstacle | None:
         for quota in filter(None, (self._cluster.quotas.get(Role(name)) for name in lineage(role))):
@@ -159,9 +167,8 @@ def _of_size(needs: Needs, wanted: Mapping[str, int], sizes: Sequence[Mapping[st
 
 
 def _amount(name: str, milli: int) -> str:
-    if name in ("mem", "disk"):
-        return f"{scalar_text(milli)} MiB of {name}"
-    return f"{scalar_text(milli)} {name}"
+    unit = " MiB of" if name in ("mem", "disk") else ""
+    return f"{scalar_text(milli)}{unit} {name}"
 
 
 def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candidate]:

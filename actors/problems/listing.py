@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import islice
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict, replace
 
@@ -19,12 +19,16 @@ from ...protocol.task_state import NEVER_RAN, TaskState
 from ..actor import SECOND_US
 from ..conditions import lasting
 from ..inspection.consumption import limit_in_the_way
-from ..inspection.queries import Candidate, Row, Sources, View, number_place, status_row
+from ..inspection.queries import Candidate, Sources, View, number_place, status_row
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.suspects import Suspect
 from .addresses import of_addresses
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
+
+if TYPE_CHECKING:
+    from ...protocol.rows.cluster import StatusRow
+
 
 SUSPICIOUS_FRAMEWORKS = 3
 """A streak with tasks of this many frameworks is reported even without a comparison, which short batches never give."""
@@ -340,17 +344,16 @@ def _of_fault(
     copies = counted(fault.count, *unit)
     logs = command("logs", "--stderr", fault.task_id, *(() if is_name_unique else ("--framework", framework_id)))
     why = command("why", name if is_name_unique else framework_id)
-    problem = partial(Problem, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id)
+    kind = f"{'job' if framework.job is None else framework.job.kind}-{fault.kind}"
+    problem = partial(
+        Problem, kind=kind, since_us=since_us, count=fault.count, framework_id=framework_id, task_id=fault.task_id
+    )
     match fault.kind:
         case "unplaced":
             who = f"The update of {name}" if progress.outdated else name
             title = ready if severity == "critical" else f"{who} waits for room"
-            text = f"No host takes {copies} of {_needs(progress)}."
-            remedy = "Free resources, add a host, or ask for less."
+            text, remedy = _explain_unplaced(framework, progress, copies)
             line = why
-            if framework.completed and (last := framework.completed[-1]).state is TaskState.DROPPED:
-                text = f"{text} {_last_end(framework, last.task_id)}"
-                remedy = "Correct that, or add a host."
         case "failing" if refusal := _refusal(framework, fault.task_id):
             title = f"{name} cannot start"
             text = f"{ready}. {refusal}"
@@ -372,17 +375,8 @@ def _of_fault(
             text = sentence(fault.text)
             remedy = "Correct the service, and retry."
             line = command("service", "retry", name)
-        case "update-stopped":
-            title = f"The update of {name} has stopped"
-            text = sentence(f"version {progress.version} did not come up: {fault.text}")
-            remedy = "Correct the service's file and apply it" + (", or roll back." if progress.can_roll_back else ".")
-            line = command("service", "rollback", name) if progress.can_roll_back else why
-        case "rolled-back":
-            severity = "warning"
-            title = f"The update of {name} was rolled back"
-            text = sentence(fault.text)
-            remedy = "Correct the service's file and apply it, or accept the return to the last good version."
-            line = command("service", "rollback", name)
+        case "update-stopped" | "rolled-back":
+            return _of_update(problem, name, progress, fault, severity, why)
         case "stranded":
             title = f"{name} has {copies} on a draining host with nowhere to go"
             text = f"{fault.task_id} runs until the drain's deadline, and longer if min_instances needs it."
@@ -400,8 +394,37 @@ def _of_fault(
             text = sentence(fault.text)
             remedy = "Correct the cause, and start a run."
             line = command("cron", "trigger", name)
-    kind = f"{'job' if framework.job is None else framework.job.kind}-{fault.kind}"
-    return problem(kind=kind, severity=severity, title=title, text=text, remedy=remedy, command=line)
+    return problem(severity=severity, title=title, text=text, remedy=remedy, command=line)
+
+
+def _explain_unplaced(framework: FrameworkEntry, progress: Progress, copies: str) -> tuple[str, str]:
+    """Return the text and the remedy."""
+    text = f"No host takes {copies} of {_needs(progress)}."
+    if framework.completed and framework.completed[-1].state is TaskState.DROPPED:
+        return f"{text} {_last_end(framework, framework.completed[-1].task_id)}", "Correct that, or add a host."
+    return text, "Free resources, add a host, or ask for less."
+
+
+def _of_update(
+    problem: partial[Problem], name: str, progress: Progress, fault: Fault, severity: Severity, why: str
+) -> Problem:
+    """Complete `problem` for an update that has stopped or was rolled back."""
+    rollback = command("service", "rollback", name)
+    if fault.kind == "rolled-back":
+        return problem(
+            severity="warning",
+            title=f"The update of {name} was rolled back",
+            text=sentence(fault.text),
+            remedy="Correct the service's file and apply it, or accept the return to the last good version.",
+            command=rollback,
+        )
+    return problem(
+        severity=severity,
+        title=f"The update of {name} has stopped",
+        text=sentence(f"version {progress.version} did not come up: {fault.text}"),
+        remedy="Correct the service's file and apply it" + (", or roll back." if progress.can_roll_back else "."),
+        command=rollback if progress.can_roll_back else why,
+    )
 
 
 def _needs(progress: Progress) -> str:
@@ -471,9 +494,9 @@ def _problems(view: View, _match: Mapping[str, str], after: int) -> Iterable[Can
 
 
 def _status(view: View, _match: Mapping[str, str], after: int) -> Iterable[Candidate]:
-    def row() -> Row:
+    def row() -> StatusRow:
         found = problems(view)
-        return status_row(view) | {"problems": found[:MAX_IN_STATUS], "problem_count": len(found)}
+        return status_row(view, [asdict(problem) for problem in found[:MAX_IN_STATUS]], len(found))
 
     return [("1", row, 1)] if after < 1 else []
 

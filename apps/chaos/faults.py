@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from ...protocol.errors import InvalidInput, Unavailable
 from ...protocol.messages.clients import Order
@@ -29,10 +29,14 @@ from ...protocol.messages.hosts import (
     UncordonAgent,
 )
 from ...protocol.messages.values import Unavailability
-from ...runtime.client import Client, Row, new_id
+from ...runtime.client import Client, new_id
 from ...runtime.local_processes import LOOK_AGAIN_S
 from . import hosts
 from .processes import Kind, Leads, ManagedProcess, Trouble
+
+if TYPE_CHECKING:
+    from ...protocol.rows.hosts import HostRow
+
 
 # -- the operator: cordons, drains and schedules one host after another while the faults go on -------------------------
 
@@ -78,7 +82,7 @@ class HostOperator:
             await asyncio.sleep(self.rng.uniform(*HOLD_S))
         await self._order(client, ChangeMaintenance(new_id(), "replace"))
 
-    async def _agents(self, client: Client, match: dict[str, str]) -> list[Row]:
+    async def _agents(self, client: Client, match: dict[str, str]) -> list[HostRow]:
         """Return the matching agents after a pause; none while no master leads."""
         await asyncio.sleep(RETRY_S)
         try:

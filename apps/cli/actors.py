@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from ...protocol.errors import InvalidInput, NotFound
 from ...runtime.connection import Connection, new_id
@@ -11,6 +11,10 @@ from ..terminal.parameters import Argument, Option
 from .options import CLUSTER, AsJson, Group
 from .output import Column, Row, note, print_rows
 from .submission import jobs
+
+if TYPE_CHECKING:
+    from ...protocol.rows.jobs import JobRow
+
 
 Namespace = Annotated[str, Option(help="Only this namespace: its name, or the id of its framework.")]
 ACTORS = (
@@ -50,8 +54,8 @@ def stop(
 
 
 def _actors(cluster: Connection, namespace: str) -> list[Row]:
-    def name_of(job: Row) -> str:
-        return str(job["name"]).removeprefix("actors-")
+    def name_of(job: JobRow) -> str:
+        return job["name"].removeprefix("actors-")
 
     live = (job for job in jobs.named(cluster, "") if job.get("job", {}).get("kind") == "actors")
     found = [job for job in live if namespace in ("", name_of(job), job["framework_id"])]

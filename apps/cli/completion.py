@@ -9,7 +9,7 @@ import contextlib
 import os
 import re
 from collections.abc import Callable, Collection, Iterable
-from typing import Annotated, Any, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, Generic, NamedTuple
 
 from typer._click.shell_completion import CompletionItem
 from typer.completion import completion_init, get_completion_script  # type: ignore[attr-defined]
@@ -17,8 +17,15 @@ from typer.completion import completion_init, get_completion_script  # type: ign
 from ...protocol.errors import MesosActorError
 from ...runtime.connection import Connection
 from ..terminal.parameters import Argument, BadParameter
+from ..terminal.table import RowT
 from .options import COMPLETE_VARIABLE
-from .output import Row
+
+if TYPE_CHECKING:
+    from ...protocol.rows.cluster import RoleRow
+    from ...protocol.rows.hosts import HostRow
+    from ...protocol.rows.jobs import JobRow
+    from ...protocol.rows.tasks import TaskRow
+
 
 TIMEOUT_S = 1.5
 """A shell is blocked while it completes. After this time nothing is offered."""
@@ -27,34 +34,36 @@ SAFE_NAME = re.compile(r"\w[\w.@+/-]*", re.ASCII)
 """Other users choose names, and the shell puts them on the command line unquoted. So other names are not offered."""
 
 
-class Source(NamedTuple):
+class Source(NamedTuple, Generic[RowT]):
     """A query, and the names in one of its rows."""
 
     query: str
-    names: Callable[[Row], Iterable[str]]
+    names: Callable[[RowT], Iterable[str]]
 
 
 def _jobs(kind: str) -> Source:
-    def names(row: Row) -> list[str]:
+    def names(row: JobRow) -> list[str]:
         return [row["name"]] if row["state"] != "removed" and row["labels"].get("mesos-actor/kind") == kind else []
 
     return Source("frameworks", names)
 
 
-TASKS = Source("tasks", lambda row: [row["task_id"]])
-HOSTS = Source("agents", lambda row: [row["hostname"]] if row["state"] != "gone" else [])
-FRAMEWORK_IDS = Source("frameworks", lambda row: [row["framework_id"]])
-FRAMEWORK_NAMES = Source("frameworks", lambda row: [row["name"]] if row["state"] != "removed" else [])
-ALL_NAMES = Source("frameworks", lambda row: [row["name"]])
+TASKS: Source[TaskRow] = Source("tasks", lambda row: [row["task_id"]])
+HOSTS: Source[HostRow] = Source("agents", lambda row: [row["hostname"]] if row["state"] != "gone" else [])
+FRAMEWORK_IDS: Source[JobRow] = Source("frameworks", lambda row: [row["framework_id"]])
+FRAMEWORK_NAMES: Source[JobRow] = Source("frameworks", lambda row: [row["name"]] if row["state"] != "removed" else [])
+ALL_NAMES: Source[JobRow] = Source("frameworks", lambda row: [row["name"]])
+AGENT_IDS: Source[HostRow] = Source("agents", lambda row: [row["agent_id"]])
+ROLES: Source[RoleRow] = Source("roles", lambda row: [row["role"]])
 SOURCES: dict[str, tuple[Source, ...]] = {
     "task": (TASKS,),
     "task_id": (TASKS,),
     "host": (HOSTS,),
     "hosts": (HOSTS,),
-    "agent": (Source("agents", lambda row: [row["agent_id"]]),),
+    "agent": (AGENT_IDS,),
     "framework": (FRAMEWORK_NAMES, FRAMEWORK_IDS),
     "job": (FRAMEWORK_NAMES, FRAMEWORK_IDS),
-    "role": (Source("roles", lambda row: [row["role"]]),),
+    "role": (ROLES,),
     "service": (_jobs("service"),),
     "service name": (_jobs("service"),),
     "cron name": (_jobs("cron"),),

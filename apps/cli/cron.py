@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.scheduler import Teardown
@@ -14,6 +14,10 @@ from .names import find_live_job
 from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group
 from .output import Column, Row, fail, note, print_rows
 from .submission import jobs
+
+if TYPE_CHECKING:
+    from ...protocol.rows.jobs import JobRow
+
 
 Name = Annotated[str, Argument(help="The cron job's name.")]
 CRON_JOBS = (
@@ -109,7 +113,7 @@ def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     print(f"{name}: removed")
 
 
-def _cron_jobs(cluster: Connection) -> list[Row]:
+def _cron_jobs(cluster: Connection) -> list[JobRow]:
     return [row for row in jobs.named(cluster, "") if row.get("job", {}).get("kind") == "cron"]
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime, timedelta
 from itertools import groupby
 from operator import itemgetter
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 from ...protocol.durations import duration_ms
 from ...protocol.errors import InvalidInput, Unavailable
@@ -23,6 +23,10 @@ from ..terminal.table import INDENT
 from .names import job_id
 from .options import CLUSTER, OnlyJob, choice
 from .output import Row, note, printable
+
+if TYPE_CHECKING:
+    from ...protocol.rows.explanations import HostHolder
+
 
 POLL_S = 0.3
 MAX_IN_A_ROW = 5
@@ -53,7 +57,9 @@ def events(
     fields = {"hostname": host, "agent_id": agent, "framework_id": framework, "task_id": task}
     position = ""
     style = Style.of(sys.stdout)
-    names = {row["framework_id"]: row["name"] for row in cluster.query("frameworks")} if style.width else {}
+    names: dict[str, str] = (
+        {row["framework_id"]: row["name"] for row in cluster.query("frameworks")} if style.width else {}
+    )
 
     def show(rows: Sequence[Row]) -> str | None:
         nonlocal position
@@ -68,7 +74,7 @@ def events(
     poll(cluster, "events", {name: value for name, value in fields.items() if value}, show)
 
 
-def poll(cluster: Connection, what: str, match: dict[str, str], show: Callable[[Sequence[Row]], str | None]) -> None:
+def poll(cluster: Connection, what: str, match: dict[str, str], show: Callable[[Sequence[Any]], str | None]) -> None:
     """Repeat a query until `show` returns None; any other result is the next query's start position.
 
     Raises Unavailable if the first query fails. Later queries wait for a leader.
@@ -138,6 +144,6 @@ def event_texts(rows: Sequence[Row], style: Style, names: Mapping[str, str], sum
         yield from texts
 
 
-def holder_text(row: Row) -> str:
+def holder_text(row: HostHolder) -> str:
     """One line about a framework's tasks on a host."""
     return printable(f"  {row['tasks']} of {row['name']} ({row['framework_id']}){row['text'] and ': '}{row['text']}")

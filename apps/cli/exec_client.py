@@ -6,7 +6,7 @@ import contextlib
 import os
 import signal
 from collections.abc import AsyncIterator, Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from ...features.commands.shell.exec_session import SIGNALS, DetachKeys, ExecSession, raw_terminal, window
 from ...features.jobs.shell.orders import signal_number
@@ -18,7 +18,7 @@ from ...protocol.messages.exec_sessions import (
 )
 from ...protocol.messages.values import Command
 from ...runtime.agent_client import agent_of, send_signal
-from ...runtime.client import Client, Row, new_id
+from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
 from ..terminal.parameters import Argument, Option
@@ -26,6 +26,9 @@ from .file_transfer import Filter, output_filter
 from .names import chosen_tasks, find_task, resolve
 from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName
 from .output import note
+
+if TYPE_CHECKING:
+    from ...protocol.rows.tasks import TaskRow
 
 
 def exec_command(
@@ -124,7 +127,7 @@ async def attach(client: Client, task_id: str, job: str, interactive: bool, is_r
     return 0 if keys.are_typed else status
 
 
-async def type_into(client: Client, task: Row, shown: Filter) -> None:
+async def type_into(client: Client, task: TaskRow, shown: Filter) -> None:
     """Pass keys and window sizes to the task's terminal, and all its output to `shown`, until the task ends. Raises
     like `run_session`."""
     session = ExecSession(client, agent_of(task), shown)
@@ -137,7 +140,7 @@ async def type_into(client: Client, task: Row, shown: Filter) -> None:
 
 
 @contextlib.asynccontextmanager
-async def _opened(client: Client, task: Row, is_raw: bool) -> AsyncIterator[ExecSession]:
+async def _opened(client: Client, task: TaskRow, is_raw: bool) -> AsyncIterator[ExecSession]:
     async with output_filter(client, task["framework_id"], (1, 2), is_raw) as shown:
         session = ExecSession(client, agent_of(task), shown)
         with loop_signals(SIGNALS, session.signals.put_nowait):

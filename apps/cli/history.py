@@ -249,7 +249,7 @@ def trace(
     """Each step of one task, from its submission to its exit, with its time."""
     found = cluster.ask(lambda client: find_task(client, task, job))
     task = found["task_id"]
-    match = {field: found[field] for field in ("task_id", "framework_id")}
+    match: dict[str, str] = {"task_id": task, "framework_id": found["framework_id"]}
     rows: list[Row] = []
     has_more = _read(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)
     if not rows:

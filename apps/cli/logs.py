@@ -5,20 +5,24 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Mapping, Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from ...features.jobs.summary import has_ended, instance_of, kind_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.task_state import TERMINAL
 from ...runtime.agent_client import SandboxClient, check_path
-from ...runtime.client import Client, Row
+from ...runtime.client import Client
 from ...runtime.connection import Connection
 from ..terminal.parameters import BadParameter, Option
 from .file_transfer import Filter, output_filter, read_pieces
 from .names import Target, chosen_tasks, find_job, label, latest_attempts, latest_run, resolve, tasks_of
 from .options import CLUSTER, FailoverTimeout, JobOrTask, OfJob, Raw, whole
 from .output import note, printable
+
+if TYPE_CHECKING:
+    from ...protocol.rows.tasks import TaskRow
+
 
 MAX_FOLLOWED = 100
 """Tasks that are followed at once. Further ones wait for their turn."""
@@ -91,7 +95,7 @@ class _Printer:
         self.has_printed = False
         self.is_complete = True
 
-    def _wanted(self, tasks: Sequence[Row]) -> list[Row]:
+    def _wanted(self, tasks: Sequence[TaskRow]) -> list[TaskRow]:
         return [task for task in tasks if task["container_id"] and (task["state"] in FAILURES or not self._only_failed)]
 
     async def print_once(self, tail: int | None) -> None:
@@ -119,7 +123,7 @@ class _Printer:
         turns = asyncio.Semaphore(MAX_FOLLOWED)
         is_last = has_ended(job)
 
-        async def follow_task(task: Row, tail: int | None) -> None:
+        async def follow_task(task: TaskRow, tail: int | None) -> None:
             async with turns:
                 await asyncio.gather(*(self._print(task, path, tail, follow=True) for path in self._descriptors))
 
@@ -134,13 +138,14 @@ class _Printer:
                 await asyncio.gather(*following)
                 return
             await asyncio.sleep(LOOK_AGAIN_S)
-            following -= (done := {follower for follower in following if follower.done()})
+            done = {follower for follower in following if follower.done()}
+            following -= done
             await asyncio.gather(*done)
             is_last = has_ended(await find_job(client, job["framework_id"]))
             tasks = await tasks_of(client, target, 0 if is_last else None)
             tail = None
 
-    async def _print(self, task: Row, path: str, tail: int | None, follow: bool) -> None:
+    async def _print(self, task: TaskRow, path: str, tail: int | None, follow: bool) -> None:
         """Print one file. If that fails, say why, and go on with the others."""
         if task["agent_id"] in self._silent:
             return
@@ -152,13 +157,16 @@ class _Printer:
             async for piece in read_pieces(sandbox, path, start, follow):
                 if prefix:
                     *lines, rest = (rest + piece).split(b"\n")
-                    lines, rest = ([*lines, rest], b"") if len(rest) > MAX_LINE_BYTES else (lines, rest)
+                    if len(rest) > MAX_LINE_BYTES:
+                        lines.append(rest)
+                        rest = b""
                     piece = b"".join(prefix + line + b"\n" for line in lines)
                 self._write(path, piece)
         except MesosActorError as error:
             if not prefix and not follow:
                 raise
-            self._silent |= {task["agent_id"]} if isinstance(error, Unavailable) else set()
+            if isinstance(error, Unavailable):
+                self._silent.add(task["agent_id"])
             self.is_complete = False
             note(f"mesos-actor: {error}")
         if rest:

@@ -13,16 +13,23 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from functools import partial
-from typing import Any, Literal, NamedTuple
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 
 from ...features.jobs.summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
-from ...protocol.ids import id_number, is_sidecar, qualified_name
+from ...protocol.ids import Address, AgentId, ContainerId, Role, id_number, is_sidecar, qualified_name
 from ...protocol.messages.history import QueryHistory
 from ...protocol.task_state import TERMINAL
-from ...runtime.client import Client, Row, new_id
+from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
 from .output import note
+
+if TYPE_CHECKING:
+    from ...protocol.rows import Amounts
+    from ...protocol.rows.hosts import HostRow
+    from ...protocol.rows.jobs import JobRow, PastJob
+    from ...protocol.rows.tasks import PastTask, TaskRow
+
 
 MAX_CHOICES = 8
 """How many candidates an error lists."""
@@ -31,15 +38,15 @@ MAX_CHOICES = 8
 class Target(NamedTuple):
     """A job, as a row of the query `frameworks`; and a task's id or an instance in it, or "" for all of the job."""
 
-    job: Row
+    job: JobRow
     part: str = ""
 
-    def has(self, task: Row) -> bool:
+    def has(self, task: TaskRow) -> bool:
         """Whether one of the job's tasks is meant."""
         return self.part in ("", task["task_id"], instance_of(task["task_id"]), f"{task['task_id']}.0")
 
 
-def label(job: Row) -> str:
+def label(job: JobRow) -> str:
     """Return how a message names a job: `count (12)`."""
     return f"{job['name']} ({job['number']})"
 
@@ -48,11 +55,19 @@ def _listed(names: Sequence[str]) -> str:
     return ", ".join(names[:MAX_CHOICES]) + (", ..." if len(names) > MAX_CHOICES else "")
 
 
+@overload
+async def read_history(
+    client: Client, table: Literal["tasks"], match: dict[str, str], most: int = 0
+) -> list[PastTask]: ...
+@overload
+async def read_history(
+    client: Client, table: Literal["frameworks"], match: dict[str, str], most: int = 0
+) -> list[PastJob]: ...
 async def read_history(
     client: Client, table: Literal["tasks", "frameworks"], match: dict[str, str], most: int = 0
-) -> list[Row]:
+) -> list[Any]:
     """Return the newest `most` rows of the history (0: all); none if the cluster keeps no history, or cannot now."""
-    found: list[Row] = []
+    found: list[Any] = []
     after = None
     try:
         while after != "" and not 0 < most <= len(found):
@@ -65,7 +80,7 @@ async def read_history(
     return found
 
 
-def agents_named(agents: Sequence[Mapping[str, Any]], name: str) -> list[Mapping[str, Any]]:
+def agents_named(agents: Sequence[HostRow], name: str) -> list[HostRow]:
     """Return the agents with this id or host name."""
     return [row for row in agents if name == row["agent_id"] or name.lower() == row["hostname"].lower()]
 
@@ -78,7 +93,7 @@ def job_id(cluster: Connection, word: str, exact: bool = False) -> str:
     return word and str(cluster.ask(lambda client: find_job(client, word, exact=exact))["framework_id"])
 
 
-async def find_job(client: Client, word: str, kind: str = "", exact: bool = False) -> Row:
+async def find_job(client: Client, word: str, kind: str = "", exact: bool = False) -> JobRow:
     """Return the job that `word` means, among those of `kind` if that is given. Raises NotFound if there is none, and
     InvalidInput if it could mean several."""
     for search in (_by_id, _by_name, _in_history, partial(_by_prefix, exact=exact)):
@@ -87,25 +102,25 @@ async def find_job(client: Client, word: str, kind: str = "", exact: bool = Fals
     raise await _not_found(client, word, {"": "job", "cron": "cron job"}.get(kind, kind))
 
 
-async def find_live_job(client: Client, word: str, kind: str) -> Row:
+async def find_live_job(client: Client, word: str, kind: str) -> JobRow:
     """Like `find_job` with `exact`, but raises NotFound for a job that has ended."""
     if has_ended(job := await find_job(client, word, kind, exact=True)):
         raise NotFound(f"{label(job)} is {state_of(job)}; start it again with: mesos-actor {kind} apply FILE")
     return job
 
 
-def the_only(word: str, jobs: Sequence[Row]) -> Row:
+def the_only(word: str, jobs: Sequence[JobRow]) -> JobRow:
     """Return the one live job among `jobs`, or else the newest. A cron job stands for its runs. Raises InvalidInput."""
     ids = {job["framework_id"] for job in jobs if not has_ended(job)}
     live = [job for job in jobs if job["framework_id"] in ids and job["labels"].get(CRON_LABEL) not in ids]
     if len(live) < 2:
-        return live[0] if live else max(jobs, key=lambda job: int(job["number"]))
+        return live[0] if live else max(jobs, key=lambda job: job["number"])
     names = sorted({qualified_name(job["name"], job["roles"]) for job in live})
     choices = names if len(names) == len(live) else [str(job["number"]) for job in live]
     raise InvalidInput(f"{len(live)} jobs are named {word!r}; say which: {_listed(choices)}; see: mesos-actor jobs")
 
 
-async def _by_id(client: Client, word: str) -> list[Row]:
+async def _by_id(client: Client, word: str) -> list[JobRow]:
     jobs = await client.query("frameworks", {"number" if word.isdecimal() else "framework_id": word})
     named = await client.query("frameworks", {"name": word}) if jobs and word.isdecimal() else []
     if others := [job for job in named if job["number"] != jobs[0]["number"]]:
@@ -114,23 +129,43 @@ async def _by_id(client: Client, word: str) -> list[Row]:
     return jobs
 
 
-async def _by_name(client: Client, word: str) -> list[Row]:
+async def _by_name(client: Client, word: str) -> list[JobRow]:
     name = word.rpartition(".")[0]
     found = await client.query("frameworks", {"name": name}) if name else []
     found = [job for job in found if qualified_name(name, job["roles"]) == word]
     return found or await client.query("frameworks", {"name": word})
 
 
-async def _in_history(client: Client, word: str) -> list[Row]:
+async def _in_history(client: Client, word: str) -> list[JobRow]:
+    if not word or "," in word:  # the history takes a comma for "or"
+        return []
     for field in ("number" if word.isdecimal() else "framework_id", "name"):
-        # The history takes a comma for "or".
-        for row in await read_history(client, "frameworks", {field: word}, 1) if word and "," not in word else ():
-            known = {"number": id_number(row["framework_id"]), "roles": row["role"].split(), "state": "removed"}
-            return [row | known | {"labels": {"mesos-actor/kind": row["kind"]} if row["kind"] else {}}]
+        for past in await read_history(client, "frameworks", {field: word}, 1):
+            return [_job_from_history(past)]
     return []
 
 
-async def _by_prefix(client: Client, word: str, exact: bool) -> list[Row]:
+def _job_from_history(past: PastJob) -> JobRow:
+    """Return the row of a job that the leader has forgotten. What the history does not keep is empty."""
+    kind = past.get("kind", "")
+    return {
+        "framework_id": past["framework_id"],
+        "number": id_number(past["framework_id"]),
+        "name": past["name"],
+        "principal": past["principal"],
+        "roles": [Role(role) for role in past.get("role", "").split()],
+        "state": "removed",
+        "outcome": past["outcome"],
+        "labels": {"mesos-actor/kind": kind} if kind else {},
+        "user": "",
+        "hostname": "",
+        "webui_url": "",
+        "failover_timeout_ms": 0,
+        "deadline_us": 0,
+    }
+
+
+async def _by_prefix(client: Client, word: str, exact: bool) -> list[JobRow]:
     if word.isdecimal() or not word:  # a number that is not known must not mean some other job
         return []
     jobs = await client.query("frameworks")
@@ -152,13 +187,13 @@ async def _not_found(client: Client, word: str, what: str) -> NotFound:
     return NotFound(f"there is no {what} {word!r}; {near}see: mesos-actor jobs --all")
 
 
-async def runs_of(client: Client, cron_job: Row) -> list[Row]:
+async def runs_of(client: Client, cron_job: JobRow) -> list[JobRow]:
     """Return the batches that a cron job has started, oldest first."""
     named = await client.query("frameworks", {"name": cron_job["name"]})
     return [job for job in named if job["labels"].get(CRON_LABEL) == cron_job["framework_id"]]
 
 
-async def latest_run(client: Client, job: Row) -> Row:
+async def latest_run(client: Client, job: JobRow) -> JobRow:
     """Return a cron job's latest run, and any other job itself. Raises NotFound before the first run."""
     if kind_of(job) != "cron":
         return job
@@ -190,11 +225,10 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
         )
     if target and not live:
         return target
-    tasks = (
-        live
-        or tasks
-        or [row for row in await read_history(client, "tasks", {"task_id": first_id}, 1) if "," not in word]
-    )
+
+    tasks = live or tasks
+    if not tasks and "," not in word:
+        tasks = [_task_from_history(past, {}) for past in await read_history(client, "tasks", {"task_id": first_id}, 1)]
     if not tasks:
         if jobs := await _in_history(client, word) or await _by_prefix(client, word, exact):
             return Target(the_only(word, jobs))
@@ -220,38 +254,58 @@ async def _by_job_name(client: Client, word: str, is_task_id: bool) -> Target | 
     return None if is_task_id and part not in instances else Target(job, part)
 
 
-async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list[Row]:
+async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list[TaskRow]:
     """Return the target's tasks, oldest first, as rows of the query `tasks`; for a cron job, those of its latest run.
 
     The `most` newest rows of the history (0: all; None: none) add tasks that the leader has forgotten, and fields.
     """
-    match = {"framework_id": (await latest_run(client, target.job))["framework_id"]}
-    tasks: dict[str, Row] = {}
+    match: dict[str, str] = {"framework_id": (await latest_run(client, target.job))["framework_id"]}
+    tasks: dict[str, TaskRow] = {}
     if most is not None and (past := await read_history(client, "tasks", match, most)):
         addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
-        for row in reversed(past):
-            held = {"cpus": row["cpus_milli"] / 1e3, "mem": row["mem_bytes"] / 2**20, "gpus": row["gpus_milli"] / 1e3}
-            where = {"container_id": row["run_id"], "agent_address": addresses.get(row["agent_id"], "")}
-            tasks[row["task_id"]] = row | where | {"resources": held, "updated_us": row["seen_us"], "executor_id": ""}
-    for row in sorted(await client.query("tasks", match), key=lambda task: task["launched_us"]):
-        known = tasks.get(row["task_id"], {})
-        where = {field: row[field] or known.get(field, "") for field in ("container_id", "agent_address")}
-        tasks[row["task_id"]] = known | row | where
+        tasks = {row["task_id"]: _task_from_history(row, addresses) for row in reversed(past)}
+
+    for task in sorted(await client.query("tasks", match), key=lambda task: task["launched_us"]):
+        known = tasks.get(task["task_id"], task)
+        task["container_id"] = task["container_id"] or known["container_id"]
+        task["agent_address"] = task["agent_address"] or known["agent_address"]
+        tasks[task["task_id"]] = known | task
     return sorted(filter(target.has, tasks.values()), key=lambda task: task["launched_us"])
 
 
-def latest_attempts(tasks: Sequence[Row]) -> list[Row]:
+def _task_from_history(past: PastTask, addresses: Mapping[AgentId, Address]) -> TaskRow:
+    """Return the row of a task that the leader may have forgotten. What the history does not keep is empty."""
+    resources: Amounts = {
+        "cpus": past.get("cpus_milli", 0) / 1e3,
+        "mem": past.get("mem_bytes", 0) / 2**20,
+        "gpus": past.get("gpus_milli", 0) / 1e3,
+    }
+    return {
+        **past,
+        "container_id": ContainerId(past.get("run_id", "")),
+        "agent_address": addresses.get(past["agent_id"], Address("")),
+        "resources": resources,
+        "updated_us": past.get("seen_us", 0),
+        "executor_id": "",
+        "healthy": None,
+        "labels": {},
+    }
+
+
+def latest_attempts(tasks: Sequence[TaskRow]) -> list[TaskRow]:
     """Return each instance's live tasks, or else its last one."""
     last = {instance_of(task["task_id"]): task for task in tasks}
     return [task for task in tasks if task["state"] not in TERMINAL or last[instance_of(task["task_id"])] is task]
 
 
-async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -> list[Row]:
+async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -> list[TaskRow]:
     """Return the tasks that a command on `target` is about, without sidecars unless one is named. Raises NotFound if
     there are none, or with `must_run` if none is live."""
     tasks = await tasks_of(client, target, None if must_run else 0)
     tasks = [task for task in tasks if target.part or not is_sidecar(task["task_id"])]
-    if found := [task for task in tasks if task["state"] not in TERMINAL] if must_run else latest_attempts(tasks):
+    live = [task for task in tasks if task["state"] not in TERMINAL]
+    found = live if must_run else latest_attempts(tasks)
+    if found:
         return found
     job = target.job
     if target.part and tasks:
@@ -262,7 +316,7 @@ async def chosen_tasks(client: Client, target: Target, must_run: bool = False) -
     raise NotFound(f"{label(job)} is {state_of(job)} and has {none}; see: mesos-actor why {job['number']}")
 
 
-async def find_task(client: Client, word: str, job_word: str = "", must_run: bool = False) -> Row:
+async def find_task(client: Client, word: str, job_word: str = "", must_run: bool = False) -> TaskRow:
     """Return the one task that `word` means, which may be a job's only task. Raises NotFound, InvalidInput."""
     tasks = await chosen_tasks(client, await resolve(client, word, job_word, exact=must_run), must_run)
     if len(tasks) > 1:

@@ -12,13 +12,13 @@ from ..terminal.cells import age as age
 from ..terminal.cells import printable as printable
 from ..terminal.cells import size as size
 from ..terminal.style import Style
-from ..terminal.table import VIEW, sorted_rows
+from ..terminal.table import VIEW, RowT, sorted_rows
 from ..terminal.table import Column as Column
 from ..terminal.table import Row as Row
 from ..terminal.table import table_lines as table_lines
 
 
-def print_rows(rows: Sequence[Row], columns: Sequence[Column], as_json: bool, empty: str) -> None:
+def print_rows(rows: Sequence[RowT], columns: Sequence[Column[RowT]], as_json: bool, empty: str) -> None:
     """Print rows as a table that fits the terminal, or with `as_json` as one JSON array. No rows: `empty` on standard
     error, and nothing (or `[]`) on standard output. Follows the options that `listing` adds to a command."""
     view = VIEW.get()

@@ -23,6 +23,7 @@ from .submission import jobs
 
 if TYPE_CHECKING:
     from ...features.jobs.specs.jobs import ServiceSpec
+    from ...protocol.rows.jobs import JobRow
 
 SERVICES = (
     Column("SERVICE", "name"),
@@ -97,7 +98,7 @@ def apply(
         _wait_until_updated(cluster, name, version)
 
 
-def _running(cluster: Connection, spec: ServiceSpec) -> list[Row]:
+def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
     """Any framework can take a service's name and labels. One of another role must not be sent the spec."""
     found = _services(cluster, spec.name)
     return [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
@@ -109,7 +110,7 @@ def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> int:
 
     if running := _running(cluster, spec):
         try:
-            shown = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "apply", "spec": data})
+            shown = _instruct(cluster, the_only(spec.name, running), {"do": "apply", "spec": data})
             print(shown["framework_id"], flush=True)
             return int(shown["version"])
         except Unavailable:
@@ -120,12 +121,12 @@ def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> int:
     return 0
 
 
-def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list[Row]) -> None:
+def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list[JobRow]) -> None:
     if not running:
         copies = "a copy on every host" if spec.every_host else counted(spec.instances, "copy", "copies")
         print(f"{spec.name}: would be created, with {copies}")
         return
-    plan = _instruct(cluster, the_only(spec.name, list(map(dict, running))), {"do": "plan", "spec": data})
+    plan = _instruct(cluster, the_only(spec.name, running), {"do": "plan", "spec": data})
     print(f"{spec.name}: would run version {plan['version']}" + ("" if plan["changes"] else "; the file is unchanged"))
     for key, *values in plan["changes"]:
         print(
@@ -382,17 +383,17 @@ def remove(
         print(f"{name}: being removed")
 
 
-def _services(cluster: Connection, name: str) -> list[Row]:
+def _services(cluster: Connection, name: str) -> list[JobRow]:
     """Return the services that have not ended, optionally filtered by name."""
     rows = jobs.named(cluster, name)
-    return [row for row in rows if row.get("labels", {}).get("mesos-actor/kind") == "service"]
+    return [row for row in rows if row["labels"].get("mesos-actor/kind") == "service"]
 
 
-def _the_service(cluster: Connection, name: str) -> Row:
+def _the_service(cluster: Connection, name: str) -> JobRow:
     return cluster.ask(lambda client: find_live_job(client, name, "service"))
 
 
-def _instruct(cluster: Connection, framework: Row, wanted: dict[str, Any]) -> dict[str, Any]:
+def _instruct(cluster: Connection, framework: JobRow, wanted: dict[str, Any]) -> dict[str, Any]:
     """Send an instruction to a service and return its resulting state."""
     if framework["state"] != "active" and "job" not in framework:
         fail(

@@ -3,7 +3,7 @@
 import sys
 from collections.abc import Sequence
 from itertools import filterfalse
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from ...features.jobs.summary import JOB_STATES, has_ended, state_of
 from ...protocol.errors import NotFound
@@ -16,8 +16,14 @@ from ..terminal.style import Style
 from ..terminal.table import View, sort_keys
 from .names import Target, agents_named, find_job, job_id, resolve, tasks_of
 from .options import CLUSTER, AsJson, JobOrTask, OfJob, OnlyJob, choice, seconds_option
-from .output import Row, fail, note, print_object, print_rows
-from .views.tables import AGENTS, FRAMEWORKS, OFFERS, REFUSALS, ROLES, TASKS
+from .output import fail, note, print_object, print_rows
+from .views.tables import AGENTS, FRAMEWORKS, OFFERS, ROLES, TASKS
+
+if TYPE_CHECKING:
+    from ...protocol.rows.explanations import Explanation
+    from ...protocol.rows.jobs import JobRow
+    from ...protocol.rows.tasks import TaskRow
+
 
 MAX_ENDED = 20
 MAX_ATTEMPTS = 3
@@ -71,7 +77,7 @@ def jobs(
     from .views.job_view import JOBS, with_history
 
     rows = [job for job in cluster.query("frameworks") if state in ("", state_of(job))]
-    ended = sorted(filter(has_ended, rows), key=lambda job: -job["since_us"])
+    ended = sorted(filter(has_ended, rows), key=lambda job: -job.get("since_us", 0))
     shown = [*filterfalse(has_ended, rows), *ended[: None if in_full or as_json else MAX_ENDED]]
     empty = _empty(_match(state=state), "jobs", "no jobs; try: mesos-actor run -- echo hello")
     print_rows(cluster.ask(lambda client: with_history(client, shown)), JOBS, as_json, empty)
@@ -92,7 +98,7 @@ def show(name: JobOrTask, job: OfJob = "", cluster: Connection = CLUSTER, as_jso
     if not target.part:
         found["definition"] = read_definition(cluster, target.job)
     if as_json:
-        print_object(found, True)
+        print_object(found, as_json=True)
     else:
         print_description(found, is_task=bool(target.part))
 
@@ -131,7 +137,7 @@ def tasks(
         raise BadParameter("give the job once, as JOB or with --job")
     match = _match(agent_id=agent, hostname=host, state=state)
 
-    async def of_job(client: Client) -> list[Row]:
+    async def of_job(client: Client) -> "list[TaskRow]":
         found = await tasks_of(client, Target(await find_job(client, job or framework)))
         return [task for task in found if match.items() <= task.items()]
 
@@ -143,7 +149,7 @@ def tasks(
     print_rows(rows, TASKS, as_json, _empty(match, "tasks", "no tasks"))
 
 
-def _live_then_latest(task: Row) -> tuple[bool, int]:
+def _live_then_latest(task: "TaskRow") -> tuple[bool, int]:
     return (True, -task["updated_us"]) if is_terminal(TaskState(task["state"])) else (False, 0)
 
 
@@ -191,20 +197,26 @@ def why(
         show(subject, job, cluster, as_json)
         return
     if as_json:
-        print_rows(rows, REFUSALS, True, "")
+        print_rows(rows, (), as_json=True, empty="")
         return
     from .views.why_view import print_answer
 
-    problems: Sequence[Row] = ()
-    if field := {"framework": "framework_id", "host": "agent_id"}.get(rows[0]["kind"]):
-        problems = cluster.query("problems", {field: rows[0][field]})
-    known = cluster.query("frameworks") if field == "agent_id" else rows[:1]
-    names = {row["framework_id"]: row["name"] for row in known if field}
+    first = rows[0]
+    problems = []
+    known: Sequence[JobRow] = ()
+    if first["kind"] == "framework":
+        problems = cluster.query("problems", {"framework_id": first["framework_id"]})
+        known = [first]
+    elif first["kind"] == "host":
+        problems = cluster.query("problems", {"agent_id": first["agent_id"]})
+        known = cluster.query("frameworks")
+    names: dict[str, str] = {row["framework_id"]: row["name"] for row in known}
     print_answer(rows, problems, names, in_full)
 
 
-async def _explain(client: Client, subject: str, job: str) -> Sequence[Row]:
-    if hosts := [] if job else agents_named(await client.query("agents"), subject):
+async def _explain(client: Client, subject: str, job: str) -> "Sequence[Explanation]":
+    hosts = [] if job else agents_named(await client.query("agents"), subject)
+    if hosts:
         return [row for host in hosts for row in await client.query("why", _match(agent_id=host["agent_id"]))]
     try:
         target = await resolve(client, subject, job)
@@ -216,7 +228,7 @@ async def _explain(client: Client, subject: str, job: str) -> Sequence[Row]:
     if not target.part:
         return await client.query("why", of_job)
     tasks = (await tasks_of(client, target))[-MAX_ATTEMPTS:]
-    ids = [task["task_id"] for task in tasks] or [target.part]
+    ids: list[str] = [task["task_id"] for task in tasks] or [target.part]
     rows = [row for task_id in ids for row in await client.query("why", of_job | _match(task_id=task_id))]
     return rows if rows or tasks else await client.query("why", of_job)  # an instance that waits has no task yet
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import sys
 import time
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from ...features.jobs.shell.orders import unix_time_s
 from ...features.jobs.summary import CANCELLED, away_s, away_text, has_ended, is_over, kind_of, state_of
@@ -16,9 +17,9 @@ from ...protocol.errors import InvalidInput, NotFound, Unavailable
 from ...protocol.ids import FrameworkId
 from ...protocol.messages.clients import KillByOperator
 from ...protocol.messages.scheduler import Teardown
-from ...runtime.client import Client, Row
+from ...runtime.client import Client
 from ...runtime.connection import Connection, new_id
-from ...runtime.progress import activity
+from ...runtime.progress import Activity, activity
 from ...runtime.standard_streams import say
 from ..terminal.parameters import Argument, BadParameter, Option
 from .exit_status import Exit
@@ -27,6 +28,11 @@ from .options import CLUSTER, FailoverTimeout, OfJob, number_option, seconds, se
 from .output import fail, note, printable
 from .submission.jobs import OUTPUT_LABEL, instruct
 from .views.tables import REPORT_AWAY_S, ends_in, progress_of
+
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+    from ...protocol.rows.jobs import JobRow
+
 
 CANCEL_S = 30.0
 """How long `cancel` waits for the tasks to stop."""
@@ -57,61 +63,104 @@ def wait(
     it exits with 74 if some are lost. If the scheduler of a batch is not running, a line says why and what to do;
     the waiting goes on.
     """
-    deadline = time.monotonic() + for_s if for_s else None
+    deadline_s = time.monotonic() + (for_s or math.inf)
 
-    async def find(client: Client) -> list[Row]:
+    async def find(client: Client) -> list[JobRow]:
         return [await latest_run(client, await find_job(client, word)) for word in ids]
 
     words = {job["framework_id"]: word for job, word in zip(cluster.ask(find), ids, strict=True)}
     waiting = list(words)
-    failed = False
-    is_whole = True
-    fetched_s = dict.fromkeys(words, time.monotonic())
-    missed: set[str] = set()
     hold_s = 0.0
-    told = ""
-    told_s = time.monotonic()
     with activity("waiting") as shown:
+        watcher = _JobWatcher(shown, output_dir)
         while waiting:
             for framework_id in list(waiting):
-                left_s = failover_timeout_s if deadline is None else max(0.0, deadline - time.monotonic())
+                left_s = max(0.0, deadline_s - time.monotonic())
                 cluster = cluster._replace(failover_timeout_s=min(failover_timeout_s, left_s))
                 job = cluster.ask(partial(_when_over, framework_id=framework_id, limit_s=hold_s))
                 hold_s = 0.0  # the others are only looked at
-                if framework_id == waiting[0]:
-                    more = f" (and {len(waiting) - 1} more)" if len(waiting) > 1 else ""
-                    progress = progress_of(job)
-                    shown.text = f"{job['name']}{more}: {progress or 'waiting'}"
-                    shown.text += f", about {left} left" if (left := ends_in(job)) else ""
-                    if left and progress != told and time.monotonic() - told_s > REPORT_S and not sys.stderr.isatty():
-                        told = progress
-                        told_s = time.monotonic()
-                        note(f"mesos-actor: {shown.text}")
-                    shown.fraction = getattr(progress, "fraction", None)
-                if OUTPUT_LABEL in job["labels"] and (
-                    is_over(job) or time.monotonic() - fetched_s[framework_id] > FETCH_S
-                ):
-                    from .submission.output_files import fetch
 
-                    is_whole &= cluster.call(partial(fetch, batch=job, output_dir=output_dir))
-                    fetched_s[framework_id] = time.monotonic()
+                if framework_id == waiting[0]:
+                    watcher.show_progress(job, others=len(waiting) - 1)
+                watcher.fetch_output(cluster, job)
                 if is_over(job):
                     waiting.remove(framework_id)
-                    outcome = CANCELLED if job["outcome"] in ("", "removed") else job["outcome"]
-                    failed = failed or state_of(job) not in ("finished", "skipped")
-                    say(f"{words[framework_id]} {outcome}")
-                elif away_s(job) < REPORT_AWAY_S:
-                    missed.discard(framework_id)
-                elif framework_id not in missed:
-                    missed.add(framework_id)
-                    note(f"mesos-actor: {away_text(job)}")
-            if waiting and deadline is not None and time.monotonic() > deadline:
-                fail(f"still running after {for_s:g} s: {', '.join(map(words.__getitem__, waiting))}", Exit.NOT_YET)
-            hold_s = LOOK_S if deadline is None else min(LOOK_S, deadline - time.monotonic())
-    raise SystemExit(Exit.FAILED if failed else Exit.DONE if is_whole else Exit.OUTPUT_LOST)
+                    watcher.report_end(job, words[framework_id])
+                else:
+                    watcher.report_absence(job)
+
+            if waiting and time.monotonic() > deadline_s:
+                names = ", ".join(words[framework_id] for framework_id in waiting)
+                fail(f"still running after {for_s:g} s: {names}", Exit.NOT_YET)
+            hold_s = min(LOOK_S, deadline_s - time.monotonic())
+    raise SystemExit(watcher.exit_status())
 
 
-async def _when_over(client: Client, framework_id: str, limit_s: float) -> Row:
+class _JobWatcher:
+    """What `wait` does each time that it has looked at a job."""
+
+    def __init__(self, shown: Activity, output_dir: Path | None) -> None:
+        self._shown = shown
+        self._output_dir = output_dir
+        self._started_s = time.monotonic()
+        self._printed_progress = ""
+        self._printed_s = self._started_s
+        self._fetched_s: dict[FrameworkId, float] = {}
+        self._reported_away: set[FrameworkId] = set()
+        self._has_failure = False
+        self._has_lost_output = False
+
+    def show_progress(self, job: JobRow, others: int) -> None:
+        progress = progress_of(job)
+        more = f" (and {others} more)" if others else ""
+        self._shown.text = f"{job['name']}{more}: {progress or 'waiting'}"
+        self._shown.fraction = getattr(progress, "fraction", None)
+
+        left = ends_in(job)
+        if not left:
+            return
+        self._shown.text += f", about {left} left"
+
+        is_due = progress != self._printed_progress and time.monotonic() - self._printed_s > REPORT_S
+        if is_due and not sys.stderr.isatty():
+            self._printed_progress = progress
+            self._printed_s = time.monotonic()
+            note(f"mesos-actor: {self._shown.text}")
+
+    def fetch_output(self, cluster: Connection, job: JobRow) -> None:
+        fetched_s = self._fetched_s.get(job["framework_id"], self._started_s)
+        is_due = is_over(job) or time.monotonic() - fetched_s > FETCH_S
+        if OUTPUT_LABEL not in job["labels"] or not is_due:
+            return
+        from .submission.output_files import fetch
+
+        if not cluster.call(partial(fetch, batch=job, output_dir=self._output_dir)):
+            self._has_lost_output = True
+        self._fetched_s[job["framework_id"]] = time.monotonic()
+
+    def report_end(self, job: JobRow, word: str) -> None:
+        outcome = job.get("outcome", "")
+        if outcome in ("", "removed"):
+            outcome = CANCELLED
+        if state_of(job) not in ("finished", "skipped"):
+            self._has_failure = True
+        say(f"{word} {outcome}")
+
+    def report_absence(self, job: JobRow) -> None:
+        """Say that the job's scheduler is away, once for each absence."""
+        if away_s(job) < REPORT_AWAY_S:
+            self._reported_away.discard(job["framework_id"])
+        elif job["framework_id"] not in self._reported_away:
+            self._reported_away.add(job["framework_id"])
+            note(f"mesos-actor: {away_text(job)}")
+
+    def exit_status(self) -> Exit:
+        if self._has_failure:
+            return Exit.FAILED
+        return Exit.OUTPUT_LOST if self._has_lost_output else Exit.DONE
+
+
+async def _when_over(client: Client, framework_id: str, limit_s: float) -> JobRow:
     """Return a job as soon as it is over, or as it is after `limit_s`. Raises NotFound, Unavailable."""
     return await client.wait_for(framework_id, "over", limit_s) or await find_job(client, framework_id)
 
@@ -129,7 +178,7 @@ def cancel(
     async def find(client: Client) -> list[Target]:
         return [await resolve(client, name, exact=True) for name in names]
 
-    cancelled: list[Row] = []
+    cancelled: list[JobRow] = []
     for target in cluster.ask(find):  # a misspelt name ends nothing
         job = target.job
         if has_ended(job):
@@ -152,19 +201,21 @@ def cancel(
             print(printable(f"{label(job)} has ended already: {state_of(last)}"))
 
 
-def _cancel_job(cluster: Connection, job: Row) -> None:
+def _cancel_job(cluster: Connection, job: JobRow) -> None:
     if kind_of(job) == "service" and job["state"] == "active":
         # Its scheduler takes the copies out of service first. If it will not or cannot, the leader ends them.
         with contextlib.suppress(InvalidInput, Unavailable):
             instruct(cluster, job["framework_id"], {"do": "remove"})
             return
     _tear_down(cluster, job)
-    for run in cluster.ask(partial(runs_of, cron_job=job)) if kind_of(job) == "cron" else ():
+    if kind_of(job) != "cron":
+        return
+    for run in cluster.ask(partial(runs_of, cron_job=job)):
         if not has_ended(run):
             _tear_down(cluster, run)
 
 
-def _tear_down(cluster: Connection, job: Row) -> None:
+def _tear_down(cluster: Connection, job: JobRow) -> None:
     with contextlib.suppress(NotFound):  # it has ended since we looked, perhaps by a repetition of this order
         cluster.order(Teardown(job["framework_id"], new_id(), CANCELLED))
 
@@ -222,7 +273,7 @@ def requeue(
         print(printable(f"{target.part or label(target.job)} is requeued"))
 
 
-def _update(cluster: Connection, names: list[str], changes: Row, told: str) -> None:
+def _update(cluster: Connection, names: list[str], changes: JsonObject, told: str) -> None:
     targets = _batches(cluster, names)
     for job, part in targets:
         if part:

@@ -9,13 +9,23 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextvars import ContextVar
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple
 
 from ...protocol.errors import InvalidInput
 from .cells import Quantity, printable
 from .style import BOLD, DIM, PLAIN, Style, colour_of, text_width
 
 Row = Mapping[str, Any]
+"""Anything that a table can show."""
+
+if TYPE_CHECKING:  # a default needs Python 3.13, and type checkers bring this module with them
+    from typing_extensions import TypeVar
+
+    RowT = TypeVar("RowT", bound=Row, default=Any)
+else:
+    from typing import TypeVar
+
+    RowT = TypeVar("RowT")
 
 WIDE = 9
 """The `optional` rank of a column that only `--output wide` and pipes show."""
@@ -30,21 +40,23 @@ STATE_HEADINGS = ("STATE", "OUTCOME", "MODE", "LAST", "RESULT", "ANSWER")
 """The columns whose words are coloured."""
 
 
-class Column(NamedTuple):
+class Column(NamedTuple, Generic[RowT]):
     """One column of a table.
 
     `text` is a key of the row, or a function of the row. Return the values of `cells` for numbers with units: they sort
     by size and draw bars. `optional` is 0 for a column that is always shown. Columns of rank 1, 2, … are shown in this
     order while they fit and have a value. `prose` marks a last column of sentences, which is wrapped.
+
+    For a row of protocol/rows/, use a function: type checkers cannot compare a key with the row.
     """
 
     heading: str
-    text: str | Callable[[Row], Any]
+    text: str | Callable[[RowT], Any]
     right: bool = False
     optional: int = 0
     prose: bool = False
 
-    def cell(self, row: Row) -> Any:
+    def cell(self, row: RowT) -> Any:
         """Return the column's value in a row."""
         return self.text(row) if callable(self.text) else row.get(self.text, "")
 
@@ -54,7 +66,7 @@ class Column(NamedTuple):
         return "-".join(re.findall(r"\w+", self.heading.lower()))
 
 
-def sort_keys(columns: Sequence[Column], sort: str) -> list[tuple[Column, bool]]:
+def sort_keys(columns: Sequence[Column[RowT]], sort: str) -> list[tuple[Column[RowT], bool]]:
     """Parse `host,-cpus` into (column, descending) pairs. Raises InvalidInput for an unknown column."""
     by_name = {column.name: column for column in columns}
     keys = []
@@ -67,7 +79,7 @@ def sort_keys(columns: Sequence[Column], sort: str) -> list[tuple[Column, bool]]
     return keys
 
 
-def sorted_rows(rows: Sequence[Row], columns: Sequence[Column], sort: str) -> list[Row]:
+def sorted_rows(rows: Sequence[RowT], columns: Sequence[Column[RowT]], sort: str) -> list[RowT]:
     """Return the rows in the order of `sort` (see `sort_keys`). Empty cells come last in both directions."""
     result = list(rows)
     for column, descending in reversed(sort_keys(columns, sort)):
@@ -89,9 +101,9 @@ def _order(cell: Any) -> tuple[float, list[Any]]:
 class _Cells:
     """A column with the text of all its rows."""
 
-    def __init__(self, column: Column, rows: Sequence[Row]) -> None:
+    def __init__(self, column: Column[RowT], rows: Sequence[RowT]) -> None:
         values = [column.cell(row) for row in rows]
-        self.column = column
+        self.column: Column[Any] = column
         self.texts = [printable(value) for value in values]
         self.fractions = [value.fraction if isinstance(value, Quantity) else None for value in values]
         self.text_width = max(map(text_width, self.texts), default=0)
@@ -99,8 +111,12 @@ class _Cells:
         self.has_bar = False
 
     @property
+    def bar_width(self) -> int:
+        return BAR_LENGTH + 1 if self.has_bar else 0
+
+    @property
     def width(self) -> int:
-        return max(len(self.column.heading), self.text_width + (BAR_LENGTH + 1) * self.has_bar)
+        return max(len(self.column.heading), self.text_width + self.bar_width)
 
     def heading(self) -> str:
         text = self.column.heading
@@ -110,7 +126,7 @@ class _Cells:
         text = self.texts[at]
         fraction = self.fractions[at]
         bar = ""
-        padding = " " * (self.width - (BAR_LENGTH + 1) * self.has_bar - text_width(text))
+        padding = " " * (self.width - self.bar_width - text_width(text))
         if self.has_bar:
             bar = (" " * BAR_LENGTH if fraction is None else style.bar(fraction, BAR_LENGTH)) + " "
         if style.colours and self.column.heading in STATE_HEADINGS:
@@ -123,7 +139,7 @@ def _width(shown: Sequence[_Cells]) -> int:
 
 
 def _choose(
-    table: Sequence[_Cells], width: int, kept: Sequence[Column], prose_width: int
+    table: Sequence[_Cells], width: int, kept: Sequence[Column[RowT]], prose_width: int
 ) -> tuple[list[_Cells], list[_Cells]]:
     """Return the columns that are shown side by side, and those below each row. Turns bars on if they fit.
     Columns of a rank after the bars leave `prose_width` free, if it was free before."""
@@ -134,12 +150,14 @@ def _choose(
     for rank in range(1, 1 if below else WIDE):
         wanted = [cells for cells in table if cells.column.optional == rank and not (cells.is_empty or cells in shown)]
         for cells in wanted:
-            shown += [cells] if _width([*shown, cells]) <= width else []
+            if _width([*shown, cells]) <= width:
+                shown.append(cells)
         if any(cells not in shown for cells in wanted):
             break
         if rank == BAR_RANK:
             _add_bars(shown, width)
-            width -= prose_width if _width(shown) + prose_width <= width else 0
+            if _width(shown) + prose_width <= width:
+                width -= prose_width
     return [cells for cells in table if cells in shown], below
 
 
@@ -151,7 +169,7 @@ def _add_bars(shown: Sequence[_Cells], width: int) -> None:
 
 
 def table_lines(
-    rows: Sequence[Row], columns: Sequence[Column], style: Style = PLAIN, kept: Sequence[Column] = ()
+    rows: Sequence[RowT], columns: Sequence[Column[RowT]], style: Style = PLAIN, kept: Sequence[Column[RowT]] = ()
 ) -> Iterator[str]:
     """Yield the heading and the rows, aligned. Without a width, each row is one line with all columns. `kept` are
     optional columns that must be shown."""
@@ -161,7 +179,8 @@ def table_lines(
     prose = None
     if style.width:
         if len(table) > 1 and table[-1].column.prose:
-            prose = None if (last := table.pop()).is_empty else last
+            last = table.pop()
+            prose = None if last.is_empty else last
         shown, below = _choose(table, style.width, kept, GAP + min(prose.width, MIN_PROSE_WIDTH) if prose else 0)
     start = _width(shown) + GAP
     if prose and (below or style.width - start < min(prose.width, MIN_PROSE_WIDTH)):
@@ -193,7 +212,7 @@ class View(NamedTuple):
     wide: bool = False
     sort: str = ""
 
-    def lines(self, rows: Sequence[Row], columns: Sequence[Column], style: Style) -> Iterator[str]:
+    def lines(self, rows: Sequence[RowT], columns: Sequence[Column[RowT]], style: Style) -> Iterator[str]:
         """Yield a table in this view. The columns that it is sorted by are always shown. Raises InvalidInput."""
         kept = [column for column, _ in sort_keys(columns, self.sort)]
         rows = sorted_rows(rows, columns, self.sort)

@@ -195,7 +195,7 @@ async def sample_shares(cluster: LocalCluster, is_over: threading.Event) -> list
     async with Client(*credentials(cluster.masters, str(cluster.key_dir), False)) as client:
         while not is_over.is_set():
             rows = await client.query("frameworks")
-            samples.append({row["name"]: cpus for row in rows if (cpus := row.get("used", {}).get("cpus"))})
+            samples.append({row["name"]: float(cpus) for row in rows if (cpus := row.get("used", {}).get("cpus"))})
             await asyncio.sleep(SAMPLE_S)
     return samples
 

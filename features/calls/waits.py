@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import json
+from typing import TYPE_CHECKING
 
 from ...protocol.messages.clients import QueryResult
 from ...protocol.resources.bundle import MILLI, Resources
 
+if TYPE_CHECKING:
+    from ...protocol.rows.hosts import HostRow
+
 
 def host_sizes(result: QueryResult) -> list[Resources]:
     """Return the distinct resources of the hosts in an answer to the query `agents`."""
-    amounts = (json.loads(row)["resources"] for row in result.rows)
+    hosts: list[HostRow] = [json.loads(row) for row in result.rows]
+    amounts = (host["resources"] for host in hosts)
     texts = dict.fromkeys(";".join(f"{name}:{amount}" for name, amount in request.items()) for request in amounts)
     return [Resources.parse(text) for text in texts]
 

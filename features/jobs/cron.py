@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 from bisect import bisect_right
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -23,6 +23,10 @@ from .hosting.submission import Submission
 from .specs.cron import CronSpec, MakeSchedule, cron_spec
 from .specs.jobs import batch_spec
 from .summary import CANCELLED, CRON_LABEL, is_over
+
+if TYPE_CHECKING:
+    from ...protocol.rows.jobs import JobRow
+
 
 SCHEDULED_TIME = "MESOS_ACTOR_SCHEDULED_TIME"
 """The environment variable that holds the time of a run, in ISO 8601."""
@@ -203,15 +207,13 @@ class Cron(Framework):
         if run is None or run.outcome:
             return
 
-        row: dict[str, Any] = {"state": "removed"}  # a batch that the master has forgotten
-        if result.rows:
-            row = json.loads(result.rows[0])
-
+        row: JobRow | None = json.loads(result.rows[0]) if result.rows else None
         before = self.active()
-        if is_over(row):
-            self._end_run(
-                run, row.get("outcome") or "ended with an unknown outcome", row.get("since_us", 0) // 1_000_000
-            )
+        unknown = "ended with an unknown outcome"
+        if row is None:  # a batch that the master has forgotten
+            self._end_run(run, unknown, 0)
+        elif is_over(row):
+            self._end_run(run, row.get("outcome") or unknown, row.get("since_us", 0) // 1_000_000)
         else:
             self._seen_s[run.number] = self.now_s
             self._replace_if_unstarted(run, row)
@@ -220,10 +222,10 @@ class Cron(Framework):
         if self.active() != before:
             self.set_timer("poll", 0)
 
-    def _replace_if_unstarted(self, run: Run, row: dict[str, Any]) -> None:
+    def _replace_if_unstarted(self, run: Run, row: JobRow) -> None:
         """Let a new run take the place of an outdated one that has started no task: it may never fit on a host."""
         progress = row.get("progress")
-        if progress is None or row["tasks"] or any(progress[name] for name in ("running", "done", "failed")):
+        if progress is None or row.get("tasks") or any(progress[name] for name in ("running", "done", "failed")):
             self._unstarted_s.pop(run.number, None)
             return
 

@@ -6,10 +6,11 @@ To a user, every framework is a job, whoever runs its scheduler. Importing this 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
-from typing import Any, Literal, get_args
+from typing import TYPE_CHECKING, Literal, get_args
 
-Row = Mapping[str, Any]
+if TYPE_CHECKING:
+    from ...protocol.rows.jobs import JobRow, JobStanding, ProgressCounts
+
 
 JobState = Literal["waiting", "running", "idle", "finished", "failed", "cancelled", "skipped"]
 JOB_STATES: tuple[JobState, ...] = get_args(JobState)
@@ -20,29 +21,29 @@ CRON_LABEL = "mesos-actor/cron"
 _TASK_ID = re.compile(r"(?P<instance>.+?\.\d+)(\.\d+)?(?P<sidecar>:[\w-]+)?")
 
 
-def kind_of(job: Row) -> str:
+def kind_of(job: JobStanding) -> str:
     """Return `batch`, `service`, `cron`, `actors`, `commands` or `calls`; `scheduler` for a user's own framework."""
-    return str(job["labels"].get("mesos-actor/kind", "scheduler"))
+    return job["labels"].get("mesos-actor/kind", "scheduler")
 
 
-def has_ended(job: Row) -> bool:
+def has_ended(job: JobStanding) -> bool:
     """Whether the job is finished, failed, cancelled or skipped. Its tasks may still be stopping; see `is_over`."""
-    return bool(job["state"] == "removed")
+    return job["state"] == "removed"
 
 
-def is_over(job: Row) -> bool:
+def is_over(job: JobStanding) -> bool:
     """Whether the job has ended, and so has its last task. Whatever follows a job waits for this."""
     return has_ended(job) and not job.get("stopping")
 
 
-def state_of(job: Row) -> JobState:
+def state_of(job: JobStanding) -> JobState:
     """Return the job's state. It waits while none of its tasks is launched; a cron job, between its runs. A service
     without copies is idle, and so is a namespace without actors."""
     if has_ended(job):
-        return state_of_outcome(job["outcome"])
-    if kind_of(job) in ("service", "actors") and not job["tasks"] and job.get("progress", {}).get("wanted") == 0:
+        return state_of_outcome(job.get("outcome", ""))
+    if kind_of(job) in ("service", "actors") and not job.get("tasks") and job.get("progress", {}).get("wanted") == 0:
         return "idle"
-    if job["tasks"] or (kind_of(job) == "cron" and job.get("progress", {}).get("running")):
+    if job.get("tasks") or (kind_of(job) == "cron" and job.get("progress", {}).get("running")):
         return "running"
     return "waiting"
 
@@ -58,7 +59,7 @@ def state_of_outcome(outcome: str) -> JobState:
     return "failed"
 
 
-def count_waiting(progress: Mapping[str, int]) -> int:
+def count_waiting(progress: ProgressCounts) -> int:
     """Return how many instances or copies have not started, given the `progress` of a batch's or a service's row."""
     return max(0, progress["wanted"] - sum(progress[name] for name in ("running", "done", "failed", "skipped")))
 
@@ -80,17 +81,17 @@ def instance_of(task_id: str) -> str:
     return match["instance"] + (match["sidecar"] or "")
 
 
-def away_s(framework: Row) -> float:
+def away_s(framework: JobRow) -> float:
     """Return how long a job's scheduler has been disconnected; 0 if it is connected, or the framework is no job."""
     if framework["state"] != "disconnected" or "job" not in framework:
         return 0.0
-    since_ms: int = framework["failover_timeout_ms"] - framework["left_ms"]
+    since_ms: int = framework["failover_timeout_ms"] - framework.get("left_ms", 0)
     return max(0.001, since_ms / 1000)
 
 
-def away_text(framework: Row) -> str:
+def away_text(framework: JobRow) -> str:
     """Return advice for a job whose scheduler is disconnected, or an empty string."""
-    if not away_s(framework):
+    if "job" not in framework or not away_s(framework):
         return ""
 
     framework_id = framework["framework_id"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from msgspec import Struct
 
@@ -12,7 +12,10 @@ from .polls import Polls
 from .tiles import Tiles, Usage
 from .visibility import Visibility
 
-Row = dict[str, Any]
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+
+
 Parts = dict[str, Any]
 """The name of a server-sent event -> its data."""
 Query = Mapping[str, str]
@@ -32,7 +35,7 @@ class Scene(Struct):
     now_us: int
     scanned: int = 0
 
-    def visible(self, rows: list[Row]) -> Iterator[Row]:
+    def visible(self, rows: list[JsonObject]) -> Iterator[JsonObject]:
         """Yield the problems or events that name no framework, or one that may be seen."""
         self.scanned += len(rows)
         if self.visibility.key:  # not all roles are visible

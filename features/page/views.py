@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 from heapq import nlargest
 from itertools import chain, islice
+from typing import TYPE_CHECKING
 
 from msgspec.structs import asdict
 
@@ -18,7 +19,8 @@ from ...actors.actor import SECOND_US
 from ...actors.constraints import site_of
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, id_number, node_of
-from ...protocol.messages.jobs import Pending
+from ...protocol.messages.jobs import KIND_LABEL, Pending
+from ...protocol.messages.jobs import KINDS as JOB_KINDS
 from ...protocol.messages.values import Offer
 from ...protocol.messages.watching import TaskRow
 from ...protocol.resources.bundle import MILLI, Resources, total
@@ -28,10 +30,15 @@ from ..gateway.mirroring.mirrored_state import MirroredAgent, MirroredFramework
 from ..jobs import summary as jobs
 from ..jobs.scoring import Placement
 from .polls import STALE_US
-from .scene import MAX_ROWS, Parts, Query, Row, Scene, limit_of, number
+from .scene import MAX_ROWS, Parts, Query, Scene, limit_of, number
 from .stories import Event, Story, stories
 from .tiles import KINDS, Load, Tile, add, amounts, by_role, host_state, load_of
 from .visibility import OTHERS, Visibility
+
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+    from ...protocol.rows.jobs import JobStanding
+
 
 # -- tasks -------------------------------------------------------------------------------------------------------------
 
@@ -61,15 +68,15 @@ def state_of(task: TaskRow) -> str:
 
 
 def kind_of(framework: MirroredFramework) -> str:
-    kind = jobs.kind_of({"labels": framework.row.info.labels})
-    return kind if kind in ("service", "batch", "cron", "actors", "calls", "commands") else "scheduler"
+    kind = framework.row.info.labels.get(KIND_LABEL, "")
+    return kind if kind in JOB_KINDS else "scheduler"
 
 
 def tasks_of(framework: MirroredFramework) -> Iterable[TaskRow]:
     return chain(framework.ended.values(), framework.unreachable.values(), framework.tasks.values())
 
 
-def task_row(visibility: Visibility, task: TaskRow) -> Row:
+def task_row(visibility: Visibility, task: TaskRow) -> JsonObject:
     since_us, _, reason, message = task.history[-1]
     state = state_of(task)
     return {
@@ -88,7 +95,7 @@ def task_row(visibility: Visibility, task: TaskRow) -> Row:
     }
 
 
-def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> Row:
+def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> JsonObject:
     """Return the `total`, and as `rows` the unhealthy tasks, the latest failures, the live tasks and the ended ones."""
     scene.scanned += len(tasks) // 2
 
@@ -200,7 +207,7 @@ MAX_SCANNED = 300_000
 """No constraint is tested once a view has scanned this many rows. A job can have hundreds."""
 
 
-def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pending) -> Row:
+def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pending) -> JsonObject:
     """Return `steps` as `[words, hosts left]`, the `answer` in a sentence, the `resource` that is short if any, and in
     `among` the numbers of the hosts that could run the task if they were empty."""
     hosts = [agent for agent in scene.visibility.state.agents.values() if agent.row.state != "gone"]
@@ -268,7 +275,7 @@ def _meets(placement: Placement, agent: MirroredAgent) -> bool:
 def _placements(scene: Scene, framework: MirroredFramework, pending: Pending) -> Iterator[tuple[str, Placement]]:
     """Yield each constraint with a placement that counts the tasks to which it relates."""
     agents = scene.visibility.state.agents
-    is_batch = framework.row.info.labels.get("mesos-actor/kind") == "batch"
+    is_batch = kind_of(framework) == "batch"
     for text in pending.constraints:
         try:
             placement = Placement([text])
@@ -367,7 +374,7 @@ def summary(scene: Scene) -> Parts:
     return {"summary": row}
 
 
-def _usage(scene: Scene, query: Query) -> Row:
+def _usage(scene: Scene, query: Query) -> JsonObject:
     kind = KINDS.index(query["resource"]) if query.get("resource") in KINDS else 0
     scene.scanned += sum(len(sample.roles) for sample in scene.usage.hour)
     return scene.usage.series(scene.visibility, kind, query.get("range") == "day")
@@ -377,7 +384,7 @@ def overview(scene: Scene, query: Query) -> Parts:
     """The latest stories and the use over time. A small cluster also has its routine, its `jobs`, and in `shares` what
     each job holds of each host."""
     is_small = len(scene.tiles.tiles) <= FEW_HOSTS
-    view: Row = {"stories": _stories(scene, lambda story: is_small or not story.is_routine, MAX_STORIES)}
+    view: JsonObject = {"stories": _stories(scene, lambda story: is_small or not story.is_routine, MAX_STORIES)}
     if is_small:
         visibility = scene.visibility
         found = sorted(
@@ -389,7 +396,7 @@ def overview(scene: Scene, query: Query) -> Parts:
     return {"view": view, "usage": _usage(scene, query)}
 
 
-def _shares(visibility: Visibility, tile: Tile) -> Row:
+def _shares(visibility: Visibility, tile: Tile) -> JsonObject:
     """What the jobs hold of one host. The hidden ones are summed, without id and name."""
     sums: dict[str, Load] = {}
     for (holder, _), load in tile.loads.items():
@@ -409,7 +416,7 @@ def _shares(visibility: Visibility, tile: Tile) -> Row:
 # -- events -----------------------------------------------------------------------------------------------------------
 
 
-def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id: str = "") -> list[list[Row]]:
+def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id: str = "") -> list[list[JsonObject]]:
     """The steps of the latest wanted stories, by their beginning. With `agent_id`, other hosts' events are left out."""
     scene.scanned += ROWS_PER_EVENT * len(scene.polls.events)
     known = (
@@ -419,7 +426,7 @@ def _stories(scene: Scene, wanted: Callable[[Story], bool], limit: int, agent_id
     return [[_step(scene, step) for step in story.steps.values()] for story in chosen]
 
 
-def _step(scene: Scene, same: list[Event]) -> Row:
+def _step(scene: Scene, same: list[Event]) -> JsonObject:
     shown = same[-1] if same[0]["task_id"] else same[0]  # the newest task is the one whose output is wanted
     return shown | {
         "framework": shown["framework_id"] and scene.visibility.name_of(shown["framework_id"]),
@@ -431,7 +438,7 @@ def _step(scene: Scene, same: list[Event]) -> Row:
     }
 
 
-def _about(scene: Scene, field: str, value: str) -> list[list[Row]]:
+def _about(scene: Scene, field: str, value: str) -> list[list[JsonObject]]:
     def concerns(story: Story) -> bool:
         return any(event[field] == value for event in story.events)
 
@@ -460,11 +467,21 @@ def events(scene: Scene, query: Query) -> Parts:
 # -- frameworks -------------------------------------------------------------------------------------------------------
 
 
-def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
+def _framework_row(scene: Scene, framework: MirroredFramework) -> JsonObject:
     row = framework.row
     load = scene.tiles.frameworks.get(framework.row.framework_id, _NOTHING)
-    progress = asdict(row.progress) if row.progress else {}
-    job = {"labels": row.info.labels, "outcome": row.outcome, "tasks": load[3], "progress": progress}
+    job: JobStanding = {
+        "state": "removed" if row.unregistered_us else "active",
+        "labels": row.info.labels,
+        "outcome": row.outcome,
+        "tasks": load[3],
+    }
+    if row.progress:
+        job["progress"] = row.progress.counts()
+        waiting = jobs.count_waiting(job["progress"])
+    else:
+        waiting = sum(pending.count for _, pending in _pending(framework))
+
     return {
         "id": row.framework_id,
         "number": id_number(row.framework_id),
@@ -472,19 +489,17 @@ def _framework_row(scene: Scene, framework: MirroredFramework) -> Row:
         "kind": kind_of(framework),
         "principal": row.info.principal,
         "role": row.info.roles[0] if row.info.roles else "*",
-        "state": jobs.state_of(job | {"state": "removed" if row.unregistered_us else ""}),
+        "state": jobs.state_of(job),
         "ended": bool(row.unregistered_us),
         "connected": row.connected,
         "may_read": scene.visibility.state.access.may_read(scene.visibility.principal, row.info),
-        "waiting": jobs.count_waiting(progress)
-        if progress
-        else sum(pending.count for _, pending in _pending(framework)),
+        "waiting": waiting,
         "outcome": row.outcome,
         "since_us": row.unregistered_us or row.registered_us,
         "deadline_us": row.deadline_us,
         "tasks": load[3],
         "used": amounts(load),
-        "progress": progress or None,
+        "progress": asdict(row.progress) if row.progress else None,
         "first_report": row.first_report,
     }
 
@@ -624,7 +639,7 @@ def roles(scene: Scene, query: Query) -> Parts:
     return {"view": {"roles": rows, "holders": largest, "custom": _custom(scene)}, "usage": _usage(scene, query)}
 
 
-def _custom(scene: Scene) -> list[Row]:
+def _custom(scene: Scene) -> list[JsonObject]:
     """The custom scalar resources of the active hosts, each with its largest holders among the visible frameworks."""
     visibility = scene.visibility
     capacity = Counter[str]()
@@ -666,7 +681,7 @@ def masters(scene: Scene, _query: Query) -> Parts:
         member = fresh.get(name)
         peer = peers.get(name)
         index = member.last_index if member else peer.match_index if peer else None
-        row: Row = {"name": name, "state": "no answer", "silent_ms": peer and peer.silent_ms}
+        row: JsonObject = {"name": name, "state": "no answer", "silent_ms": peer and peer.silent_ms}
         row["lag"] = None if leader is None or index is None else max(0, leader.last_index - index)
         if member is not None:
             row["state"] = "old leader" if member.state == "leader" and member is not leader else member.state

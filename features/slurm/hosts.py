@@ -6,7 +6,11 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Mapping
-from typing import Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+if TYPE_CHECKING:
+    from ...protocol.rows.hosts import HostRow
+
 
 MAIN = "main"
 """The partition of the hosts that name none, and the default."""
@@ -30,7 +34,7 @@ class Host(NamedTuple):
         return self.attributes.get("partition", MAIN).split(",")
 
 
-def hosts_of(agents: Iterable[Mapping[str, Any]]) -> list[Host]:
+def hosts_of(agents: Iterable[HostRow]) -> list[Host]:
     """Return the hosts in the rows of the query `agents`, in the natural order of their names."""
     hosts = [_host(row) for row in agents if row["state"] != "gone"]
     return sorted(hosts, key=lambda host: natural(host.name))
@@ -41,7 +45,7 @@ def natural(name: str) -> str:
     return re.sub(r"\d+", lambda digits: digits[0].zfill(20), name)
 
 
-def _host(row: Mapping[str, Any]) -> Host:
+def _host(row: HostRow) -> Host:
     total = row.get("resources", {})
     used = row.get("used", {})
     cpus = int(_sum_over_roles(total, "cpus"))
@@ -64,11 +68,11 @@ def _sum_over_roles(amounts: Mapping[str, Any], resource: str) -> float:
     return float(sum(amount for key, amount in amounts.items() if key.partition("(")[0] == resource))
 
 
-def _node_state(row: Mapping[str, Any], cpus: int, used_cpus: int) -> str:
+def _node_state(row: HostRow, cpus: int, used_cpus: int) -> str:
     if row["state"] != "active" or row["mode"] == "down":
         return "down"
     if row["cordon"]:
-        return "draining" if row["tasks"] else "drained"
+        return "draining" if row.get("tasks") else "drained"
     if not used_cpus:
         return "idle"
     if used_cpus < cpus:

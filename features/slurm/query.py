@@ -10,8 +10,9 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
+from typing import TYPE_CHECKING
 
-from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, Row, View, is_stopping, number_place
+from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_place
 from ...actors.leader_term import LeaderTerm
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
@@ -19,6 +20,10 @@ from ...protocol.ids import id_number
 from ...protocol.messages.registry import FrameworkRecord
 from .listing import QUERY
 from .request import LABEL
+
+if TYPE_CHECKING:
+    from ...protocol.rows import JsonObject
+
 
 MAX_TASKS = 10_000
 MAX_LOG_BYTES = 8 << 20
@@ -83,10 +88,10 @@ def _tasks_of(framework: FrameworkEntry | None, *, with_ended: bool) -> list[Tas
     return list(islice(tasks, MAX_TASKS))
 
 
-def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry]) -> Row:
+def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry]) -> JsonObject:
     assert job.job is not None
     log = job.job.chunks[job.job.submitted_chunks :]
-    row: Row = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": view.now_us}
+    row: JsonObject = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": view.now_us}
     if sum(map(len, log)) <= MAX_LOG_BYTES:
         row["log"] = log
     else:

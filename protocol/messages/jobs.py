@@ -7,7 +7,7 @@ interpret. The leading master runs the schedulers in child processes, one per pr
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal
 
 from msgspec import Meta, Struct
 
@@ -16,6 +16,10 @@ from ..resources.bundle import Resources
 from .base import Message, Value
 from .bounds import Few, Id, Many
 from .values import FrameworkInfo
+
+if TYPE_CHECKING:
+    from ..rows.jobs import ProgressCounts
+
 
 MAX_CHUNK_BYTES = 512 << 10
 """The size of one chunk, which must fit in a registry command together with a FrameworkInfo."""
@@ -258,6 +262,17 @@ class Progress(Value, frozen=True):
     faults: Few[Fault] = ()
     paused: Id[str] = ""
     """Why a batch starts nothing now, if that is its own wish: `held`, `starts later`, `waits for job 7`."""
+
+    def counts(self) -> ProgressCounts:
+        """Return the numbers that a job's row has."""
+        return {
+            "wanted": self.wanted,
+            "running": self.running,
+            "ready": self.ready,
+            "done": self.done,
+            "failed": self.failed,
+            "skipped": self.skipped,
+        }
 
 
 class ReportProgress(Message, frozen=True):

@@ -4,14 +4,18 @@ Each command loads this module, so it imports no other messages. `clients` and `
 """
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING
 
 from ..ids import Address, OperationId, Term
 from .base import Message
 from .bounds import Data, Few, Id, Match, Row, Text
 
+if TYPE_CHECKING:
+    from ..rows.jobs import JobRow
+
+
 MAX_HOLD_MS = 60_000
-CONDITIONS: Mapping[str, Callable[[Mapping[str, Any]], bool]] = {
+CONDITIONS: Mapping[str, Callable[["JobRow"], bool]] = {
     "started": lambda row: row["state"] != "disconnected",
     "over": lambda row: row["state"] == "removed" and not row.get("stopping"),
 }

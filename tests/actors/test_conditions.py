@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import cast
+
 import pytest
 
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
@@ -13,6 +15,7 @@ from mesos_actor.protocol.messages.agents import Ping, Pong, RegisterAgent
 from mesos_actor.protocol.messages.containers import LaunchContainer, ReportCondition
 from mesos_actor.protocol.messages.scheduler import Rescind
 from mesos_actor.protocol.messages.values import MAX_CONDITION_TEXT, MAX_CONDITIONS, Condition
+from mesos_actor.protocol.rows.cluster import StatusRow
 from mesos_actor.protocol.task_state import TaskState
 from mesos_actor.testing import cluster
 from tests.actors.agent_bench import M1, Bench, bench, command, launch, only, registered, run, updates
@@ -115,7 +118,7 @@ def test_operators_see_kind_text_and_age() -> None:
     assert agent["conditions"] == [
         {"kind": "disk", "text": "it is full", "since_us": since_us, "blocks_launches": True}
     ]
-    (status,) = world.ask("status")
+    (status,) = cast(list[StatusRow], world.ask("status"))
     assert status["warnings"] == ["a: it is full (for 1 min)"]
     assert " ".join([*problem_lines(status), *summary_lines(status, PLAIN)]).lower().count("it is full") == 1
     (refusal,) = (row for row in world.ask("why", framework_id=framework) if row["kind"] == "agent")

@@ -11,6 +11,7 @@ from typing import Annotated
 import msgspec
 
 from ....protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
+from ....protocol.ids import FrameworkId
 from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
 from ....protocol.messages.values import FrameworkInfo
 from ....protocol.validation.access import changed_table
@@ -230,7 +231,9 @@ def _denial(cluster: Connection, access: Access, principal: str, action: str, su
 def _framework(cluster: Connection, subject: str) -> FrameworkInfo:
     """The framework with this id, or that of the task with this id."""
 
-    names = sorted({row["framework_id"] for row in cluster.query("tasks", {"task_id": subject})}) or [subject]
+    names = sorted({row["framework_id"] for row in cluster.query("tasks", {"task_id": subject})}) or [
+        FrameworkId(subject)
+    ]
     if len(names) > 1:
         fail(f"task {subject!r} exists in several frameworks; give one of them: {', '.join(names)}")
     rows = cluster.query("frameworks", {"framework_id": names[0]})

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 from ....features.jobs.shell.orders import unix_time_s
 from ....protocol.durations import duration_ms
@@ -27,7 +27,12 @@ from ...terminal.parameters import Argument, Option
 from ..events import holder_text, local_time, poll
 from ..names import agents_named
 from ..options import CLUSTER, AsJson, Group
-from ..output import Column, Row, fail, note, print_rows, printable
+from ..output import Column, fail, note, print_rows, printable
+
+if TYPE_CHECKING:
+    from ....protocol.rows.explanations import Explanation
+    from ....protocol.rows.hosts import HostRow
+
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, for all its agents, or an agent's id.")]
 Machines = Annotated[list[str], Argument(metavar="HOST...", help="Host names or IP addresses.")]
@@ -46,7 +51,7 @@ MACHINES = (
 )
 
 
-def agents_of(cluster: Connection, host: str) -> list[Row]:
+def agents_of(cluster: Connection, host: str) -> list[HostRow]:
     """The rows of the agents that `host` names. Exits if there is none."""
 
     found = [row for row in agents_named(cluster.query("agents"), host) if row["state"] != "gone"]
@@ -55,7 +60,7 @@ def agents_of(cluster: Connection, host: str) -> list[Row]:
     return found
 
 
-def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> list[Row]:
+def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> list[HostRow]:
     agents = agents_of(cluster, host)
     for agent in agents:
         cluster.order(CordonAgent(new_id(), agent["agent_id"], reason, how))
@@ -63,7 +68,7 @@ def _cordon(cluster: Connection, host: str, reason: str, how: Drain | None) -> l
     return agents
 
 
-def _name(agent: Row) -> str:
+def _name(agent: HostRow) -> str:
     return printable(f"{agent['hostname']} ({agent['agent_id']})")
 
 
@@ -96,23 +101,26 @@ def drain(
         _watch(cluster, agent, mark_gone)
 
 
-def _watch(cluster: Connection, agent: Row, until_gone: bool) -> None:
+def _watch(cluster: Connection, agent: HostRow, until_gone: bool) -> None:
     shown = ""
     name = _name(agent)
 
-    def show(rows: Sequence[Row]) -> str | None:
+    def show(rows: Sequence[Explanation]) -> str | None:
         nonlocal shown
-        if not rows or rows[0]["mode"] not in ("draining", "drained", "down"):
+        host = next((row for row in rows if row["kind"] == "host"), None)
+        if host is None or host["mode"] not in ("draining", "drained", "down"):
             raise InvalidInput(f"{name}: the drain was cancelled; see: mesos-actor events --agent {agent['agent_id']}")
-        host, *holders = rows
+        holders = [row for row in rows if row["kind"] == "holder"]
         if host["state"] == "gone" or (host["mode"] == "drained" and not until_gone):
             print(f"{name}: drained{', and marked gone' if host['state'] == 'gone' else ''}")
             return None
         if host["state"] == "unreachable":
             raise InvalidInput(f"{name} is unreachable, so tasks may still run there; it is drained when it returns")
         left = f"{sum(row['tasks'] for row in holders)} tasks left" if host["state"] == "active" else host["state"]
-        if (text := "\n".join((f"{name}: {left}", *map(holder_text, holders)))) != shown:
-            print(shown := text, flush=True)
+        text = "\n".join((f"{name}: {left}", *map(holder_text, holders)))
+        if text != shown:
+            shown = text
+            print(text, flush=True)
         return ""
 
     poll(cluster, "why", {"agent_id": agent["agent_id"]}, show)

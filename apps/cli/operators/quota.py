@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Annotated
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Annotated
 
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, role_error
@@ -17,14 +17,18 @@ from ...terminal.cells import MEBIBYTE_RESOURCES
 from ...terminal.listing import listing
 from ...terminal.parameters import Argument, BadParameter, Option
 from ..options import CLUSTER, AsJson, Group
-from ..output import Column, Row, fail, print_rows
+from ..output import Column, fail, print_rows
 from ..views.tables import resource_columns
+
+if TYPE_CHECKING:
+    from ....protocol.rows.cluster import QuotaRow
+
 
 RoleName = Annotated[str, Argument(metavar="ROLE", help="The role, such as eng or eng/web.")]
 
 
-def _amounts(field: str) -> Callable[[Row], str]:
-    return lambda row: ";".join(f"{name}:{_exact(name, value)}" for name, value in row.get(field, {}).items()) or "-"
+def _amounts(numbers: Mapping[str, float]) -> str:
+    return ";".join(f"{name}:{_exact(name, value)}" for name, value in numbers.items()) or "-"
 
 
 def _exact(name: str, value: float) -> str:
@@ -33,13 +37,13 @@ def _exact(name: str, value: float) -> str:
     return f"{value // 1024:.0f}GiB" if in_gib else f"{value:.12g}"
 
 
-QUOTAS = (
-    Column("ROLE", "role"),
-    *resource_columns("consumed", "limits", rank=1),
-    Column("GUARANTEE", _amounts("guarantees")),
-    Column("LIMIT", _amounts("limits")),
-    Column("OFFERED", _amounts("offered"), optional=4),
-)
+QUOTAS: Sequence[Column[QuotaRow]] = [
+    Column("ROLE", lambda row: row["role"]),
+    *resource_columns(lambda row: row["consumed"], lambda row: row["limits"], rank=1),
+    Column("GUARANTEE", lambda row: _amounts(row["guarantees"])),
+    Column("LIMIT", lambda row: _amounts(row["limits"])),
+    Column("OFFERED", lambda row: _amounts(row["offered"]), optional=4),
+]
 
 
 @listing

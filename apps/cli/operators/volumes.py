@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Sequence
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -22,6 +22,10 @@ from ...terminal.parameters import Argument, Option
 from ..options import CLUSTER, AsJson, Group
 from ..output import Column, Row, fail, note, print_rows, printable
 from .hosts import agents_of
+
+if TYPE_CHECKING:
+    from ....protocol.rows.hosts import HostRow
+
 
 Host = Annotated[str, Argument(metavar="HOST", help="A host name, or an agent's id.")]
 ForRole = Annotated[str, Option("--role", metavar="ROLE", help="The role that it is reserved for.")]
@@ -66,7 +70,7 @@ def _query(cluster: Connection, what: str, host: str = "", **match: str) -> list
     return [row for place in places for row in cluster.query(what, match | place)]
 
 
-def _unused(cluster: Connection, host: str) -> tuple[Row, Resources]:
+def _unused(cluster: Connection, host: str) -> tuple[HostRow, Resources]:
     """The one agent that `host` names, and its resources that no task uses."""
     agent, *others = agents_of(cluster, host)
     if others:

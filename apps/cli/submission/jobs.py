@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -14,7 +14,6 @@ from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.ids import FrameworkId, qualified_name
 from ....protocol.messages.jobs import JobPage, ReadJob, SubmitJob
 from ....runtime import client
-from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ....runtime.progress import activity
 from ..output import note
@@ -22,6 +21,8 @@ from ..output import note
 if TYPE_CHECKING:
     from ....actors.framework import Framework
     from ....features.jobs.hosting.submission import Submission
+    from ....protocol.rows import JsonObject
+    from ....protocol.rows.jobs import JobRow
 
 AGAIN_LABEL = "mesos-actor/again"
 """The label of a batch that holds the id of the batch whose unfinished part it runs."""
@@ -31,10 +32,10 @@ ASK_INTERVAL_S = 0.001
 """The pause between the questions of a list, so that thousands do not fill the queues on their way."""
 
 
-def named(cluster: Connection, name: str) -> list[Row]:
+def named(cluster: Connection, name: str) -> list[JobRow]:
     """Return the frameworks that have not ended and have this `NAME.ROLE`, or else this name; all for ""."""
 
-    def live(wanted: str) -> list[Row]:
+    def live(wanted: str) -> list[JobRow]:
         rows = cluster.query("frameworks", {"name": wanted} if wanted else {})
         return [row for row in rows if row["state"] != "removed"]
 
@@ -71,19 +72,19 @@ async def _submit(opened: client.Client, message: SubmitJob) -> tuple[str, bool]
     return job, result.reason == "exists"
 
 
-def is_starting(framework: Mapping[str, Any]) -> bool:
+def is_starting(framework: JobRow) -> bool:
     """Whether the framework is a job whose scheduler the cluster starts or restarts."""
     return framework["state"] == "disconnected" and bool(framework.get("job", {}).get("complete"))
 
 
-def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]) -> Row:
+def instruct(cluster: Connection, framework_id: str, instruction: dict[str, Any]) -> JsonObject:
     """Send an instruction and return the answer, waiting for a scheduler that is being restarted. Raises InvalidInput
     if the instruction is refused, Unavailable if no scheduler answers."""
     with activity(f"waiting for the scheduler of {framework_id}"):
         return cluster.ask(lambda opened: _instruct(opened, framework_id, instruction))
 
 
-async def _instruct(opened: client.Client, framework_id: str, instruction: dict[str, Any]) -> Row:
+async def _instruct(opened: client.Client, framework_id: str, instruction: dict[str, Any]) -> JsonObject:
     data = await orders.instruct(opened, framework_id, instruction)
     try:
         return msgspec.json.decode(data, type=dict[str, Any])
@@ -91,15 +92,15 @@ async def _instruct(opened: client.Client, framework_id: str, instruction: dict[
         raise InvalidInput(f"{framework_id} did not answer with a JSON object; it is no built-in scheduler") from None
 
 
-def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> list[Row]:
+def describe(cluster: Connection, frameworks: Sequence[JobRow]) -> list[JsonObject]:
     """Return each scheduler's answer to `show`, or else a row whose `away` says why there is none.
 
     No question waits for another's answer.
     """
     import asyncio
 
-    async def ask_all(opened: client.Client) -> list[Row]:
-        asked: list[asyncio.Task[Row]] = []
+    async def ask_all(opened: client.Client) -> list[JsonObject]:
+        asked: list[asyncio.Task[JsonObject]] = []
         for framework in frameworks:
             asked.append(asyncio.create_task(_describe(opened, framework)))
             await asyncio.sleep(ASK_INTERVAL_S)
@@ -109,7 +110,7 @@ def describe(cluster: Connection, frameworks: Sequence[Mapping[str, Any]]) -> li
         return cluster.call(ask_all) if frameworks else []
 
 
-async def _describe(opened: client.Client, framework: Mapping[str, Any]) -> Row:
+async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
     known = {field: framework[field] for field in ("name", "framework_id", "state")}
     name = framework["framework_id"]
     if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):

@@ -16,7 +16,7 @@ import shutil
 from collections.abc import Iterator, Mapping
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
@@ -36,14 +36,20 @@ from ....features.jobs.specs.jobs import BatchSpec
 from ....features.jobs.specs.placeholders import PLACEHOLDER
 from ....features.jobs.summary import is_over
 from ....protocol.errors import InvalidInput, MesosActorError, Unavailable
+from ....protocol.ids import Address
 from ....runtime.agent_client import SandboxClient
-from ....runtime.client import Client, Row, new_id
+from ....runtime.client import Client, new_id
 from ....runtime.connection import Connection
 from ..file_transfer import copy_files, copy_out
 from ..names import Target, tasks_of
 from ..output import note
 from . import jobs
 from .jobs import AGAIN_LABEL, OUTPUT_LABEL
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+    from ....protocol.rows.tasks import LocatedTask, TaskRow
+
 
 BATCH_FILE = "batch"
 """The file in a marker that holds the batch's id and, in a second line, the items that are too many for a label. Tasks
@@ -79,7 +85,7 @@ class Plan(msgspec.Struct, frozen=True):
 class Part(NamedTuple):
     """What one attempt adds to the file `name` below `directory`: its `streams`, or the sandbox's `source`."""
 
-    task: Row
+    task: LocatedTask
     directory: str
     name: str
     receipt: str
@@ -89,7 +95,7 @@ class Part(NamedTuple):
     """Whether the next attempt starts the file anew."""
 
 
-def declared_parts(task: Row, fetched: list[tuple[str, str]], values: Mapping[str, str]) -> Iterator[Part]:
+def declared_parts(task: LocatedTask, fetched: list[tuple[str, str]], values: Mapping[str, str]) -> Iterator[Part]:
     """Yield the parts of a finished task for its group's `fetched_files`."""
     for number, (source, target) in enumerate(fetched):
         directory, name = locate(target, values)
@@ -103,7 +109,7 @@ async def fetch_declared(client: Client, parts: list[Part]) -> bool:
     silent = set[str]()
     addresses = {row["agent_id"]: row["address"] for row in await client.query("agents") if row["state"] != "gone"}
     for part in parts:
-        part.task["agent_address"] = addresses.get(part.task["agent_id"], "")
+        part.task["agent_address"] = addresses.get(part.task["agent_id"], Address(""))
         try:
             await _fetch_file(client, part, Path(part.directory, part.name), Path(part.directory), silent)
         except MesosActorError as error:
@@ -173,7 +179,7 @@ def _writing() -> Iterator[None]:
         raise MesosActorError(f"{error.filename}: {error.strerror}; make that writable for the output files") from None
 
 
-async def fetch(client: Client, batch: Row, output_dir: Path | None) -> bool:
+async def fetch(client: Client, batch: JobRow, output_dir: Path | None) -> bool:
     """Fetch the missing output files of a batch, a row of `frameworks`; before its end, those of finished tasks. With
     `output_dir` they go there, and replace nothing. Returns False, after a note, if it has ended and files are lost.
     At its end, it also fetches those of the batches that it runs `--again`. Raises Unavailable if no master answers."""
@@ -244,7 +250,7 @@ class _Fetcher:
             self.problems.append(f"{path}: {error}")
 
 
-async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> bool:
+async def _fetch_batch(client: Client, batch: JobRow, output_dir: Path | None) -> bool:
     framework_id = batch["framework_id"]
     has_ended = is_over(batch)
     plan = _plan_of(batch)
@@ -276,7 +282,7 @@ async def _fetch_batch(client: Client, batch: Row, output_dir: Path | None) -> b
     return True
 
 
-def _plan_of(batch: Row) -> Plan:
+def _plan_of(batch: JobRow) -> Plan:
     """Raises InvalidInput for a label that `submit` has not written."""
     with contextlib.suppress(msgspec.DecodeError):
         plan = msgspec.json.decode(batch["labels"][OUTPUT_LABEL], type=Plan)
@@ -289,7 +295,7 @@ def _plan_of(batch: Row) -> Plan:
     raise InvalidInput(f"{batch['framework_id']}: its label {OUTPUT_LABEL} is malformed; see: mesos-actor logs")
 
 
-async def _tasks_of(client: Client, batch: Row) -> list[Row]:
+async def _tasks_of(client: Client, batch: JobRow) -> list[TaskRow]:
     """Return the batch's tasks; before its end, the finished ones. The history has those that the leader forgot."""
     if is_over(batch):
         return await tasks_of(client, Target(batch))
@@ -304,7 +310,7 @@ def _items_of(plan: Plan, framework_id: str) -> Items | None:
     return plan.items
 
 
-def _parts_of(plan: Plan, items: Items, batch: Row, tasks: list[Row]) -> tuple[list[Part], int]:
+def _parts_of(plan: Plan, items: Items, batch: JobRow, tasks: list[TaskRow]) -> tuple[list[Part], int]:
     """Return the parts of these tasks, later attempts last, and the number of expected instances without a task. Until
     the batch ends, `tasks` lacks unfinished attempts, so the streams of the attempts after them are left out."""
     found: list[tuple[int, Part]] = []
@@ -323,7 +329,7 @@ def _parts_of(plan: Plan, items: Items, batch: Row, tasks: list[Row]) -> tuple[l
     return [part for _, part in sorted(found, key=lambda item: item[0])], unknown
 
 
-def _task_parts(plan: Plan, task: Row, values: Mapping[str, str]) -> Iterator[Part]:
+def _task_parts(plan: Plan, task: LocatedTask, values: Mapping[str, str]) -> Iterator[Part]:
     group = values["group"]
     is_retried = task["state"] == "FAILED" and group in plan.retrying
     for file in output_files(*plan.groups[group][:2], plan.marker, values):
@@ -352,11 +358,11 @@ def _receipts(marker: Path, framework_id: str) -> set[str] | None:
         return None
 
 
-def _ended_s(task: Row) -> float:
+def _ended_s(task: LocatedTask) -> float:
     return int(task["updated_us"]) / 1e6
 
 
-def _is_newer(path: Path, task: Row, marker: Path) -> bool:
+def _is_newer(path: Path, task: LocatedTask, marker: Path) -> bool:
     """Whether a later batch has written `path`. The marker's time guards against clocks that differ."""
     try:
         written_s = path.lstat().st_mtime

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Annotated
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
 
 from ....actors.framework_parts.absence import expiry_text, leaving_text
 from ....features.commands.instances import INTERRUPT, Failure, InstanceScheduler
@@ -27,7 +27,7 @@ from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.durations import FAILOVER_TIMEOUT_S, rounded_up
 from ....protocol.errors import InvalidInput, LocalError, Unavailable
-from ....protocol.ids import FrameworkId, TaskId
+from ....protocol.ids import Address, FrameworkId, TaskId
 from ....protocol.messages.values import OutputFile
 from ....protocol.task_state import Reason
 from ....runtime.connection import Connection
@@ -49,6 +49,7 @@ from .task_options import (
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
 
 if TYPE_CHECKING:
+    from ....protocol.rows.tasks import LocatedTask
     from .output_files import Part
     from .task_terminal import TaskTerminal
 
@@ -215,10 +216,17 @@ class Foreground(InstanceScheduler):
         elif self.task_spec.output_files:
             from .output_files import declared_parts
 
-            task = asdict(attempt.status) | {
+            status = attempt.status
+            task: LocatedTask = {
+                "task_id": status.task_id,
+                "agent_id": status.agent_id,
+                "container_id": status.container_id,
+                "state": status.state,
+                "reason": status.reason,
+                "agent_address": Address(""),  # looked up before the fetch
                 "framework_id": self.framework_id,
                 "hostname": location.hostname,
-                "updated_us": time.time() * 1e6,
+                "updated_us": time.time_ns() // 1_000,
             }
             values = self.task_spec.name_values(index, self.framework_id, location.task_id)
             self.declared += declared_parts(task, self.task_spec.fetched_files(), values)

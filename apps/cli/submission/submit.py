@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from functools import partial
 from pathlib import Path
-from typing import Annotated, Any, NamedTuple
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from ....features.jobs.batch.scheduler import Batch, with_changes
 from ....features.jobs.batch.state import BatchState
@@ -15,9 +15,8 @@ from ....features.jobs.specs.dependencies import SAME_INDEX, parse_dependency
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
 from ....protocol.errors import InvalidInput, NotFound
-from ....protocol.ids import FrameworkId, id_error, id_number
+from ....protocol.ids import FrameworkId, Principal, id_error, id_number
 from ....protocol.ownership import may_act_for
-from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ...terminal.parameters import Argument, BadParameter, Option, Typed
 from ..exit_status import Exit
@@ -40,18 +39,22 @@ from .task_options import (
     without_spec_location,
 )
 
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+
+
 NOTHING_LEFT = "every instance has finished; to run it anew, submit it"
 
 
 def rest_of(cluster: Connection, framework_id: str, changes: dict[str, Any]) -> tuple[dict[str, Any], str]:
     """Return the spec for the rest of a batch (see `unfinished`), and the id of the batch that it continues. If the
     batch was already resubmitted, that is its latest run, so that repeating the command runs nothing twice."""
-    known = {row["framework_id"]: row for row in cluster.query("frameworks")}
+    known: dict[str, JobRow] = {row["framework_id"]: row for row in cluster.query("frameworks")}
     newest = newest_run(known, framework_id)
     return unfinished(cluster, known, newest, changes), newest
 
 
-def newest_run(known: dict[str, Row], framework_id: str) -> str:
+def newest_run(known: dict[str, JobRow], framework_id: str) -> str:
     """Return the id of the batch's latest resubmission, or its own id. `known` has the cluster's frameworks by id."""
     seen = set()
     while framework_id not in seen:
@@ -60,15 +63,15 @@ def newest_run(known: dict[str, Row], framework_id: str) -> str:
     return framework_id
 
 
-def _successor(known: dict[str, Row], framework_id: str) -> str:
-    owner = known.get(framework_id, {}).get("principal", "")
+def _successor(known: dict[str, JobRow], framework_id: str) -> str:
+    owner = known[framework_id]["principal"] if framework_id in known else Principal("")
     # Any framework can have the label, so check its principal too.
     labelled = (name for name, row in known.items() if row["labels"].get(AGAIN_LABEL) == framework_id)
     return next((name for name in labelled if may_act_for(owner, known[name]["principal"])), "")
 
 
-def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict[str, Any], dict[str, bytes]]:
-    """Return the spec and the records of an ended batch. `row` is empty if the cluster has forgotten the batch."""
+def _ended_batch(cluster: Connection, framework_id: str, row: JobRow | None) -> tuple[dict[str, Any], dict[str, bytes]]:
+    """Return the spec and the records of an ended batch. `row` is None if the cluster has forgotten the batch."""
     if not row:
         raise NotFound(f"--again {framework_id}: the cluster knows no such batch, or it ended too long ago; submit it")
     if (kind := row.get("job", {}).get("kind")) != "batch":
@@ -76,7 +79,7 @@ def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict
         raise InvalidInput(f"--again {framework_id}: that is not a submitted batch; {advice}")
     if row["state"] != "removed":
         raise InvalidInput(f"--again {framework_id}: the batch has not ended; see: mesos-actor wait {framework_id}")
-    if row["outcome"] == "finished":
+    if row.get("outcome") == "finished":
         raise InvalidInput(f"--again {framework_id}: {NOTHING_LEFT}")
     submission, kept = jobs.read(cluster, framework_id)
     if submission.scheduler:
@@ -85,7 +88,7 @@ def _ended_batch(cluster: Connection, framework_id: str, row: Row) -> tuple[dict
 
 
 def unfinished(
-    cluster: Connection, known: dict[str, Row], framework_id: str, changes: dict[str, Any]
+    cluster: Connection, known: dict[str, JobRow], framework_id: str, changes: dict[str, Any]
 ) -> dict[str, Any]:
     """Return the spec of a batch, with finished instances marked as done.
 
@@ -93,7 +96,7 @@ def unfinished(
     are added, replacing those of the same name. Raises InvalidInput if there is nothing to run or the batch has not
     ended.
     """
-    data, kept = _ended_batch(cluster, framework_id, known.get(framework_id, {}))
+    data, kept = _ended_batch(cluster, framework_id, known.get(framework_id))
     before = BatchState(batch_spec(data), kept)
     again = before.unfinished()
     if not again:

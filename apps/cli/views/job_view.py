@@ -5,19 +5,26 @@ from __future__ import annotations
 import sys
 import time
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from ....features.jobs.summary import count_waiting, has_ended, kind_of, state_of
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.task_state import TERMINAL
-from ....runtime.client import Client, Row
+from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ...terminal.cells import age, amount, cpu_time, duration, printable, size
 from ...terminal.style import Style
 from ...terminal.table import WIDE, Column, View
-from ...terminal.table import Row as Shown
 from ..names import Target, chosen_tasks, label, read_history, runs_of, tasks_of
 from ..output import print_object
 from .tables import ends_in, progress_of, resource_columns, scalars
+
+if TYPE_CHECKING:
+    from ....protocol.rows import Amounts
+    from ....protocol.rows.explanations import Description
+    from ....protocol.rows.jobs import JobAccounting, JobRow, ListedJob, PastJob
+    from ....protocol.rows.tasks import TaskRow
+
 
 MAX_IDS = 100
 """Jobs in one question to the history, which takes no more."""
@@ -26,66 +33,89 @@ MAX_MEASURED = 1_000
 """`show` lists so many tasks of a job, and sums the use of so many ended ones."""
 
 
-def _progress(job: Shown) -> str:
-    """`40/100 done`; of a job that has ended, its tasks' ends, which count every attempt."""
+def _progress(job: ListedJob) -> str:
+    """`40/100 done`; of a job that has ended, its tasks' ends, which count every attempt but the requeued ones."""
     if not has_ended(job):
         return progress_of(job)
-    words = {"finished": "finished", "failed": "failed attempt" + "s" * (job.get("failed") != 1)}
-    return ", ".join(f"{job[end]} {word}" for end, word in words.items() if job.get(end))
+
+    ends = []
+    if finished := job.get("finished", 0):
+        ends.append(f"{finished} finished")
+    if failed := job.get("failed", 0):
+        ends.append(f"{failed} failed {'attempt' if failed == 1 else 'attempts'}")
+    return ", ".join(ends)
 
 
-def _took(job: Shown) -> str:
-    end_us = job.get("ended_us") or (0 if has_ended(job) else time.time() * 1e6)
-    return duration(max(0, end_us - job["submitted_us"]) / 1e6) if end_us and job.get("submitted_us") else ""
+def _age(job: ListedJob) -> str:
+    submitted_us = job.get("submitted_us", 0)
+    return age(submitted_us) if submitted_us else ""
 
 
-def _cause(job: Shown) -> str:
+def _took(job: ListedJob) -> str:
+    submitted_us = job.get("submitted_us", 0)
+    ended_us = job.get("ended_us", 0)
+    if not (has_ended(job) and submitted_us and ended_us):
+        return ""
+    return duration(max(0, ended_us - submitted_us) / 1e6)
+
+
+def _cause(job: ListedJob) -> str:
+    if "paused" in job:
+        return job["paused"]
+
     state = state_of(job)
     outcome = job.get("outcome", "")
-    return str(job.get("paused") or (outcome.removeprefix(f"{state}: ") if ":" in outcome or state == "failed" else ""))
+    if ":" in outcome or state == "failed":
+        return outcome.removeprefix(f"{state}: ")
+    return ""
 
 
-JOBS = (
-    Column("JOB", "number", right=True),
-    Column("NAME", "name"),
+JOBS: Sequence[Column[ListedJob]] = [
+    Column("JOB", lambda job: job["number"], right=True),
+    Column("NAME", lambda job: job["name"]),
     Column("KIND", kind_of, optional=1),
     Column("STATE", state_of),
     Column("PROGRESS", _progress, optional=1),
-    Column("AGE", lambda job: age(job["submitted_us"]) if job.get("submitted_us") else "", right=True, optional=2),
-    Column("TOOK", lambda job: _took(job) if has_ended(job) else "", right=True, optional=3),
+    Column("AGE", _age, right=True, optional=2),
+    Column("TOOK", _took, right=True, optional=3),
     Column("ENDS IN", ends_in, right=True, optional=3),
-    Column("OWNER", "principal", optional=4),
-    *resource_columns("used", rank=4),
-    Column("ID", "framework_id", optional=WIDE),
+    Column("OWNER", lambda job: job["principal"], optional=4),
+    *resource_columns(lambda job: job.get("used"), rank=4),
+    Column("ID", lambda job: job["framework_id"], optional=WIDE),
     Column("CAUSE", _cause, prose=True),
-)
+]
 
 
-def _memory_bytes(task: Shown) -> int:
+def _memory_bytes(task: TaskRow) -> int:
     return int(task.get("memory_peak_bytes") or task.get("rss_bytes") or 0)
 
 
-TASKS = (
-    Column("TASK", "task_id"),
-    Column("STATE", "state"),
+TASKS: Sequence[Column[TaskRow]] = [
+    Column("TASK", lambda task: task["task_id"]),
+    Column("STATE", lambda task: task["state"]),
     Column("SINCE", lambda task: age(task["updated_us"]), right=True),
-    Column("HOST", "hostname"),
+    Column("HOST", lambda task: task["hostname"]),
     Column("CPU TIME", lambda task: cpu_time(task.get("cpu_time_ms")), right=True, optional=1),
     Column("MEM", lambda task: size(_memory_bytes(task)) if _memory_bytes(task) else "", right=True, optional=1),
     Column("REASON", lambda task: "" if task["state"] in ("FINISHED", "RUNNING") else task["message"], prose=True),
-)
+]
 
 
-async def with_history(client: Client, jobs: Sequence[Row]) -> list[Row]:
+async def with_history(client: Client, jobs: Sequence[JobRow]) -> list[ListedJob]:
     """Return the jobs with their times and their tasks' counts from the history, and with `job_state`."""
-    past: dict[str, Row] = {}
+    past: dict[str, PastJob] = {}
     for at in range(0, len(jobs), MAX_IDS - 1):
         ids = ",".join(job["framework_id"] for job in jobs[at : at + MAX_IDS - 1])
         past |= {row["framework_id"]: row for row in await read_history(client, "frameworks", {"framework_id": ids})}
-    return [past.get(job["framework_id"], {}) | job | {"job_state": state_of(job)} for job in jobs]
+
+    listed: list[ListedJob] = []
+    for job in jobs:
+        accounting: JobAccounting = past.get(job["framework_id"]) or {}
+        listed.append({**accounting, **job, "job_state": state_of(job)})
+    return listed
 
 
-async def describe(client: Client, target: Target) -> Row:
+async def describe(client: Client, target: Target) -> Description:
     """Return all that is known of the target: its `job`, its `tasks` with their measured use, and `addresses`."""
     import asyncio
 
@@ -103,18 +133,23 @@ async def describe(client: Client, target: Target) -> Row:
     agents = [agent for agent in await client.query("agents") if agent["agent_id"] in hosts]
     answers = await asyncio.gather(*(read_usage(client, agent) for agent in agents))
     usage = {row["container_id"]: row for rows in answers for row in rows or ()}
-    measured = ("cpu_time_ms", "rss_bytes", "memory_peak_bytes")
-    tasks = [task | {key: usage.get(task["container_id"], task).get(key) for key in measured} for task in tasks]
+    for task in tasks:
+        measured = usage.get(task["container_id"], task)
+        task["cpu_time_ms"] = measured.get("cpu_time_ms")
+        task["rss_bytes"] = measured.get("rss_bytes")
+        task["memory_peak_bytes"] = measured.get("memory_peak_bytes")
+
     ready = (await read_endpoints(client, job["framework_id"])).endpoints if hosts else ()
     ids = {task["task_id"] for task in tasks}
+    addresses = [endpoint.address("") for endpoint in ready if endpoint.task_id in ids and endpoint.ports]
     return {
         "job": job,
         "tasks": tasks,
-        "addresses": [endpoint.address("") for endpoint in ready if endpoint.task_id in ids and endpoint.ports],
+        "addresses": list(filter(None, addresses)),
     }
 
 
-def read_definition(cluster: Connection, job: Row) -> str:
+def read_definition(cluster: Connection, job: JobRow) -> str:
     """Return the job's definition as TOML, a comment that says why there is none, or "" if it never had one."""
     from ....features.jobs.batch.scheduler import with_changes
     from ....features.jobs.specs.definition import definition_text
@@ -135,36 +170,47 @@ def read_definition(cluster: Connection, job: Row) -> str:
     return "# not kept after the job's end"
 
 
-def print_description(found: Row, is_task: bool) -> None:
+def print_description(found: Description, is_task: bool) -> None:
     """Print the result of `describe`, and its `definition` if it has one."""
     job = found["job"]
     tasks = found["tasks"]
-    commands = dict.fromkeys(task["command"] for task in reversed(tasks) if task.get("command"))
+    commands = (task.get("command", "") for task in reversed(tasks))
     fields = _task_fields(job, tasks[0]) if is_task else _job_fields(job)
-    fields |= {"command": next(iter(commands), ""), "addresses": " ".join(found.get("addresses", ()))}
-    print_object({name: text for name, text in (fields | {"measured": _measured(tasks)}).items() if text}, False)
+    fields["command"] = next(filter(None, commands), "")
+    fields["addresses"] = " ".join(found.get("addresses", ()))
+    fields["measured"] = _measured(tasks)
+    print_object({name: text for name, text in fields.items() if text}, as_json=False)
+
     if definition := found.get("definition"):
         print("", *(line and f"  {printable(line)}" for line in definition.splitlines()), sep="\n")
-    rows = found.get("runs") or sorted(tasks, key=_by_interest)
-    if rows and not is_task:
-        print("", *View().lines(rows[:MAX_TASKS], JOBS if "runs" in found else TASKS, Style.of(sys.stdout)), sep="\n")
-        if len(rows) > MAX_TASKS:
+    if is_task:
+        return
+
+    style = Style.of(sys.stdout)
+    if runs := found.get("runs"):
+        print("", *View().lines(runs, JOBS, style), sep="\n")
+    elif tasks:
+        print("", *View().lines(sorted(tasks, key=_by_interest)[:MAX_TASKS], TASKS, style), sep="\n")
+        if len(tasks) > MAX_TASKS:
             print(f"and more; see: mesos-actor tasks {job['number']}")
 
 
-def _measured(tasks: Sequence[Row]) -> str:
+def _measured(tasks: Sequence[TaskRow]) -> str:
     """What the tasks have used, and which part of their request that is."""
     used = []
-    if timed := [task for task in tasks if task["cpu_time_ms"] is not None]:
-        time_ms = sum(task["cpu_time_ms"] for task in timed)
+    if timed := [task for task in tasks if task.get("cpu_time_ms") is not None]:
+        time_ms = sum(task.get("cpu_time_ms") or 0 for task in timed)
         used.append(f"{cpu_time(time_ms)} of CPU{_part_of(time_ms, sum(map(_requested_cpu_ms, timed)))}")
-    if tasks and (most_bytes := _memory_bytes(largest := max(tasks, key=_memory_bytes))):
+
+    largest = max(tasks, key=_memory_bytes, default=None)
+    if largest and (most_bytes := _memory_bytes(largest)):
+        where = " in the largest task" if len(tasks) > 1 else ""
         part = _part_of(most_bytes, scalars(largest["resources"]).get("mem", 0) * 2**20)
-        used.append(f"{size(most_bytes)} of memory{' in the largest task' * (len(tasks) > 1)}{part}")
+        used.append(f"{size(most_bytes)} of memory{where}{part}")
     return ", ".join(used)
 
 
-def _requested_cpu_ms(task: Row) -> float:
+def _requested_cpu_ms(task: TaskRow) -> float:
     end_us = (task.get("ended_us") or task["updated_us"]) if task["state"] in TERMINAL else time.time() * 1e6
     return float(scalars(task["resources"]).get("cpus", 0) * (end_us - task["launched_us"]) / 1e3)
 
@@ -173,15 +219,15 @@ def _part_of(used: float, requested: float) -> str:
     return f" ({used / requested:.0%} of the request)" if requested > 0 else ""
 
 
-def _by_interest(task: Row) -> tuple[bool, bool, int]:
+def _by_interest(task: TaskRow) -> tuple[bool, bool, int]:
     return task["state"] in TERMINAL, task["state"] == "FINISHED", -task["launched_us"]
 
 
-def _amounts(resources: Shown | None) -> str:
+def _amounts(resources: Amounts | None) -> str:
     return ", ".join(f"{amount(name, value)} {name}" for name, value in scalars(resources).items() if value)
 
 
-def _job_fields(job: Row) -> dict[str, str]:
+def _job_fields(job: ListedJob) -> dict[str, str]:
     counts = job.get("progress")
     live = f", {counts['running']} running, {count_waiting(counts)} waiting" if counts and counts["wanted"] else ""
     return {
@@ -190,15 +236,15 @@ def _job_fields(job: Row) -> dict[str, str]:
         "state": ": ".join(filter(None, (state_of(job), _cause(job)))),
         "progress": (_progress(job) + live).removeprefix(", "),
         "owner": f"{job['principal']}, in the role {', '.join(job['roles'])}",
-        "submitted": f"{age(job['submitted_us'])} ago" if job.get("submitted_us") else "",
-        "took": _took(job) if has_ended(job) else "",
+        "submitted": f"{_age(job)} ago" if job.get("submitted_us") else "",
+        "took": _took(job),
         "starts in": duration(left_s) if (left_s := job.get("start_us", 0) / 1e6 - time.time()) > 0 else "",
         "ends in": ends_in(job),
         "holds": _amounts(job.get("used")),
     }
 
 
-def _task_fields(job: Row, task: Row) -> dict[str, str]:
+def _task_fields(job: ListedJob, task: TaskRow) -> dict[str, str]:
     return {
         "task": task["task_id"],
         "job": f"{label(job)}, {kind_of(job)}",

@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Sequence
+from typing import TYPE_CHECKING
 
 from ....runtime.connection import Connection
 from ...terminal.cells import age, printable, usage
 from ...terminal.listing import watchable
 from ...terminal.style import BOLD, GREEN, PLAIN, Style, colour_of
-from ...terminal.table import Row
 from ..options import CLUSTER, AsJson
 from ..output import print_object
 from .tables import scalars
 
+if TYPE_CHECKING:
+    from ....protocol.rows import JsonObject
+    from ....protocol.rows.cluster import StatusRow
+    from ....protocol.rows.jobs import JobRow
 
-def problem_lines(status: Row, style: Style = PLAIN) -> Iterator[str]:
+
+def problem_lines(status: StatusRow, style: Style = PLAIN) -> Iterator[str]:
     """Yield the lines for the problems in the row of `status`, and then an empty line."""
     if not status["problems"]:
         yield style.paint("No problems.", GREEN)
@@ -26,7 +31,7 @@ def problem_lines(status: Row, style: Style = PLAIN) -> Iterator[str]:
     yield ""
 
 
-def lines_of_problem(problem: Row, style: Style) -> Iterator[str]:
+def lines_of_problem(problem: JsonObject, style: Style) -> Iterator[str]:
     """Yield the title, text, remedy and command of one problem."""
     since = f" (for {age(problem['since_us'])})" if problem["since_us"] else ""
     title = f"{problem['severity'].upper()}: {printable(problem['title'])}{since}"
@@ -46,26 +51,29 @@ def status(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     """The cluster on one screen: its problems with their remedies, then who leads, what runs and what is used."""
 
     (row,) = cluster.query("status")
-    missing = (
-        _missing(cluster.query("frameworks", {"state": "disconnected"})) if row["frameworks"]["disconnected"] else []
-    )
+    missing = []
+    if row["frameworks"]["disconnected"]:
+        missing = _missing(cluster.query("frameworks", {"state": "disconnected"}))
+
     if as_json:
-        print_object({**row, "warnings": [*row["warnings"], *missing]}, True)
+        print_object({**row, "warnings": [*row["warnings"], *missing]}, as_json=True)
         return
     style = Style.of(sys.stdout)
     print(*problem_lines(row, style), *summary_lines(row, style, missing), sep="\n")
 
 
-def _missing(frameworks: Sequence[Row]) -> list[str]:
+def _missing(frameworks: Sequence[JobRow]) -> list[str]:
     """Return advice for the first few disconnected schedulers."""
     from ....features.jobs.summary import away_text
 
     texts = [text for framework in frameworks if (text := away_text(framework))]
+    if len(texts) <= MAX_MISSING:
+        return texts
     more = f"{len(texts) - MAX_MISSING} more; see: mesos-actor frameworks --state disconnected"
-    return [*texts[:MAX_MISSING], *([more] if len(texts) > MAX_MISSING else ())]
+    return [*texts[:MAX_MISSING], more]
 
 
-def summary_lines(status: Row, style: Style, warnings: Sequence[str] = ()) -> Iterator[str]:
+def summary_lines(status: StatusRow, style: Style, warnings: Sequence[str] = ()) -> Iterator[str]:
     """Yield the lines for the row of the query `status`."""
     modes = f"; {_counts(status['agent_modes'])}" if status.get("agent_modes") else ""
     fields = [

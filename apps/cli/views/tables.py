@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
-from typing import Any
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal
 
 from ...terminal.cells import Quantity, age, amount, duration, percent, usage
-from ...terminal.table import WIDE, Column, Row
+from ...terminal.table import WIDE, Column, RowT
+
+if TYPE_CHECKING:
+    from ....protocol.rows.cluster import OfferRow, RoleRow
+    from ....protocol.rows.explanations import HostRefusal
+    from ....protocol.rows.hosts import HostRow
+    from ....protocol.rows.jobs import JobRow
+    from ....protocol.rows.tasks import TaskRow
+
 
 REPORT_AWAY_S = 5.0
 """Delay before `wait` reports a disconnected scheduler: after a leader change it reconnects within 1 to 2 s."""
@@ -22,130 +30,138 @@ def scalars(resources: Mapping[str, Any] | None) -> dict[str, float]:
     found: dict[str, float] = {}
     for key, value in (resources or {}).items():
         if not isinstance(value, str):
-            name = key.partition("(")[0] + "_revocable" * key.endswith("(/revocable)")
+            name = key.partition("(")[0]
+            if key.endswith("(/revocable)"):
+                name += "_revocable"
             found[name] = found.get(name, 0) + value
     return found
 
 
-def amounts(name: str) -> Callable[[Row], str]:
-    """Resources in a row, as the text form writes them: `cpus:4;mem:2048`."""
-    return lambda row: ";".join(f"{kind}:{value}" for kind, value in (row.get(name) or {}).items())
+def amounts(resources: Mapping[str, object]) -> str:
+    """Return resources as the text form writes them: `cpus:4;mem:2048`."""
+    return ";".join(f"{name}:{value}" for name, value in resources.items())
 
 
-def resource_columns(field: str, total_field: str = "", rank: int = 0) -> list[Column]:
-    """Return the columns CPUS, MEM, GPUS, DISK and OTHER for the resources in a row's `field`: amounts, or parts of
-    those in `total_field`. `rank` is the least `optional` rank."""
+def resource_columns(
+    part_of: Callable[[RowT], Mapping[str, float | str] | None],
+    total_of: Callable[[RowT], Mapping[str, float | str]] | None = None,
+    rank: int = 0,
+) -> list[Column[RowT]]:
+    """Return the columns CPUS, MEM, GPUS, DISK and OTHER for the resources that `part_of` takes from a row: amounts, or
+    parts of those of `total_of`. `rank` is the least `optional` rank."""
 
-    def cell(row: Row, name: str) -> str:
-        value = scalars(row.get(field)).get(name, 0)
-        return usage(name, value, scalars(row.get(total_field)).get(name, 0)) if total_field else amount(name, value)
+    def cell(row: RowT, name: str) -> str:
+        value = scalars(part_of(row)).get(name, 0)
+        if total_of is None:
+            return amount(name, value)
+        return usage(name, value, scalars(total_of(row)).get(name, 0))
 
-    def column(name: str) -> Column:
+    def column(name: str) -> Column[RowT]:
         return Column(name.upper(), lambda row: cell(row, name), right=True, optional=max(rank, OWN_COLUMNS[name]))
 
-    def others(row: Row) -> list[str]:
-        names = scalars(row.get(total_field)) | scalars(row.get(field))
-        return [f"{name}:{cell(row, name)}" for name in names if name not in OWN_COLUMNS]
+    def others(row: RowT) -> list[str]:
+        totals = scalars(total_of(row)) if total_of else {}
+        return [f"{name}:{cell(row, name)}" for name in totals | scalars(part_of(row)) if name not in OWN_COLUMNS]
 
     return [*map(column, OWN_COLUMNS), Column("OTHER", others, optional=3)]
 
 
-def agent_state(row: Row) -> str:
+def agent_state(row: HostRow) -> str:
     """Return the agent's state and what operators have ordered: `active,draining`."""
-    return ",".join(filter(None, (row["state"], row.get("mode"))))
+    return ",".join(filter(None, (row["state"], row["mode"])))
 
 
-def progress_of(framework: Row) -> str:
+def progress_of(framework: JobRow) -> str:
     """Return how far a batch or a service is: `40/100 done`, `2/3 ready`. Empty for other frameworks."""
     progress = framework.get("progress")
     kind = framework.get("job", {}).get("kind")
     if not progress or not progress["wanted"] or kind not in ("batch", "service", "actors"):
         return ""
-    word = "done" if kind == "batch" else "ready"
+    word: Literal["done", "ready"] = "done" if kind == "batch" else "ready"
     failed = f", {progress['failed']} failed" if kind != "service" and progress["failed"] else ""
     fraction = progress[word] / progress["wanted"]
     return Quantity(f"{progress[word]}/{progress['wanted']} {word}{failed}", fraction, fraction)
 
 
-def ends_in(framework: Row) -> str:
+def ends_in(framework: JobRow) -> str:
     """Return the leader's estimate of a batch's remaining time; empty if it has none."""
     left_ms = framework.get("ends_in_ms")
     return "" if left_ms is None else duration(left_ms / 1_000)
 
 
-def _conditions(row: Row) -> str:
+def _conditions(row: HostRow) -> str:
     return "; ".join(
         f"{condition['kind']} for {age(condition['since_us'])}: {condition['text']}"
         for condition in row.get("conditions") or ()
     )
 
 
-def _task_state(row: Row) -> str:
-    return str(row["state"]) + {True: ",healthy", False: ",unhealthy", None: ""}[row.get("healthy")]
+def _task_state(row: TaskRow) -> str:
+    return row["state"] + {True: ",healthy", False: ",unhealthy", None: ""}[row["healthy"]]
 
 
-def _task_reason(row: Row) -> str:
-    is_well = row["state"] == "FINISHED" or row.get("healthy")
-    return "" if is_well else str(row.get("message") or row.get("reason", ""))
+def _task_reason(row: TaskRow) -> str:
+    is_well = row["state"] == "FINISHED" or row["healthy"]
+    return "" if is_well else row["message"] or row["reason"]
 
 
-AGENTS = (
-    Column("AGENT", "agent_id", optional=3),
-    Column("HOST", "hostname"),
+AGENTS: Sequence[Column[HostRow]] = [
+    Column("AGENT", lambda host: host["agent_id"], optional=3),
+    Column("HOST", lambda host: host["hostname"]),
     Column("STATE", agent_state),
-    Column("TASKS", "tasks", right=True),
-    *resource_columns("used", "resources"),
-    Column("ISOLATION", lambda row: f"{row.get('isolation', '')}{' (!)' if row.get('warning') else ''}", optional=5),
-    Column("ATTRIBUTES", amounts("attributes"), optional=3),
-    Column("VERSION", "version", optional=WIDE),
-    Column("RESOURCES", amounts("resources"), optional=WIDE),
+    Column("TASKS", lambda host: host.get("tasks"), right=True),
+    *resource_columns(lambda host: host.get("used"), lambda host: host["resources"]),
+    Column("ISOLATION", lambda host: f"{host['isolation']}{' (!)' if host['warning'] else ''}", optional=5),
+    Column("ATTRIBUTES", lambda host: amounts(host["attributes"]), optional=3),
+    Column("VERSION", lambda host: host["version"], optional=WIDE),
+    Column("RESOURCES", lambda host: amounts(host["resources"]), optional=WIDE),
     Column("CONDITIONS", _conditions, prose=True),
-)
-FRAMEWORKS = (
-    Column("FRAMEWORK", "framework_id", optional=3),
-    Column("NAME", "name"),
-    Column("KIND", lambda row: row.get("labels", {}).get("mesos-actor/kind", ""), optional=4),
-    Column("STATE", "state"),
+]
+FRAMEWORKS: Sequence[Column[JobRow]] = [
+    Column("FRAMEWORK", lambda job: job["framework_id"], optional=3),
+    Column("NAME", lambda job: job["name"]),
+    Column("KIND", lambda job: job["labels"].get("mesos-actor/kind", ""), optional=4),
+    Column("STATE", lambda job: job["state"]),
     Column("PROGRESS", progress_of, optional=1),
     Column("ENDS IN", ends_in, right=True, optional=3),
-    Column("PRINCIPAL", "principal", optional=2),
-    Column("ROLES", "roles", optional=3),
-    Column("TASKS", "tasks", right=True),
-    Column("OFFERS", "offers", right=True, optional=WIDE),
-    *resource_columns("used"),
-    Column("OUTCOME", "outcome", prose=True),
-)
-TASKS = (
-    Column("TASK", "task_id"),
-    Column("JOB", "framework_name", optional=1),
-    Column("NAME", "name", optional=5),
+    Column("PRINCIPAL", lambda job: job["principal"], optional=2),
+    Column("ROLES", lambda job: job["roles"], optional=3),
+    Column("TASKS", lambda job: job.get("tasks"), right=True),
+    Column("OFFERS", lambda job: job.get("offers"), right=True, optional=WIDE),
+    *resource_columns(lambda job: job.get("used")),
+    Column("OUTCOME", lambda job: job.get("outcome"), prose=True),
+]
+TASKS: Sequence[Column[TaskRow]] = [
+    Column("TASK", lambda task: task["task_id"]),
+    Column("JOB", lambda task: task["framework_name"], optional=1),
+    Column("NAME", lambda task: task["name"], optional=5),
     Column("STATE", _task_state),
-    Column("SINCE", lambda row: age(row.get("updated_us", 0)), right=True),
-    Column("HOST", "hostname"),
-    *resource_columns("resources", rank=1),
-    Column("PORTS", lambda row: row["resources"].get("ports", ""), optional=WIDE),
-    Column("ROLE", "role", optional=3),
-    Column("FRAMEWORK", "framework_id", optional=WIDE),
+    Column("SINCE", lambda task: age(task["updated_us"]), right=True),
+    Column("HOST", lambda task: task["hostname"]),
+    *resource_columns(lambda task: task["resources"], rank=1),
+    Column("PORTS", lambda task: task["resources"].get("ports", ""), optional=WIDE),
+    Column("ROLE", lambda task: task["role"], optional=3),
+    Column("FRAMEWORK", lambda task: task["framework_id"], optional=WIDE),
     Column("REASON", _task_reason, prose=True),
-)
-OFFERS = (
-    Column("OFFER", "offer_id", optional=3),
-    Column("FRAMEWORK", "framework_id"),
-    Column("HOST", "hostname"),
-    Column("ROLE", "role", optional=2),
-    *resource_columns("resources"),
-    Column("RESOURCES", amounts("resources"), optional=WIDE),
-)
-ROLES = (
-    Column("ROLE", "role"),
-    Column("WEIGHT", lambda row: Quantity(f"{row['weight_milli'] / 1000:g}", row["weight_milli"]), right=True),
-    Column("SHARE", lambda row: percent(row["share_millionths"] / 1_000_000), right=True),
-    Column("FRAMEWORKS", "frameworks", right=True),
-)
-REFUSALS = (
-    Column("HOST", "hostname"),
-    Column("AGENT", "agent_id", optional=WIDE),
-    Column("ROLE", "role"),
-    Column("REASON", "reason"),
+]
+OFFERS: Sequence[Column[OfferRow]] = [
+    Column("OFFER", lambda offer: offer["offer_id"], optional=3),
+    Column("FRAMEWORK", lambda offer: offer["framework_id"]),
+    Column("HOST", lambda offer: offer["hostname"]),
+    Column("ROLE", lambda offer: offer["role"], optional=2),
+    *resource_columns(lambda offer: offer["resources"]),
+    Column("RESOURCES", lambda offer: amounts(offer["resources"]), optional=WIDE),
+]
+ROLES: Sequence[Column[RoleRow]] = [
+    Column("ROLE", lambda role: role["role"]),
+    Column("WEIGHT", lambda role: Quantity(f"{role['weight_milli'] / 1000:g}", role["weight_milli"]), right=True),
+    Column("SHARE", lambda role: percent(role["share_millionths"] / 1_000_000), right=True),
+    Column("FRAMEWORKS", lambda role: role["frameworks"], right=True),
+]
+REFUSALS: Sequence[Column[HostRefusal]] = [
+    Column("HOST", lambda row: row["hostname"]),
+    Column("AGENT", lambda row: row["agent_id"], optional=WIDE),
+    Column("ROLE", lambda row: row["role"]),
+    Column("REASON", lambda row: row["reason"]),
     Column("TEXT", lambda row: row["text"] + (f". To fix: {row['advice']}" if "advice" in row else ""), prose=True),
-)
+]

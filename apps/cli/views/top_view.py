@@ -8,12 +8,12 @@ import os
 import signal
 import sys
 import time
-from collections.abc import Mapping, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, NamedTuple
 
 from ....protocol.errors import Unavailable
 from ....protocol.messages.clients import Query, QueryResult
-from ....runtime.client import Client, Row, new_id
+from ....runtime.client import Client, new_id
 from ....runtime.loop_signals import loop_signals
 from ....runtime.progress import activity
 from ...terminal import screen
@@ -21,16 +21,21 @@ from ...terminal.cells import Quantity, cpu_time, size, usage
 from ...terminal.style import PLAIN, YELLOW, Style
 from ...terminal.table import Column, View
 
+if TYPE_CHECKING:
+    from ....protocol.rows import JsonObject
+    from ....protocol.rows.hosts import HostRow
+
+
 MAX_SILENT = 5
 """Limit on the unresponsive agents that are named."""
 
 
-def _cpu(row: Mapping[str, Any]) -> str:
+def _cpu(row: JsonObject) -> str:
     share = row.get("cpu_percent")
     return "" if share is None else Quantity(f"{share:.1f}", share, share / 100)
 
 
-def _limit(row: Mapping[str, Any]) -> str:
+def _limit(row: JsonObject) -> str:
     limit = row.get("memory_limit_bytes")
     return usage("mem", row["rss_bytes"] / 2**20, limit / 2**20) if limit else ""
 
@@ -53,7 +58,7 @@ COLUMNS = (
 class Sample(NamedTuple):
     """The usage of all containers, busiest first, and a notice of what is missing."""
 
-    rows: Sequence[Row] = ()
+    rows: Sequence[JsonObject] = ()
     taken: str = ""
     notice: str = ""
 
@@ -64,9 +69,9 @@ class Sample(NamedTuple):
         return [title, *notice, *(view or View()).lines(self.rows, COLUMNS, style)]
 
 
-async def read_usage(client: Client, agent: Row) -> list[Row] | None:
+async def read_usage(client: Client, agent: HostRow) -> list[JsonObject] | None:
     """All pages of an agent's usage; None if the agent does not answer."""
-    rows: list[Row] = []
+    rows: list[JsonObject] = []
     after = ""
     while agent["state"] == "active":
         query = Query(new_id(), "usage", after=after)
@@ -79,7 +84,7 @@ async def read_usage(client: Client, agent: Row) -> list[Row] | None:
     return None
 
 
-def ranked(rows: Sequence[Row], before: Sequence[Row]) -> list[Row]:
+def ranked(rows: Sequence[JsonObject], before: Sequence[JsonObject]) -> list[JsonObject]:
     """Set each row's `cpu_percent`, of one core since `before`. Returns the rows, busiest first."""
     earlier = {row["container_id"]: row for row in before}
     for row in rows:
@@ -91,7 +96,7 @@ def ranked(rows: Sequence[Row], before: Sequence[Row]) -> list[Row]:
     return sorted(rows, key=lambda row: (-row.get("cpu_percent", 0), -row["cpu_time_ms"], row["container_id"]))
 
 
-async def take_sample(client: Client, before: Sequence[Row] = ()) -> Sample:
+async def take_sample(client: Client, before: Sequence[JsonObject] = ()) -> Sample:
     """Query all agents. Raises Unavailable if no master answers."""
     agents = [row for row in await client.query("agents") if row["state"] != "gone"]
     with activity(f"asking {len(agents)} agents"):

@@ -4,20 +4,29 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from ....features.jobs.summary import away_text, count_waiting
 from ...terminal.style import Style
 from ..events import event_texts, holder_text
-from ..output import Row, age, print_rows, printable
+from ..output import age, print_rows, printable
 from .status_view import lines_of_problem
 from .tables import REFUSALS, agent_state, ends_in, progress_of
+
+if TYPE_CHECKING:
+    from ....protocol.rows import JsonObject
+    from ....protocol.rows.explanations import Explanation, HostRefusal
+    from ....protocol.rows.jobs import JobRow
+
 
 MAX_LISTED = 10
 EXAMPLES = 2
 """With more refusals than the first, only so many are shown for each reason."""
 
 
-def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[str, str], in_full: bool) -> None:
+def print_answer(
+    rows: Sequence[Explanation], problems: Sequence[JsonObject], names: Mapping[str, str], in_full: bool
+) -> None:
     """Print the subject's problems, and then the rows of the query `why`. `names` are the frameworks' by id."""
     style = Style.of(sys.stdout)
     first = rows[0]
@@ -27,40 +36,50 @@ def print_answer(rows: Sequence[Row], problems: Sequence[Row], names: Mapping[st
     refusals = [row for row in rows if row["kind"] == "agent"]
     # A scheduler suppresses offers while it has nothing to launch. Then the hosts are not the cause of anything.
     is_content = bool(refusals) and all(row["reason"] == "suppressed" for row in refusals)
-    quota = first.get("limit") or next((row["text"] for row in refusals if row["reason"] == "quota"), "")
+    quota = next((row["text"] for row in refusals if row["reason"] == "quota"), "")
+    if first["kind"] == "framework":
+        quota = first.get("limit") or quota
+
     for row in rows:
         for text in _sentences(row, is_content, quota):
             indent = " " * (len(text) - len(text.lstrip(" ")))
             print(indent + f"\n{indent}  ".join(style.wrap(printable(text.strip()), len(indent) + 2)))
     if first["kind"] == "framework" and first["state"] != "removed" and not is_content:
         if in_full or len(refusals) <= MAX_LISTED:
-            print_rows(refusals, REFUSALS, False, "no host refuses it now")
+            print_rows(refusals, REFUSALS, as_json=False, empty="no host refuses it now")
         else:
             _print_by_reason(refusals, style)
-    if recent := [event for row in rows for event in row.get("events", ())]:
+    if recent := [event for row in rows for event in _events_of(row)]:
         print("recent events:", *event_texts(recent, style, names, sums_up=not in_full), sep="\n")
 
 
-def _print_by_reason(refusals: Sequence[Row], style: Style) -> None:
+def _events_of(row: Explanation) -> list[JsonObject]:
+    if row["kind"] == "framework" or row["kind"] == "host" or row["kind"] == "forgotten-task":
+        return row.get("events", [])
+    return []
+
+
+def _print_by_reason(refusals: Sequence[HostRefusal], style: Style) -> None:
     """Print how many hosts have each reason, and those that lack the least. Excluded hosts come last."""
-    groups: dict[str, list[Row]] = {}
+    groups: dict[str, list[HostRefusal]] = {}
     for row in sorted(refusals, key=_lack):
         groups.setdefault(row["reason"], []).append(row)
     reasons = sorted(groups, key=lambda reason: (reason == "constraint", -len(groups[reason])))
     counts = ", ".join(f"{len(groups[reason]):,} {reason}" for reason in reasons)
     print(*style.wrap(printable(f"Hosts by reason: {counts}. Examples (--all lists every host):")), sep="\n")
-    print_rows([row for reason in reasons for row in groups[reason][:EXAMPLES]], REFUSALS, False, "")
+    print_rows([row for reason in reasons for row in groups[reason][:EXAMPLES]], REFUSALS, as_json=False, empty="")
 
 
-def _lack(row: Row) -> tuple[float, ...]:
+def _lack(row: HostRefusal) -> tuple[float, ...]:
     """Orders hosts: those that could take the task after others have ended come first, by what must be freed."""
     missing = row.get("missing", {})
     return (not row.get("holders"), len(missing), *(missing[name] for name in sorted(missing)))
 
 
-def _progress(framework: Row, is_content: bool) -> Iterator[str]:
+def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
     """Say how far a job is, and why a batch that asks for nothing has instances left."""
-    if not (text := progress_of(framework)):
+    text = progress_of(framework)
+    if not text or "progress" not in framework:
         return
     counts = framework["progress"]
     left = ends_in(framework)
@@ -68,11 +87,11 @@ def _progress(framework: Row, is_content: bool) -> Iterator[str]:
     waiting = count_waiting(counts)
     if paused := framework.get("paused"):
         yield f"It is held; see: mesos-actor release {framework['number']}" if paused == "held" else f"It {paused}."
-    elif is_content and waiting > 0 and framework["job"]["kind"] == "batch":
+    elif is_content and waiting > 0 and framework.get("job", {}).get("kind") == "batch":
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
 
 
-def _sentences(row: Row, is_content: bool, quota: str) -> Iterator[str]:
+def _sentences(row: Explanation, is_content: bool, quota: str) -> Iterator[str]:
     match row["kind"]:
         case "framework":
             text = "It asks for no resources now" if is_content and "mesos-actor/kind" in row["labels"] else row["text"]
@@ -88,10 +107,11 @@ def _sentences(row: Row, is_content: bool, quota: str) -> Iterator[str]:
                 words = (f"{age(step['time_us'])} ago", step["state"], step["reason"], step["message"])
                 yield "  " + " ".join(filter(None, words))
         case "host":
-            reason = f" ({row['cordon']['reason']})" if "reason" in (row["cordon"] or {}) else ""
+            cordon = row["cordon"]
+            reason = f" ({cordon['reason']})" if cordon and "reason" in cordon else ""
             where = f"host {row['hostname']} ({row['agent_id']})"
             tasks = row.get("tasks", 0)
-            yield f"{where} is {agent_state(row)}{reason} and has {tasks} task{'s' * (tasks != 1)}"
+            yield f"{where} is {agent_state(row)}{reason} and has {tasks} {'task' if tasks == 1 else 'tasks'}"
         case "holder":
             yield holder_text(row)
         case "refused-launch":

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
 
 from ....protocol.errors import MesosActorError
 from ....protocol.ids import host_of
-from ....runtime.client import Row
 from ....runtime.connection import Connection
 from ....runtime.logs import Log
 from ....transport.own_host import is_ip, is_own
+
+if TYPE_CHECKING:
+    from ....protocol.rows.hosts import HostRow
+    from ....protocol.rows.jobs import JobRow
+
 
 Listening = Literal["program", "jobs", "both"]
 MAX_NAMED = 3
 
 
-def obstacles(listening: Listening, framework: Row, agents: Sequence[Row]) -> Iterator[str]:
+def obstacles(listening: Listening, framework: JobRow, agents: Sequence[HostRow]) -> Iterator[str]:
     """Yield a sentence for each listening side that the leader sees under another address than its own."""
     name = framework["name"]
     origin = framework.get("origin")

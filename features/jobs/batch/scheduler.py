@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from itertools import groupby
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 from msgspec.structs import replace
@@ -21,6 +21,10 @@ from .attempts import End
 from .engine import Engine
 from .group import Group
 from .records import CHANGES
+
+if TYPE_CHECKING:
+    from ....protocol.rows.jobs import JobRow
+
 
 OUTCOME = "outcome"
 """Record key of the batch's outcome, so that a completed batch does not start again when resumed."""
@@ -149,10 +153,10 @@ class Batch(Engine):
 
         outcome = "not known to the cluster"
         if result.rows:
-            row = json.loads(result.rows[0])
+            row: JobRow = json.loads(result.rows[0])
             if not is_over(row):
                 return
-            outcome = row["outcome"] or CANCELLED
+            outcome = row.get("outcome") or CANCELLED
 
         self.state.record_outcome_of(other, outcome)
         self._persist_changes()

@@ -7,10 +7,15 @@ from __future__ import annotations
 
 import json
 from collections.abc import Collection, Sequence
+from typing import TYPE_CHECKING
 
 from ....actors.constraints import Constraint
 from ....protocol.ids import AgentId
 from ....protocol.messages.clients import QueryResult
+
+if TYPE_CHECKING:
+    from ....protocol.rows.hosts import HostRow
+
 
 ASK_AGAIN_US = 3_000_000
 """The pause after each page of agents, so that a large cluster costs its leader no more a second than a small one."""
@@ -42,8 +47,9 @@ class MatchingHosts:
         if result.operation_id != f"hosts-{self.after}":
             return None
 
-        for row in map(json.loads, result.rows):
-            agent_id = AgentId(row["agent_id"])
+        rows: list[HostRow] = [json.loads(row) for row in result.rows]
+        for row in rows:
+            agent_id = row["agent_id"]
             mode = row["mode"]
             site = row["attributes"] | {"hostname": row["hostname"], "agent": agent_id, "isolation": row["isolation"]}
             is_open = (

@@ -6,12 +6,17 @@ import json
 import signal
 import time
 from datetime import datetime, timedelta
+from typing import TYPE_CHECKING
 
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput, Unanswered, Unavailable
 from ....protocol.ids import FrameworkId
-from ....runtime.client import Client, Row, new_id
+from ....runtime.client import Client, new_id
 from ..summary import away_text, has_ended
+
+if TYPE_CHECKING:
+    from ....protocol.rows import JsonObject
+
 
 START_TIMEOUT_S = 30.0
 """How long a command waits for a scheduler that the cluster is starting."""
@@ -22,7 +27,7 @@ class JobEnded(Unavailable):
     """No scheduler took the instruction, and none will."""
 
 
-async def instruct(client: Client, framework_id: str, instruction: Row) -> bytes:
+async def instruct(client: Client, framework_id: str, instruction: JsonObject) -> bytes:
     """Return the scheduler's answer, waiting for one that the cluster is starting. Raises InvalidInput, Unavailable."""
     from ....protocol.messages.clients import Instruct
 

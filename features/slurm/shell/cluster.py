@@ -9,16 +9,22 @@ import re
 import sys
 from collections.abc import Sequence
 from datetime import datetime, timedelta
+from typing import TYPE_CHECKING
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, NotFound
-from ....runtime.client import Client, Row
+from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ...jobs.shell import orders
 from ...jobs.summary import has_ended, instance_of
 from ..hosts import Host, hosts_of
 from ..listing import QUERY, Entry, Job, JobId, jobs_of
 from ..options import BadOption
+
+if TYPE_CHECKING:
+    from ....protocol.rows import JsonObject
+    from ....protocol.rows.tasks import TaskRow
+
 
 MIN_JOB_AGE_S = 300
 """How long `squeue` and `scontrol` list a job that has ended."""
@@ -105,7 +111,7 @@ def entries_of(jobs: Sequence[Job], ids: Sequence[JobId]) -> list[Entry]:
     return entries
 
 
-async def instruct(client: Client, job: Job, instruction: Row) -> None:
+async def instruct(client: Client, job: Job, instruction: JsonObject) -> None:
     """Instruct a job's scheduler, and wait for one that is starting. Raises InvalidInput, Unavailable."""
     try:
         await orders.instruct(client, job.framework_id, instruction)
@@ -113,7 +119,7 @@ async def instruct(client: Client, job: Job, instruction: Row) -> None:
         raise NotFound(f"job {job.number}: Job has already finished") from None
 
 
-async def running_tasks(client: Client, framework_id: str, instances: Sequence[str]) -> list[Row]:
+async def running_tasks(client: Client, framework_id: str, instances: Sequence[str]) -> list[TaskRow]:
     """Wait until these instances of a job run, and return their rows of the query `tasks`. Raises NotFound if the job
     ends first."""
     pause_s = 0.01

@@ -8,6 +8,7 @@ import signal
 import sys
 from collections.abc import Sequence
 from itertools import groupby
+from typing import TYPE_CHECKING
 
 from ....protocol.environment import SANDBOX
 from ....protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
@@ -15,13 +16,17 @@ from ....protocol.messages.exec_sessions import ReadExec, StartExec
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.messages.values import Command
 from ....runtime.agent_client import agent_of, result_of
-from ....runtime.client import Client, Row, new_id
+from ....runtime.client import Client, new_id
 from ...jobs.summary import CANCELLED
 from ..listing import LIVE, PENDING, RUNNING, Entry, Job, JobId, parse_ids
 from ..options import Options
 from ..request import array_text, runs_of
 from . import cluster, formats
 from .sandbox import FOLDER, SHELL, STEPS
+
+if TYPE_CHECKING:
+    from ....protocol.rows.tasks import TaskRow
+
 
 OPTIONS = """account|A= batch|b clusters|M= full|f jobname= me name|n= nodelist|w= partition|p= quiet|Q signal|s=
     state|t= user|u= verbose|v"""
@@ -44,7 +49,7 @@ async def _cancel(client: Client, job: Job, entries: Sequence[Entry]) -> None:
             await cluster.instruct(client, job, {"do": "cancel", "array": array_text(runs_of(sorted(indexes)))})
 
 
-async def _write_order(client: Client, task: Row, order: int) -> None:
+async def _write_order(client: Client, task: TaskRow, order: int) -> None:
     """Write a byte to the FIFO of a job's process on one node."""
     session = new_id()
     agent = agent_of(task)

@@ -6,10 +6,11 @@ import os
 import signal
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
+from typing import TYPE_CHECKING
 
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import host_of
-from ....runtime.client import Client, Row
+from ....runtime.client import Client
 from ...jobs.summary import task_id_of
 from .. import hostlist
 from ..allocation import CLUSTER_NAME
@@ -20,6 +21,10 @@ from ..request import MAX_ARRAY_TASKS
 from . import cluster, formats, sinfo, squeue
 from .commands import SLURM_VERSION
 from .formats import NULL, date, duration
+
+if TYPE_CHECKING:
+    from ....protocol.rows import JsonObject
+
 
 OPTIONS = "all|a clusters|M= details|d local oneliner|o quiet|Q"
 VERBS = "show, hold, release, requeue, requeuehold, update and ping"
@@ -177,13 +182,13 @@ def _new_time_limit_s(text: str, present_s: int) -> int:
     return max(60, present_s + change_s)  # 0 would lift the limit
 
 
-def _update_instruction(settings: Options, entry: Entry) -> Row:
+def _update_instruction(settings: Options, entry: Entry) -> JsonObject:
     """The instruction for `scontrol update`."""
     unknown = settings.keys() - {"timelimit", "starttime", "arraytaskthrottle"}
     if unknown:
         raise InvalidInput(f"updating {min(unknown)} is not supported; try TimeLimit, StartTime or ArrayTaskThrottle")
 
-    changes: Row = {"do": "update"}
+    changes: JsonObject = {"do": "update"}
     if "timelimit" in settings:
         changes["time_limit"] = _new_time_limit_s(settings["timelimit"], entry.job.limit_s)
     if "starttime" in settings:

@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from ....protocol.environment import PYTHON
 from ....protocol.errors import InvalidInput, MesosActorError
@@ -17,7 +18,7 @@ from ....protocol.messages.exec_sessions import ControlExec, StartExec, Window
 from ....protocol.messages.scheduler import Teardown
 from ....protocol.messages.values import Command
 from ....runtime.agent_client import AgentFull, agent_of
-from ....runtime.client import Client, Row, new_id
+from ....runtime.client import Client, new_id
 from ....runtime.loop_signals import loop_signals
 from ...commands.shell.exec_session import SIGNALS, ExecSession, raw_terminal, window
 from ...jobs.summary import CANCELLED
@@ -27,6 +28,10 @@ from ..options import Options
 from . import cluster, inherited, sandbox
 from .step import PLAN, Lines, Step, copy_input, write_all
 
+if TYPE_CHECKING:
+    from ....protocol.rows.tasks import TaskRow
+
+
 START_S = 60.0
 """How long an agent may take to answer. It may not know a new job's key yet."""
 TELL_AFTER_S = 1.0
@@ -35,13 +40,13 @@ FULL_PAUSE_S = 1.0
 _OF_THE_JOB = ("exclude", "nodelist", "time")
 
 
-async def _start(session: ExecSession, task: Row, mode: str, plan: object, terminal: Window | None = None) -> None:
+async def _start(session: ExecSession, task: TaskRow, mode: str, plan: object, terminal: Window | None = None) -> None:
     line = f'exec "${PYTHON}" -E -P -m mesos_actor.slurm {mode}'
     command = Command(("/bin/sh", "-c", line), env={PLAN: sandbox.pack(plan)}, input=True)
     await session.ask(StartExec(new_id(), session.name, task["container_id"], command, terminal), START_S)
 
 
-async def _start_when_free(session: ExecSession, task: Row, step: Step, may_wait: Callable[[], bool]) -> None:
+async def _start_when_free(session: ExecSession, task: TaskRow, step: Step, may_wait: Callable[[], bool]) -> None:
     """Start a node's part of a step. While `may_wait()`, try again if its agent has no session left."""
     while True:
         try:
@@ -65,7 +70,7 @@ async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
     signals: asyncio.Queue[int] = asyncio.Queue()
     may_wait = len(tasks) == 1  # steps on several nodes could wait for each other's sessions
 
-    async def run(task: Row, source: int) -> int:
+    async def run(task: TaskRow, source: int) -> int:
         lines = {} if "unbuffered" in step.flags else {1: Lines(), 2: Lines()}
         session = ExecSession(client, agent_of(task), lambda to, data: lines[to].feed(data) if lines else data, source)
         await _start_when_free(session, task, step, lambda: may_wait)
@@ -122,7 +127,7 @@ async def _join(client: Client, options: Options, argv: list[str], job_id: str) 
     return await _enter(client, task, options, argv, ends_job=False)
 
 
-async def _enter(client: Client, task: Row, options: Options, argv: list[str], ends_job: bool) -> int:
+async def _enter(client: Client, task: TaskRow, options: Options, argv: list[str], ends_job: bool) -> int:
     """Run `srun.enter` in the task."""
     used = ["chdir", "export"]
     if ends_job:
@@ -162,7 +167,8 @@ async def _run_job(client: Client, options: Options, argv: list[str]) -> int:
         raise
     client.failover_timeout_s = 0
     with contextlib.suppress(MesosActorError):  # only so that sacct has the end, and to explain it
-        outcome = ((await client.wait_for(framework_id, "over", END_S)) or {}).get("outcome", "finished")
+        job = await client.wait_for(framework_id, "over", END_S)
+        outcome = job.get("outcome", "finished") if job else "finished"
         if outcome != "finished" and " FAILED " not in outcome:
             print(f"srun: error: job {number} {outcome or CANCELLED}", file=sys.stderr)
     return status

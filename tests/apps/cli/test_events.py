@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import datetime
+from typing import Any
 
 import pytest
 
@@ -50,7 +51,7 @@ def test_only_a_terminal_gets_a_long_run_of_events_summed_up() -> None:
 def test_why_counts_many_hosts_by_reason_and_shows_the_closest(capsys: pytest.CaptureFixture[str]) -> None:
     host: dict[str, object] = {"kind": "agent", "holders": [{}]}
     host |= {"agent_id": "S", "role": "*", "text": "no", "reason": "too-small"}
-    rows: list[dict[str, object]] = [
+    rows: list[Any] = [
         {"kind": "framework", "framework_id": "F", "number": 1, "name": "web", "state": "active", "text": "It waits"},
         *({**host, "hostname": f"far{number}", "reason": "constraint"} for number in range(30)),
         *({**host, "hostname": f"lacks{cpus}", "missing": {"cpus": cpus}} for cpus in (40, 2, 16, 8)),

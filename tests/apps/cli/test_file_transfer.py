@@ -21,7 +21,7 @@ from mesos_actor.runtime.agent_client import SandboxClient
 @pytest.fixture
 def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
     monkeypatch.setattr(sandbox_listing, "MAX_FEW", 2)
-    monkeypatch.setattr(sandbox_client, "CHUNK_BYTES", 3)
+    monkeypatch.setattr(sandbox_client, "PIECE_BYTES", 3)
     top = tmp_path / "sandbox"
     (top / "out/deep").mkdir(parents=True)
     for name in ("a", "b", "deep/c"):
@@ -39,7 +39,8 @@ def sandbox(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SandboxClient:
         return FileData(request.operation_id, *piece)
 
     client: Any = SimpleNamespace(ask=ask, timeout_s=1)
-    return SandboxClient(client, dict.fromkeys(("task_id", "framework_id", "container_id", "agent_address"), "x"))
+    task: Any = dict.fromkeys(("task_id", "framework_id", "container_id", "agent_address"), "x")
+    return SandboxClient(client, task)
 
 
 def test_a_tree_is_copied_without_links_and_setuid_bits(sandbox: SandboxClient, tmp_path: Path) -> None:

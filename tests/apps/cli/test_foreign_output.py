@@ -12,7 +12,7 @@ import pytest
 
 from mesos_actor.apps.cli.file_transfer import print_file
 from mesos_actor.apps.terminal.escaping import RESET, Escaper
-from mesos_actor.runtime.client import Row
+from mesos_actor.protocol.rows import JsonObject
 
 TITLE, ESCAPED_TITLE = b"\x1b]0;hi\x07", rb"\x1b]0;hi\x07"
 
@@ -40,12 +40,12 @@ class Sandbox:
 
     def __init__(self, owner: str, is_enforced: bool) -> None:
         self.client = self
-        self._rows: dict[str, Row] = {
+        self._rows: dict[str, JsonObject] = {
             "access": {"enforced": is_enforced, "asker": "olga"},
             "frameworks": {"principal": owner},
         }
 
-    async def query(self, what: str, match: object = None) -> list[Row]:
+    async def query(self, what: str, match: object = None) -> list[JsonObject]:
         return [self._rows[what]]
 
     async def pieces(self, *_: object) -> AsyncIterator[bytes]:

@@ -13,13 +13,14 @@ import pytest
 from mesos_actor.apps.cli.submission import output_files
 from mesos_actor.apps.cli.submission.jobs import AGAIN_LABEL, OUTPUT_LABEL
 from mesos_actor.protocol.errors import InvalidInput, Unavailable
-from mesos_actor.runtime.client import Client, Row
+from mesos_actor.protocol.rows import JsonObject
+from mesos_actor.runtime.client import Client
 
 END_US = 4_000_000_000 * 10**6
 """Later than every file that a test writes."""
 
 
-def task(task_id: str, state: str = "FINISHED") -> Row:
+def task(task_id: str, state: str = "FINISHED") -> JsonObject:
     times = {"launched_us": 1, "updated_us": END_US}
     where = {"agent_id": "a", "agent_address": "tcp://a:1/agent", "hostname": "h", "container_id": "c"}
     return {"task_id": task_id, "framework_id": "f", "state": state, "reason": "", **times, **where}
@@ -30,22 +31,22 @@ class Cluster:
 
     def __init__(self, directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         self.directory, self.marker = directory, directory / ".marker"
-        self.tasks, self.forgotten = [task("t.0")], list[Row]()
+        self.tasks, self.forgotten = [task("t.0")], list[JsonObject]()
         self.copied: list[str] = []
         self.answers, self.lost_bytes = True, 0
         self.plan: dict[str, Any] = {"retrying": ["t"]}
         self.labels: dict[str, str] = {}
-        self.frameworks: list[Row] = []
+        self.frameworks: list[JsonObject] = []
         self.marker.mkdir(parents=True)
         (self.marker / "batch").write_text("f")
         monkeypatch.setattr(output_files, "copy_files", self.copy)
 
-    async def query(self, what: str, match: object = None) -> list[Row]:
+    async def query(self, what: str, match: object = None) -> list[JsonObject]:
         if what == "frameworks":
             return self.frameworks
         return self.tasks if what == "tasks" else [{"agent_id": "a", "address": "tcp://a:1/agent", "state": "active"}]
 
-    async def page(self, query: object) -> tuple[list[Row], str]:
+    async def page(self, query: object) -> tuple[list[JsonObject], str]:
         held = {"cpus_milli": 0, "mem_bytes": 0, "gpus_milli": 0}
         return [row | held | {"run_id": "c", "seen_us": row["updated_us"]} for row in self.forgotten], ""
 
@@ -60,7 +61,7 @@ class Cluster:
     def fetch(self, pattern: str = "%a", count: int = 1, framework_id: str = "f", to: Path | None = None) -> bool:
         plan = {"marker": ".marker", "groups": {"t": [f"{self.directory}/{pattern}", "", count]}, **self.plan}
         batch = {"framework_id": framework_id, "state": "removed", "outcome": "finished"}
-        row = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
+        row: Any = batch | {"labels": {OUTPUT_LABEL: json.dumps(plan), **self.labels}}
         return asyncio.run(output_files.fetch(cast(Client, self), row, to))
 
     def files(self) -> dict[str, str]:

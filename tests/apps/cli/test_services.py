@@ -25,7 +25,7 @@ from mesos_actor.runtime.connection import Connection
 from tests.patience import PATIENCE_S
 
 
-def row(**given: Any) -> dict[str, Any]:
+def row(**given: Any) -> Any:
     return {"name": "web", "framework_id": "c-0000", "state": "active", "principal": "ann", "copies": [], **given}
 
 
@@ -66,7 +66,7 @@ def test_services_show_how_often_their_copies_have_failed(capsys: pytest.Capture
     assert dict(zip(heading[:6], second, strict=False))["FAILURES"] == "0"
 
 
-def updating(**given: Any) -> dict[str, Any]:
+def updating(**given: Any) -> Any:
     update = {"behind": 2, "healthy": 3, "waiting": 0, "failures": 0, "stopped": "", "can_go_back": True, **given}
     return row(running=3, instances=3, version=4, update=update)
 

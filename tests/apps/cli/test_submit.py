@@ -36,7 +36,7 @@ def ended(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     return {"state": "removed", "labels": {}, "job": {"kind": "batch"}, "outcome": "failed: t[1]"}
 
 
-def chain(*ids: str) -> dict[str, dict[str, Any]]:
+def chain(*ids: str) -> dict[str, Any]:
     """The rows of batches each of which continues the one before."""
     return {
         name: {"framework_id": name, "principal": "ann", "labels": {AGAIN_LABEL: before}}
@@ -44,7 +44,7 @@ def chain(*ids: str) -> dict[str, dict[str, Any]]:
     }
 
 
-def test_only_the_rest_runs_with_what_it_lacked(ended: dict[str, Any]) -> None:
+def test_only_the_rest_runs_with_what_it_lacked(ended: Any) -> None:
     changes = {"mem": "4GiB", "files": [{"name": "same.py", "data": "bmV3"}, {"name": "new.py", "data": ""}]}
     spec = again.unfinished(CLUSTER, {"x": ended}, "x", changes)
     (group,) = batch_spec(spec).task
@@ -53,14 +53,14 @@ def test_only_the_rest_runs_with_what_it_lacked(ended: dict[str, Any]) -> None:
     assert [(file.name, file.data) for file in group.files] == [("old.py", b""), ("same.py", b"new"), ("new.py", b"")]
 
 
-def test_a_chain_of_batches_keeps_its_order(ended: dict[str, Any]) -> None:
+def test_a_chain_of_batches_keeps_its_order(ended: Any) -> None:
     """Or the second would run on what the first has not mended yet."""
     known = chain("other", "second", "third") | {"x": ended}
 
     assert again.unfinished(CLUSTER, known, "x", {})["after"] == ["third:finished"]
 
 
-def test_a_batch_that_still_runs_is_not_run_beside_itself(ended: dict[str, Any]) -> None:
+def test_a_batch_that_still_runs_is_not_run_beside_itself(ended: Any) -> None:
     ended["state"] = "active"
 
     with pytest.raises(InvalidInput, match="the batch has not ended"):
@@ -79,6 +79,8 @@ def test_the_same_line_twice_runs_nothing_twice(monkeypatch: pytest.MonkeyPatch)
 
 def test_another_principal_cannot_pose_as_a_successor() -> None:
     chain = (("a", "ann", ""), ("b", "bob", "a"), ("c", "ann", "a"))
-    known = {name: {"principal": owner, "labels": {AGAIN_LABEL: before}} for name, owner, before in chain}
+    known: dict[str, Any] = {
+        name: {"principal": owner, "labels": {AGAIN_LABEL: before}} for name, owner, before in chain
+    }
 
     assert again.newest_run(known, "a") == "c"

@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from mesos_actor.apps.cli.views.top_view import Sample, ranked
-from mesos_actor.runtime.client import Row
+from mesos_actor.protocol.rows import JsonObject
 
 
-def row(name: str, at_s: int, cpu_time_ms: int) -> Row:
+def row(name: str, at_s: int, cpu_time_ms: int) -> JsonObject:
     return {"container_id": name, "task_id": name, "timestamp_us": at_s * 1_000_000, "cpu_time_ms": cpu_time_ms}
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesos_actor.apps.cli import work
-from mesos_actor.runtime.client import Row
+from mesos_actor.protocol.rows.jobs import JobRow
 from mesos_actor.runtime.connection import Connection
 from tests.cluster.real_cluster import Cluster, gate, until
 
@@ -128,7 +128,7 @@ def test_cancel_succeeds_if_the_job_ends_just_before_its_order(
     framework_id = shared.batch("racing", shell=f"until [ -e {tmp_path}/go ]; do sleep 0.05; done")
     cancel_job = work._cancel_job
 
-    def end_it_first(cluster: Connection, row: Row) -> None:
+    def end_it_first(cluster: Connection, row: JobRow) -> None:
         if first == "wait":
             (tmp_path / "go").touch()
         assert shared.spawn_cli(first, framework_id).ended().status == 0

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
 from mesos_actor.features.commands.shell.nat import Listening, obstacles
 
-AGENTS = [
+AGENTS: list[Any] = [
     {"hostname": "open", "address": "tcp://192.0.2.1:5052/agent"},
     {"hostname": "named", "address": "tcp://named:5052/agent", "origin": "192.0.2.2"},
     {"hostname": "hidden", "address": "tcp://192.168.0.2:5052/agent", "origin": "192.0.2.3"},
@@ -23,6 +25,7 @@ AGENTS = [
     ],
 )
 def test_a_listening_side_behind_nat_is_named(listening: Listening, origin: str, told: list[str]) -> None:
-    texts = obstacles(listening, {"name": "dask", "origin": origin}, AGENTS)
+    job: Any = {"name": "dask", "origin": origin}
+    texts = obstacles(listening, job, AGENTS)
 
     assert all(part in text for part, text in zip(told, texts, strict=True))

@@ -8,7 +8,7 @@ from typing import Any
 
 from mesos_actor import Resources
 from mesos_actor.features.calls.shell.executor import WORKER_MEM_MB
-from mesos_actor.runtime.client import Row
+from mesos_actor.protocol.rows.hosts import HostRow
 from mesos_actor.runtime.connection import Connection
 
 QUERY_TIMEOUT_S = 30.0
@@ -26,7 +26,7 @@ def cluster_capacity(options: Mapping[str, Any]) -> int:
     return capacity(agents, share, options["role"])
 
 
-def capacity(agents: Iterable[Row], share: Resources, role: str) -> int:
+def capacity(agents: Iterable[HostRow], share: Resources, role: str) -> int:
     """Return how often `share` fits into what `role` may use of the agents that take tasks, whether used now or not."""
     count = 0
     for agent in agents:

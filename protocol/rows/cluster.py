@@ -1,0 +1,94 @@
+"""The rows of the cluster as a whole, and of how it is shared."""
+
+from typing import TypedDict
+
+from ..ids import AgentId, FrameworkId
+from . import Amounts, JsonObject
+
+
+class StatusRow(TypedDict):
+    """The row of the query `status`."""
+
+    cluster_id: str
+    """The cluster's id."""
+    leader: str
+    """The leading master's address."""
+    master_id: str
+    """The id of this leadership."""
+    term: int
+    """The number of this leadership."""
+    now_us: int
+    """The time on the leader's clock."""
+    agents: dict[str, int]
+    """The number of hosts in each `state`."""
+    agent_modes: dict[str, int]
+    """The number of hosts in each `mode`."""
+    frameworks: dict[str, int]
+    """The number of jobs in each `state`."""
+    tasks: dict[str, int]
+    """The number of live tasks in each `state`."""
+    offers: int
+    """The unanswered offers."""
+    resources: Amounts
+    """What the connected hosts have."""
+    used: Amounts
+    """What is in use on them."""
+    offered: Amounts
+    """What is in unanswered offers."""
+    pending_operations: int
+    """The writes that wait for the registry."""
+    held_removals: int
+    """The hosts that are not marked unreachable, because too many are missing."""
+    warnings: list[str]
+    """The warnings of masters and hosts."""
+    problems: list[JsonObject]
+    """The most severe problems, each with its `kind`, `severity`, `title`, `text`, `remedy` and `command`."""
+    problem_count: int
+    """The number of all problems."""
+
+
+class OfferRow(TypedDict):
+    """A row of the query `offers`."""
+
+    offer_id: str
+    """The offer's id."""
+    framework_id: FrameworkId
+    """The job that has it."""
+    agent_id: AgentId
+    """The id of its host's agent."""
+    hostname: str
+    """Its host."""
+    role: str
+    """The role in which it was made."""
+    resources: Amounts
+    """What is offered."""
+    expires_us: int
+    """When it is taken back."""
+
+
+class RoleRow(TypedDict):
+    """A row of the query `roles`."""
+
+    role: str
+    """The role's name."""
+    weight_milli: int
+    """Its weight, in thousandths."""
+    share_millionths: int
+    """Its dominant share of the cluster."""
+    frameworks: int
+    """The jobs that have this role."""
+
+
+class QuotaRow(TypedDict):
+    """A row of the query `quotas`."""
+
+    role: str
+    """The role's name."""
+    guarantees: dict[str, float]
+    """What is kept free for it."""
+    limits: dict[str, float]
+    """The most that it may consume."""
+    consumed: dict[str, float]
+    """What it and the roles below it hold or have reserved."""
+    offered: dict[str, float]
+    """What is in their unanswered offers."""

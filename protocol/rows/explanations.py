@@ -1,0 +1,147 @@
+"""What `why` and `show` say about a job, a task or a host. The rows of `why` differ by their `kind`."""
+
+from typing import Literal, NotRequired, TypedDict
+
+from . import JsonObject
+from .hosts import HostRow
+from .jobs import JobRow, ListedJob
+from .tasks import TaskRow
+
+
+class JobFindings(TypedDict, total=False):
+    """What `why` finds out about a job that has not ended."""
+
+    events: list[JsonObject]
+    """Its recent events."""
+    limit: str
+    """The quota that leaves no room for a waiting task."""
+
+
+class ExplainedJob(JobRow, JobFindings):
+    """The job that `why` was asked about."""
+
+    kind: Literal["framework"]
+    """The kind of row."""
+    text: str
+    """Whether it gets offers, in one sentence."""
+
+
+class Shortage(TypedDict, total=False):
+    """What a host lacks for a job."""
+
+    missing: dict[str, float]
+    """What is missing for the waiting task that lacks least."""
+    holders: list[JsonObject]
+    """Who has most of that: `framework_id`, `name`, `resources`, and `in` (`tasks` or `offers`)."""
+    advice: str
+    """What would help."""
+
+
+class HostRefusal(Shortage):
+    """Why a host is not offered to the job."""
+
+    kind: Literal["agent"]
+    """The kind of row."""
+    agent_id: str
+    """The id of the host's agent."""
+    hostname: str
+    """The host."""
+    role: str
+    """The role in which it is not offered."""
+    reason: str
+    """One word, such as `taken`, `quota` or `constraint`."""
+    text: str
+    """The reason in words."""
+
+
+class RefusedLaunch(TypedDict):
+    """A launch that was refused. One that a former leader refused also has the keys of its event."""
+
+    kind: Literal["refused-launch"]
+    """The kind of row."""
+    framework_id: str
+    """The job's id."""
+    task_id: str
+    """The task's id."""
+    agent_id: str
+    """The agent on which it was to run."""
+    time_us: int
+    """When it was refused."""
+    text: str
+    """Why it was refused."""
+
+
+class TaskUpdate(TypedDict):
+    """A step in a task's life."""
+
+    time_us: int
+    """When it occurred."""
+    state: str
+    """The task's new state."""
+    reason: str
+    """The `Reason`, or empty."""
+    message: str
+    """The update's text."""
+
+
+class ExplainedTask(TaskRow):
+    """The task that `why` was asked about."""
+
+    kind: Literal["task"]
+    """The kind of row."""
+    history: list[TaskUpdate]
+    """Its updates, oldest first."""
+
+
+class ForgottenTask(TypedDict):
+    """A task of which only events are left."""
+
+    kind: Literal["forgotten-task"]
+    """The kind of row."""
+    task_id: str
+    """The task's id."""
+    events: list[JsonObject]
+    """Its last events."""
+
+
+class ExplainedHost(HostRow):
+    """The host that `why` was asked about."""
+
+    kind: Literal["host"]
+    """The kind of row."""
+    events: list[JsonObject]
+    """Its recent events."""
+
+
+class HostHolder(TypedDict):
+    """A job that keeps the host busy."""
+
+    kind: Literal["holder"]
+    """The kind of row."""
+    framework_id: str
+    """The job's id."""
+    name: str
+    """The job's name."""
+    tasks: int
+    """Its live tasks there."""
+    text: str
+    """What a drain does with them, or empty."""
+
+
+class Description(TypedDict):
+    """What `show` knows of a job or a task."""
+
+    job: ListedJob
+    """The job."""
+    tasks: list[TaskRow]
+    """Its tasks with their measured use, or the one that was asked about."""
+    addresses: NotRequired[list[str]]
+    """`HOST:PORT` of those that are ready."""
+    runs: NotRequired[list[ListedJob]]
+    """The last runs of a cron job."""
+    definition: NotRequired[str]
+    """The job's definition as TOML, if it has one."""
+
+
+Explanation = ExplainedJob | HostRefusal | RefusedLaunch | ExplainedTask | ForgottenTask | ExplainedHost | HostHolder
+"""A row of the query `why`."""

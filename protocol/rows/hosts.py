@@ -1,0 +1,79 @@
+"""The rows of hosts."""
+
+from typing import NotRequired, TypedDict
+
+from ..ids import Address, AgentId
+from . import Amounts, JsonObject
+
+
+class HostCordon(TypedDict):
+    """An operator's order that a host gets no new tasks."""
+
+    since_us: int
+    """When it was given."""
+    reason: NotRequired[str]
+    """The operator's reason."""
+    drain: NotRequired[JsonObject]
+    """Present for a drain, with those of `deadline_ms`, `max_grace_ms`, `mark_gone` and `force` that are set."""
+
+
+class HostCondition(TypedDict):
+    """A current problem of a host."""
+
+    kind: str
+    """One word, such as `disk-full`."""
+    text: str
+    """A description for operators."""
+    since_us: int
+    """When it began."""
+    blocks_launches: bool
+    """Whether the host gets no tasks while it lasts."""
+
+
+class HostRow(TypedDict):
+    """A row of the query `agents`. Of the optional keys, an unreachable or gone host has only `since_us`."""
+
+    agent_id: AgentId
+    """The id of its agent."""
+    hostname: str
+    """Its name."""
+    address: Address
+    """Where its agent listens."""
+    state: str
+    """`active`, `disconnected`, `recovering` (not yet back after a change of leader), `unreachable` or `gone`."""
+    mode: str
+    """What operators have ordered: `cordoned`, `draining`, `drained`, `scheduled`, `down`, or nothing."""
+    cordon: HostCordon | None
+    """Its cordon or drain."""
+    resources: Amounts
+    """All that it has."""
+    attributes: dict[str, str]
+    """Its attributes, for constraints."""
+    version: str
+    """Its agent's release."""
+    isolation: str
+    """`cgroups`, or `process`, which enforces no limits."""
+    warning: str
+    """What its agent wants operators to know, or empty."""
+    unenforced: list[str]
+    """What its agent cannot enforce."""
+    since_us: NotRequired[int]
+    """When it became unreachable or gone."""
+    used: NotRequired[Amounts]
+    """What tasks and executors hold."""
+    offered: NotRequired[Amounts]
+    """What is in unanswered offers."""
+    revocable: NotRequired[Amounts]
+    """What it lends to revocable tasks, if anything."""
+    origin: NotRequired[str]
+    """The IP address from which its agent has connected, if known."""
+    tasks: NotRequired[int]
+    """Its live tasks."""
+    executors: NotRequired[int]
+    """Its executors."""
+    failures: NotRequired[int]
+    """How many tasks in a row have failed quickly there."""
+    unavailability: NotRequired[JsonObject | None]
+    """Its planned maintenance: `start_ns`, and `duration_ns` if that has an end."""
+    conditions: NotRequired[list[HostCondition]]
+    """Its current problems."""

@@ -1,0 +1,145 @@
+"""The rows of jobs. To a user, every framework is a job, whoever runs its scheduler."""
+
+from typing import Literal, NotRequired, TypedDict
+
+from ..ids import FrameworkId, Principal, Role
+from . import Amounts
+
+
+class HostedJob(TypedDict):
+    """A job whose scheduler the cluster runs."""
+
+    kind: str
+    """`batch`, `service`, `cron` or `actors`."""
+    complete: bool
+    """Whether all of its submission is stored."""
+    problem: str
+    """The last failure of its scheduler, or empty."""
+
+
+class ProgressCounts(TypedDict):
+    """A batch's instances, a service's copies, a namespace's actors, or a cron job's kept runs."""
+
+    wanted: int
+    """How many there are to be."""
+    running: int
+    """Those that are launched."""
+    ready: int
+    """Those that run and pass their checks."""
+    done: int
+    """Those that have finished."""
+    failed: int
+    """Those that have failed."""
+    skipped: int
+    """Those that were cancelled, or stopped by another's failure."""
+
+
+class JobStanding(TypedDict):
+    """The keys that decide a job's kind and state. The page has these without a query."""
+
+    state: Literal["active", "disconnected", "removed"]
+    """Whether its scheduler is connected; `removed` once the job has ended."""
+    labels: dict[str, str]
+    """Its labels. `mesos-actor/kind` has its kind."""
+    outcome: NotRequired[str]
+    """After its end: `finished`, `cancelled`, `failed: …`, or another text of its scheduler."""
+    stopping: NotRequired[bool]
+    """Present after its end, while tasks may still use their grace periods."""
+    tasks: NotRequired[int]
+    """Until its end: its live tasks. Afterwards, `jobs` has the number of its tasks in the history here."""
+    progress: NotRequired[ProgressCounts]
+    """Until its end: what its scheduler last reported."""
+
+
+class JobRow(JobStanding):
+    """A row of the query `frameworks`."""
+
+    framework_id: FrameworkId
+    """The job's id."""
+    number: int
+    """The number in its id, which commands take too."""
+    name: str
+    """Its name, which need not be unique."""
+    user: str
+    """The Unix user that it names for its tasks, or empty."""
+    principal: Principal
+    """Its owner."""
+    roles: list[Role]
+    """The roles in which it gets resources."""
+    hostname: str
+    """The host that its scheduler names, or empty."""
+    webui_url: str
+    """The web page that its scheduler names, or empty."""
+    failover_timeout_ms: int
+    """How long its scheduler may be away before the job is cancelled."""
+    deadline_us: int
+    """When that time is over, if it is disconnected."""
+    job: NotRequired[HostedJob]
+    """Present if the cluster runs its scheduler."""
+    since_us: NotRequired[int]
+    """After its end: when it ended."""
+    left_ms: NotRequired[int]
+    """While it is disconnected: the time until it is cancelled."""
+    origin: NotRequired[str]
+    """The IP address from which its scheduler has connected, if known."""
+    suppressed_roles: NotRequired[list[str]]
+    """Until its end: the roles in which it wants no offers now."""
+    offers: NotRequired[int]
+    """Until its end: the offers that it has yet to answer."""
+    used: NotRequired[Amounts]
+    """Until its end: what its tasks hold."""
+    ends_in_ms: NotRequired[int | None]
+    """With `progress`: an estimate of a batch's remaining time, once an instance has ended."""
+    paused: NotRequired[str]
+    """Why a batch starts nothing by its own wish: `held`, `starts later`, `waits for job 7`."""
+    start_us: NotRequired[int]
+    """With `paused`: its start time, or 0."""
+
+
+class JobAccounting(TypedDict, total=False):
+    """What the history adds to a job, if the cluster keeps one."""
+
+    kind: str
+    """The value of its label `mesos-actor/kind`."""
+    role: str
+    """Its roles, separated by spaces."""
+    submitted_us: int
+    """When it was submitted; 0: unknown."""
+    ended_us: int
+    """When it ended; 0: not yet."""
+    finished: int
+    """Its tasks that have finished."""
+    failed: int
+    """Its attempts that have failed. Requeues do not count."""
+    mean_elapsed_s: float | None
+    """The mean duration of its tasks."""
+    cpu_hours: float
+    """The CPUs that its tasks held, times hours."""
+    gpu_hours: float
+    """The GPUs that they held, times hours."""
+    mem_gib_hours: float
+    """The memory that they held, in GiB times hours."""
+    used_cpu_hours: float
+    """The CPU time that they used."""
+
+
+class PastJob(JobAccounting):
+    """A row of the history's table `frameworks`. It has all keys of the accounting."""
+
+    framework_id: FrameworkId
+    """The job's id."""
+    name: str
+    """The beginning of its name."""
+    principal: Principal
+    """Its owner."""
+    outcome: str
+    """The beginning of its outcome; empty until it has ended."""
+    tasks: int
+    """Its tasks in the history."""
+
+
+class ListedJob(JobRow, JobAccounting):
+    """A job with its accounting."""
+
+    job_state: str
+    """`waiting`, `running`, `idle`, `finished`, `failed`, `cancelled` or `skipped`."""

@@ -70,7 +70,8 @@ class HeldQueries(TermPart):
 
     def answer_due(self, ctx: Context) -> None:
         """Answer the queries whose condition holds now."""
-        due, self.due = self.due, {}
+        due = self.due
+        self.due = {}
         for number in [number for framework_id in due for number in self._numbers.get(framework_id, ())]:
             self._reply(ctx, number, is_time_up=False)
 

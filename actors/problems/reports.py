@@ -31,6 +31,9 @@ class ProgressReports(TermPart):
 
 def _change(old: Progress, new: Progress) -> str:
     """What has changed in a service's goal, in words; empty if nothing."""
-    changes = [f"from version {old.version} to {new.version}"] if old.version != new.version else []
-    changes += [f"from {old.wanted} to {new.wanted} copies"] if old.wanted != new.wanted else []
+    changes = []
+    if old.version != new.version:
+        changes.append(f"from version {old.version} to {new.version}")
+    if old.wanted != new.wanted:
+        changes.append(f"from {old.wanted} to {new.wanted} copies")
     return ", ".join(changes)

@@ -90,7 +90,9 @@ def chaos(
       mesos-actor chaos --kills 100 --kill agents,masters,frameworks --pause
     """
     has_other_fault = pause or cut or disk_full or bit_rot or flood or clone or drain
-    killed = _kinds(kill) if kill is not None else frozenset(() if has_other_fault else KINDS.values())
+    killed = frozenset(() if has_other_fault else KINDS.values())
+    if kill is not None:
+        killed = _kinds(kill)
     options = Options(
         _duration_s(duration), kills or 0, killed, pause, cut, disk_full, bit_rot, flood, clone, masters, agents
     )

@@ -34,7 +34,7 @@ CRON_JOBS = (
 )
 RUNS = (
     Column("RUN", "run", right=True),
-    Column("SCHEDULED", lambda row: row["scheduled"] + " (manual)" * row["manual"]),
+    Column("SCHEDULED", lambda row: row["scheduled"] + (" (manual)" if row["manual"] else "")),
     Column("JOB", lambda row: id_number(row["framework_id"]) or "", right=True),
     Column("ENDED", "ended", optional=2),
     Column("OUTCOME", lambda row: row["outcome"] or ("active" if row["framework_id"] else "pending"), prose=True),

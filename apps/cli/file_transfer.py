@@ -155,7 +155,7 @@ async def copy_files(sandbox: SandboxClient, paths: Sequence[str], target: Path,
             activity(f"copying {paths[0]}") as shown,
         ):
             for path in paths:
-                async for piece in sandbox.pieces(path, 0, False, dropped, truncated):
+                async for piece in sandbox.pieces(path, 0, follow=False, on_dropped=dropped, on_truncated=truncated):
                     file.write(piece)
                     shown.text = f"copying {path}: {size(file.tell())}"
         partial.replace(target)

@@ -47,7 +47,9 @@ def _time(field: str, pattern: str = "%m-%d %H:%M:%S") -> Callable[[Row], str]:
 def _number(heading: str, field: str, rank: int = 0, unit: float = 1) -> Column:
     def cell(row: Row) -> str:
         value = row[field] / unit
-        return Quantity(number(value) if value >= 0.001 else "<0.001", value) if value else ""
+        if not value:
+            return ""
+        return Quantity(number(value) if value >= 0.001 else "<0.001", value)
 
     return Column(heading, cell, right=True, optional=rank)
 
@@ -57,7 +59,9 @@ def _size(heading: str, field: str, rank: int) -> Column:
 
 
 def _exit(row: Row) -> str:
-    return f"signal {row['signal']}" if row["signal"] else "" if row["exit_status"] is None else str(row["exit_status"])
+    if row["signal"]:
+        return f"signal {row['signal']}"
+    return "" if row["exit_status"] is None else str(row["exit_status"])
 
 
 def _took(row: Row) -> str:
@@ -193,7 +197,9 @@ def history(
     if export and as_json:
         raise InvalidInput("--export and --json are two formats; leave one out")
     query = QueryHistory(new_id(), table, match, groups, max(0, since_us), max(1, round(until_us)) if until else 0)  # type: ignore[arg-type]
-    most = (0 if export or as_json or groups else SHOWN_ROWS) if limit is None else limit
+    most = limit
+    if most is None:
+        most = 0 if export or as_json or groups else SHOWN_ROWS
     if export:
         _export(cluster, query, most, export)
         return
@@ -257,11 +263,11 @@ def trace(
     row = msgspec.convert([rows[0][name] for name in TaskHistory.__struct_fields__], TaskHistory)
     steps = [step._asdict() for step in spans(row, row.launched_us + rows[0]["elapsed_us"])]
     if as_json:
-        print_object({**rows[0], "trace_id": trace_id(row), "steps": steps}, True)
+        print_object({**rows[0], "trace_id": trace_id(row), "steps": steps}, as_json=True)
         return
     print(printable(f"{row.task_id} of {row.framework_name} ({row.framework_id}) on {row.hostname}"))
     print(printable(": ".join(filter(None, (row.state, row.message or row.reason)))))
     print(printable(f"trace {trace_id(row)}{row.cause and f', cause {row.cause}'}"), end="\n\n")
-    print_rows([step | {"text": STEPS[step["name"]]} for step in steps], step_columns(steps), False, "")
+    print_rows([step | {"text": STEPS[step["name"]]} for step in steps], step_columns(steps), as_json=False, empty="")
     if has_more:
         note(f"this is the newest launch of that id; see: mesos-actor history --task {task} -o wide")

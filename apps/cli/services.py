@@ -330,6 +330,18 @@ def _change(cluster: Connection, name: str, what: str, wait: bool, **more: objec
         _wait_until_updated(cluster, name, shown["version"])
 
 
+def _fail_if_given_up(name: str, row: Row, problem: str) -> None:
+    update = row["update"]
+    if update["stopped"]:
+        fail(problem)
+    if update["overdue"]:
+        fail(f"{problem or name}; gave up: {update['overdue']}")
+    most = row["spec"]["update"]["max_failures"]
+    for copy in row["copies"]:
+        if copy["failures"] >= most and not update["behind"]:
+            fail(_failing(row, copy))
+
+
 def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
     """Return when every copy runs `version` and is healthy, or its canaries wait for promotion. Ends with status 1 when
     the update has failed, or a new service does not come up."""
@@ -352,14 +364,8 @@ def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
             shown.text = f"{name}: {current} of {row['instances']} copies are healthy on version {row['version']}"
             shown.fraction = current / max(1, row["instances"])
             problem = why_blocked(row)
-            if update["stopped"]:
-                fail(problem)
-            if update["overdue"]:
-                fail(f"{problem or name}; gave up: {update['overdue']}")
-            most = row["spec"]["update"]["max_failures"]
-            for copy in row["copies"]:
-                if copy["failures"] >= most and not update["behind"]:
-                    fail(_failing(row, copy))
+            _fail_if_given_up(name, row, problem)
+
             if problem != last:
                 last = problem
                 since_s = time.monotonic()

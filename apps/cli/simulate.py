@@ -128,7 +128,7 @@ def replay(
     if trace:
         print("\n".join(lines))
     if diff:
-        calm = _play(replace(found.trial, faults=()), until, False)
+        calm = _play(replace(found.trial, faults=()), until, pdb=False)
         difference = first_difference(calm.sim.world.trace() if calm.sim is not None else [], lines)
         print(difference or "it is the same run as without faults")
     _show(run, found.trial, mermaid, svg, quiet=trace or bool(diff))
@@ -142,8 +142,12 @@ def replay(
 def _replay_test(test: str, file: Path, trace: bool, mermaid: bool, svg: Path | None) -> int:
     """Replay a test's failure with pytest, where it was found. Returns pytest's exit status."""
     command = [sys.executable, "-m", "pytest", test, "--sim-replay", str(file)]
-    command += ["--sim-trace"] * trace + ["--sim-mermaid"] * mermaid
-    command += [] if svg is None else ["--sim-svg", str(svg.absolute())]
+    if trace:
+        command.append("--sim-trace")
+    if mermaid:
+        command.append("--sim-mermaid")
+    if svg is not None:
+        command += ["--sim-svg", str(svg.absolute())]
     root = file.parent.parent if file.parent.name == DIRECTORY else Path.cwd()
     return subprocess.run(command, cwd=root, check=False).returncode
 

@@ -63,7 +63,9 @@ class Commands(TyperGroup):
 
     def _summary(self, ctx: Any, name: str) -> str:
         is_entry = ctx.parent is None or self.name in GROUPS
-        return COMMANDS["tasks" if name == "list" else name].summary if is_entry else summary(self.commands[name])
+        if not is_entry:
+            return summary(self.commands[name])
+        return COMMANDS["tasks" if name == "list" else name].summary
 
 
 class DashAwareCommand(TyperCommand):
@@ -180,7 +182,9 @@ def _add(
     app.add_typer(group, name=name, hidden=is_hidden)
 
 
-def _root(version: bool = typer.Option(False, "--version", "-V", help="Print the version and exit.")) -> None:
+def _root(
+    version: Annotated[bool, typer.Option("--version", "-V", help="Print the version and exit.")] = False,
+) -> None:
     if version:
         from mesos_actor._version import __version__
 

@@ -218,7 +218,8 @@ class Daemon:
 
         self.agent = AgentAssembly(self.config, self.part.role == "both", self.log, self._transport)
         self.agent.add_to(runtime, work_dir, self.keys, listen := self.listener.addresses(self.part.port)[0])
-        bind = "" if (host := split(listen)[0]) in ("0.0.0.0", "[::]") else host
+        host = split(listen)[0]
+        bind = "" if host in ("0.0.0.0", "[::]") else host
         runtime.add_port(tunnels.MAILBOX, tunnels.TunnelPort(lambda: self._transport().routes, bind))
 
         def move(host: str) -> None:
@@ -337,15 +338,24 @@ class Daemon:
         say(f"ready: {KINDS[self.part.role]} at {where}{looking}")
         if self.keys is None or self.keys.is_master:  # an agent's key gives no commands
             say(f"next, in another terminal: {self._next_command(where)}")
-        say(f"to end it{' with its tasks' * (self.agent is not None)}: {self.config.stop_command()}")
+        what = "it" if self.agent is None else "it with its tasks"
+        say(f"to end {what}: {self.config.stop_command()}")
 
     def _next_command(self, where: str) -> str:
         config = self.config
         is_alone = self.part.role == "both"
         masters = where if is_alone else ",".join(config.masters) or where
-        words = ["mesos-actor", *(("masters", "add", where) if config.join else ("run" if is_alone else "status",))]
-        words += ["--masters", masters] if masters != DEFAULT_MASTERS else []
-        words += ["--insecure"] if config.insecure else ["--key-dir", str(config.key_dir)] if config.key_dir else []
+        words = ["mesos-actor"]
+        if config.join:
+            words += ["masters", "add", where]
+        else:
+            words.append("run" if is_alone else "status")
+        if masters != DEFAULT_MASTERS:
+            words += ["--masters", masters]
+        if config.insecure:
+            words.append("--insecure")
+        elif config.key_dir:
+            words += ["--key-dir", str(config.key_dir)]
         if not (config.insecure or config.key_dir) and current_context() != LOCAL_CONTEXT:
             words += ["--context", LOCAL_CONTEXT]
         return shlex.join([*words, *(("--", "echo", "hello") if is_alone else ())])
@@ -355,6 +365,7 @@ class Daemon:
         if self.agent is None or self.agent.actor is None or not (count := len(self.agent.actor.workload.containers)):
             say("\nstopped; no task runs on this host" if self.agent else "\nstopped")
             return
-        keep, them = ("keeps", "it") if count == 1 else ("keep", "them")
+        keep = "keeps" if count == 1 else "keep"
+        them = "it" if count == 1 else "them"
         say(f"\nstopped, but {counted(count, 'task')} {keep} running; the next start takes {them} over")
         say(f"to end {them}: {self.config.stop_command()}")

@@ -110,11 +110,13 @@ class SettingsPort:
             self._outlet.log("unexpected_message", level="warning", kind=type(message).__name__, sender=sender)
             return
         if not may_send(ACCEPTS, principal, message):
-            answer = OperationResult(message.operation_id, False, "forbidden", "a reload needs the cluster's key")
+            answer = OperationResult(
+                message.operation_id, ok=False, reason="forbidden", text="a reload needs the cluster's key"
+            )
         elif isinstance(result := self.reload(principal, node_of(sender)), str):
-            answer = OperationResult(message.operation_id, False, "invalid", result)
+            answer = OperationResult(message.operation_id, ok=False, reason="invalid", text=result)
         else:
-            answer = OperationResult(message.operation_id, True, data=msgspec.json.encode(result))
+            answer = OperationResult(message.operation_id, ok=True, data=msgspec.json.encode(result))
         self._outlet.send(sender, answer, cause)
 
     def reload(self, by: str, node: str = "") -> list[Change] | str:

@@ -134,7 +134,11 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
         """How a master opens its registry."""
         if self.join:
             return "join"
-        return "initialize" if self.initialize else "replace" if self.replace else "moved" if self.moved else "open"
+        if self.initialize:
+            return "initialize"
+        if self.replace:
+            return "replace"
+        return "moved" if self.moved else "open"
 
     def directory(self, role: str) -> Path:
         """Return the state directory of a process, separate from other roles with the same work directory."""
@@ -142,7 +146,9 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
 
     def stop_command(self) -> str:
         """Return the command that ends this process with its tasks."""
-        return "mesos-actor stop" + f" --work-dir {shlex.quote(str(self.work_dir))}" * ("work_dir" in self.sources)
+        if "work_dir" in self.sources:
+            return f"mesos-actor stop --work-dir {shlex.quote(str(self.work_dir))}"
+        return "mesos-actor stop"
 
     def values(self, role: str) -> dict[str, Any]:
         """Return the settings that a process in `role` uses, named as in `sources`: `master.max_agents`."""
@@ -270,7 +276,9 @@ def own_master(config: StartConfig, part: ProcessRole, own: Collection[str]) -> 
             raise refused("port", part.port, "would change at each start", "give a master a fixed port")
         from .addresses import first_address
 
-        bound = config.bind if config.bind not in ("", "0.0.0.0", "::") else "127.0.0.1" if config.on_loopback else ""
+        bound = config.bind
+        if bound in ("", "0.0.0.0", "::"):
+            bound = "127.0.0.1" if config.on_loopback else ""
         return join_host_port((advertised or bound or first_address(masters)).strip("[]"), part.port)
     if len(entries) != 1:
         here = config.advertise or "this host"

@@ -43,5 +43,5 @@ def _fork_zygote() -> socket.socket:
         main(theirs)
         sys.exit()
     theirs.close()
-    ours.setblocking(False)
+    ours.settimeout(0)
     return ours

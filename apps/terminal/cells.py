@@ -31,7 +31,9 @@ def printable(value: Any) -> str:
         value = ",".join(str(item) for item in value)
     text = "" if value is None else str(value)
     # Text from a peer must not control the terminal.
-    return (text if text.isprintable() else "".join(c if c.isprintable() else "?" for c in text)) or "-"
+    if not text.isprintable():
+        text = "".join(char if char.isprintable() else "?" for char in text)
+    return text or "-"
 
 
 def duration(seconds: float) -> str:
@@ -45,7 +47,9 @@ def duration(seconds: float) -> str:
 
 def cpu_time(ms: int | None) -> str:
     """Return a CPU time: `0.4s`, `3m20s`. None is empty."""
-    return "" if ms is None else duration(ms / 1_000) if ms >= 60_000 else Quantity(f"{ms / 1_000:.1f}s", ms / 1_000)
+    if ms is None:
+        return ""
+    return duration(ms / 1_000) if ms >= 60_000 else Quantity(f"{ms / 1_000:.1f}s", ms / 1_000)
 
 
 def age(us: int) -> str:
@@ -67,7 +71,14 @@ def size(count: float) -> str:
 
 def number(value: float) -> str:
     """Return about three significant digits without an exponent: `2.25`, `13.4`, `1500`. Only zero becomes `0`."""
-    digits = 0 if value >= 100 else 1 if value >= 10 else 2 if value >= 0.01 else 3
+    if value >= 100:
+        digits = 0
+    elif value >= 10:
+        digits = 1
+    elif value >= 0.01:
+        digits = 2
+    else:
+        digits = 3
     text = f"{max(value, 0.001) if value else 0:.{digits}f}"
     return text.rstrip("0").rstrip(".") if digits else text
 

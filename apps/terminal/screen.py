@@ -60,7 +60,7 @@ def _printed_by(command: Callable[[], None], is_first: bool) -> tuple[str, str, 
 
 def watch_command(command: Callable[[], None], interval_s: float = INTERVAL_S) -> None:
     """Repeat a command until `q` or an interrupt. If a later run fails, the last output stays, marked as outdated."""
-    out, notes, failure = _printed_by(command, True)
+    out, notes, failure = _printed_by(command, is_first=True)
     if not sys.stdout.isatty():
         _print_changes(command, (out, notes, failure), interval_s)
     taken = time.strftime("%H:%M:%S")
@@ -69,7 +69,7 @@ def watch_command(command: Callable[[], None], interval_s: float = INTERVAL_S) -
             draw(out + notes, f"every {interval_s:g} s, last at {taken}; q quits", failure)
             if not wait(interval_s):
                 return
-            *printed, failure = _printed_by(command, False)
+            *printed, failure = _printed_by(command, is_first=False)
             if not failure:
                 (out, notes) = printed
                 taken = time.strftime("%H:%M:%S")
@@ -84,7 +84,7 @@ def _print_changes(command: Callable[[], None], now: tuple[str, str, str], inter
             if notes or failure:
                 complain(notes.rstrip() or f"mesos-actor: {failure}; still trying")
         time.sleep(interval_s)
-        now = _printed_by(command, False)
+        now = _printed_by(command, is_first=False)
 
 
 def draw(text: str, footer: str, failure: str = "") -> None:

@@ -47,7 +47,12 @@ class Style(NamedTuple):
 
     def bar(self, fraction: float, length: int) -> str:
         """Return a bar of `length` characters. It is empty only at 0 and full only from 1."""
-        full = length if fraction >= 1 else 0 if fraction <= 0 else min(length - 1, max(1, round(fraction * length)))
+        if fraction >= 1:
+            full = length
+        elif fraction <= 0:
+            full = 0
+        else:  # a part must look neither empty nor full
+            full = min(length - 1, max(1, round(fraction * length)))
         on, off = "█░" if self.unicode else "#."
         return self.paint(on * full, YELLOW if fraction >= 0.9 else GREEN) + self.paint(off * (length - full), DIM)
 

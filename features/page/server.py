@@ -253,7 +253,8 @@ class Page:
                 self._answer_once(ctx, exchange, stream, bodies)
                 continue
             chunks = [clock] if is_second or not stream.sent else []
-            chunks += self._news(ctx, exchange, stream, hosts) if mirror.whole else ()
+            if mirror.whole:
+                chunks += self._news(ctx, exchange, stream, hosts)
             if chunks:
                 ctx.send(HTTP, HttpChunks(exchange, tuple(chunks)))
 

@@ -207,48 +207,59 @@ MAX_SCANNED = 300_000
 """No constraint is tested once a view has scanned this many rows. A job can have hundreds."""
 
 
+class _HostSieve:
+    """The hosts that meet all requirements so far, and how many were left after each."""
+
+    def __init__(self, scene: Scene) -> None:
+        self._scene = scene
+        self.hosts = [agent for agent in scene.visibility.state.agents.values() if agent.row.state != "gone"]
+        self.steps = [("hosts in all", len(self.hosts))]
+
+    def narrow(self, words: str, passes: Callable[[MirroredAgent], bool], always: bool = True) -> bool:
+        """Apply a requirement. Returns whether it has removed the last hosts."""
+        before = len(self.hosts)
+        self._scene.scanned += ROWS_PER_HOST * before
+        self.hosts = [agent for agent in self.hosts if passes(agent)]
+        if before and (always or len(self.hosts) < before):
+            self.steps.append((words, len(self.hosts)))
+        return before > 0 and not self.hosts
+
+
 def funnel(scene: Scene, framework: MirroredFramework, role: str, pending: Pending) -> JsonObject:
     """Return `steps` as `[words, hosts left]`, the `answer` in a sentence, the `resource` that is short if any, and in
     `among` the numbers of the hosts that could run the task if they were empty."""
-    hosts = [agent for agent in scene.visibility.state.agents.values() if agent.row.state != "gone"]
-    steps: list[tuple[str, int]] = [("hosts in all", len(hosts))]
-    answer = "" if hosts else "The cluster has no hosts."
+    sieve = _HostSieve(scene)
+    answer = "" if sieve.hosts else "The cluster has no hosts."
     wanted = pending.resources.scalars()
 
-    def narrow(words: str, passes: Callable[[MirroredAgent], bool], always: bool = True) -> bool:
-        """Apply a requirement. Returns whether it has removed the last hosts."""
-        nonlocal hosts
-        scene.scanned += ROWS_PER_HOST * len(hosts)
-        before, hosts = hosts, [agent for agent in hosts if passes(agent)]
-        if before and (always or len(hosts) < len(before)):
-            steps.append((words, len(hosts)))
-        return bool(before) and not hosts
-
-    if narrow("take new tasks", lambda agent: agent.row.state == "active" and agent.row.ready):
+    if sieve.narrow("take new tasks", lambda agent: agent.row.state == "active" and agent.row.ready):
         answer = "No host takes new tasks: all are away, cordoned or unhealthy."
     for text, placement in _placements(scene, framework, pending):
         if scene.scanned > MAX_SCANNED:
-            steps.append(("are not tested against the other constraints", len(hosts)))
+            sieve.steps.append(("are not tested against the other constraints", len(sieve.hosts)))
             break
-        if narrow(f"meet {text}", partial(_meets, placement)):
+        if sieve.narrow(f"meet {text}", partial(_meets, placement)):
             answer = f"No host meets the constraint {text}. Change it, or add such a host."
+
     for name, amount in wanted.items():
-        largest = max((_capacity(agent, role).get(name, 0) for agent in hosts), default=0)
-        if narrow(f"have {_words(name, amount)}", partial(_has, _capacity, role, name, amount), always=False):
+        largest = max((_capacity(agent, role).get(name, 0) for agent in sieve.hosts), default=0)
+        if sieve.narrow(f"have {_words(name, amount)}", partial(_has, _capacity, role, name, amount), always=False):
             answer = f"No such host has {_words(name, amount)}, even when empty. The most is {_words(name, largest)}."
-    among = [id_number(agent.row.agent_id) for agent in hosts]
+    among = [id_number(agent.row.agent_id) for agent in sieve.hosts]
+
     scarce = ""
     # GPUs and custom resources come first: a host that lacks them often lacks CPUs too, but more CPUs would not help.
     for name, amount in sorted(wanted.items(), key=lambda item: item[0] in COMMON):
-        closest = max(hosts, key=lambda agent: _free(agent, role).get(name, 0), default=None)
-        if narrow(f"have {_words(name, amount)} free", partial(_has, _free, role, name, amount)) and closest:
+        closest = max(sieve.hosts, key=lambda agent: _free(agent, role).get(name, 0), default=None)
+        if sieve.narrow(f"have {_words(name, amount)} free", partial(_has, _free, role, name, amount)) and closest:
             answer = _closest(scene, closest, name, amount, _free(closest, role).get(name, 0))
             scarce = name
-    if hosts and (limit := _exceeded_limit(scene, role, wanted)):
-        steps.append(("are within the quota", 0))
+
+    if sieve.hosts and (limit := _exceeded_limit(scene, role, wanted)):
+        sieve.steps.append(("are within the quota", 0))
         answer = limit
     answer = answer or "Hosts have room. They may be promised to others, kept for a quota, withheld, or lack a port."
-    found = {"steps": steps, "answer": answer, "among": among, "resource": scarce}
+    found = {"steps": sieve.steps, "answer": answer, "among": among, "resource": scarce}
     return {"name": pending.name, "count": pending.count, **found}
 
 
@@ -623,7 +634,8 @@ def roles(scene: Scene, query: Query) -> Parts:
     for name in sorted({*used, *named}, key=lambda name: (name == OTHERS, name.split("/")))[:MAX_ROLES]:
         quota = state.quotas.get(Role(name))
         load = used.get(name, _NOTHING)
-        limits, guarantees = ({}, {}) if quota is None else (quota.limits, quota.guarantees)
+        limits = quota.limits if quota else {}
+        guarantees = quota.guarantees if quota else {}
         rows.append(
             {
                 "role": name,
@@ -680,7 +692,11 @@ def masters(scene: Scene, _query: Query) -> Parts:
     for name in sorted(polls.member_names):
         member = fresh.get(name)
         peer = peers.get(name)
-        index = member.last_index if member else peer.match_index if peer else None
+        index = None
+        if member:
+            index = member.last_index
+        elif peer:
+            index = peer.match_index
         row: JsonObject = {"name": name, "state": "no answer", "silent_ms": peer and peer.silent_ms}
         row["lag"] = None if leader is None or index is None else max(0, leader.last_index - index)
         if member is not None:

@@ -65,7 +65,7 @@ def _table(cluster: Connection, needed_for: str = "") -> AccessTable:
 
 
 def _print(table: AccessTable) -> None:
-    print_rows([msgspec.structs.asdict(rule) for rule in table.rules], RULES, False, "there are no rules")
+    print_rows([msgspec.structs.asdict(rule) for rule in table.rules], RULES, as_json=False, empty="there are no rules")
     if not table.enforced:
         note(OFF)
 

@@ -97,8 +97,10 @@ def join(token: str, context: str, no_start: bool, timeout_s: float, **options: 
         if context:
             fail("--context is for users, and this token invites an agent; leave it out")
         _join_as_agent(parsed, masters, given, timeout_s, no_start)
-    elif extra := [*(name for name in given if name != "key_dir"), *["no_start"] * no_start]:
+    elif extra := [name for name in given if name != "key_dir"]:
         fail(f"--{extra[0].replace('_', '-')} is for agents, and this token invites a user; leave it out")
+    elif no_start:
+        fail("--no-start is for agents, and this token invites a user; leave it out")
     elif context and given:
         fail("--context and --key-dir both say where the key goes; give one of them")
     else:
@@ -110,7 +112,7 @@ declare(
     [
         Parameter("token", Annotated[str, Argument(metavar="TOKEN")]),
         Parameter("context", Annotated[str, Option(metavar="NAME", help="Without it: USER@MASTER.")], ""),
-        Parameter("no_start", Annotated[bool, Option("--no-start", help="Leave the agent to `start`.")], False),
+        Parameter("no_start", Annotated[bool, Option("--no-start", help="Leave the agent to `start`.")], default=False),
         serve.parameter("masters", "HOST:PORT[,…]", "Where this host reaches the masters, if not as in the token."),
         serve.parameter("key-dir", "DIR", "Keep the key here, not in a context or in the agent's work directory."),
         Parameter("timeout_s", Timeout, 10.0),
@@ -125,7 +127,8 @@ def _join_as_user(token: Token, masters: str, key_dir: str | None, context: str,
         print(f"joined as {token.user}; the key and the masters' addresses are in {key_dir}")
         return
     host, port = host_and_port("masters", token.masters.split(",")[0])
-    context = context or f"{token.user}@{host}" + f":{port}" * (port != 5050)
+    master = host if port == 5050 else f"{host}:{port}"
+    context = context or f"{token.user}@{master}"
     if context == credentials.LOCAL_CONTEXT:
         fail(f"{context} is the context of this host's own cluster; choose another name")
     _redeem(token, masters, credentials.context_dir(context), timeout_s)

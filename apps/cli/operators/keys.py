@@ -99,6 +99,11 @@ def retire(
     )
 
 
+def _discard(dialled: Dialled) -> None:
+    if not dialled.socket.closed:
+        dialled.socket.getsockopt(zmq.EVENTS)  # resets the descriptor
+
+
 async def _without_new_key(
     nodes: list[Node], keys: Keys, routes: Routes, timeout_s: float
 ) -> tuple[list[Node], set[Node]]:
@@ -118,7 +123,7 @@ async def _without_new_key(
         if (via := await routes.find(node)) is None:
             return None
         dialled = Dialled(
-            context, loop, node, via, way, settings, number, lambda _, dialled: events.put_nowait(dialled), _discard
+            context, loop, node, via, way, settings, number, lambda _, event: events.put_nowait(event), _discard
         )
         try:
             async with asyncio.timeout(timeout_s):
@@ -140,10 +145,6 @@ async def _without_new_key(
                 if event in (None, zmq.EVENT_HANDSHAKE_SUCCEEDED):
                     return False
             return True
-
-    def _discard(dialled: Dialled) -> None:
-        if not dialled.socket.closed:
-            dialled.socket.getsockopt(zmq.EVENTS)  # resets the descriptor
 
     with zmq.Context() as context:
         found = await asyncio.gather(*(refuses(node) for node in nodes))

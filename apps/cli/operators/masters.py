@@ -110,7 +110,11 @@ def master_rows(standings: list[MasterStatus]) -> list[dict[str, Any]]:
                 "condition_since_us": description.condition_since_us,
             }
         peer = peers.get(standing.name)
-        known = description.last_index if description is not None else peer.match_index if peer is not None else None
+        known = None
+        if description is not None:
+            known = description.last_index
+        elif peer is not None:
+            known = peer.match_index
         row["lag"] = None
         if leader is not None and known is not None and not _is_silent(row):
             row["lag"] = max(0, leader.last_index - known)
@@ -134,7 +138,9 @@ def _is_silent(row: Row) -> bool:
 
 
 def _clock(ahead_ms: int | None) -> str:
-    return "" if ahead_ms is None else f"{ahead_ms / 1_000:+.1f} s" if abs(ahead_ms) >= 1_000 else "ok"
+    if ahead_ms is None:
+        return ""
+    return f"{ahead_ms / 1_000:+.1f} s" if abs(ahead_ms) >= 1_000 else "ok"
 
 
 def _advice(row: Row) -> str:

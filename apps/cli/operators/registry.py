@@ -120,16 +120,16 @@ def show(stale: Stale = False, cluster: Connection = CLUSTER, as_json: AsJson = 
         facts = {"index": backup.index, "term": backup.term, "source": text.source, "leader": text.leader}
         head = {**head, **facts, "silent_ms": text.silent_ms, "cluster": kinds["ClusterRecord"][0], **rows}
         del head["as_of"]
-        print_object(head, True)
+        print_object(head, as_json=True)
         return
-    print_object(head, False)
+    print_object(head, as_json=False)
     for kind, _, columns in tables:
         if kinds[kind]:
             print()
-            print_rows(kinds[kind], columns, False, "")
+            print_rows(kinds[kind], columns, as_json=False, empty="")
     if accounts := _accounts(backup):
         print()
-        print_rows(accounts, ACCOUNTS, False, "")
+        print_rows(accounts, ACCOUNTS, as_json=False, empty="")
 
 
 def _tables() -> list[tuple[str, str, tuple[Column, ...]]]:

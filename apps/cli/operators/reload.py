@@ -78,7 +78,7 @@ async def _processes(client: Client, hosts: list[str]) -> dict[str, str]:
 async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
     turn = asyncio.Semaphore(AT_ONCE)
 
-    async def one(node: str, name: str) -> list[Row]:
+    async def reload_node(node: str, name: str) -> list[Row]:
         request = ReloadSettings(new_id())
         async with turn:
             answer = await client.ask(address(Node(node), "settings"), request, request.operation_id, client.timeout_s)
@@ -89,7 +89,7 @@ async def _reload_all(client: Client, hosts: list[str]) -> list[list[Row]]:
         return [{"process": name, "result": "refused", "text": getattr(answer, "text", "")}]
 
     with activity("reloading") as shown:
-        asked = [asyncio.ensure_future(one(*process)) for process in (await _processes(client, hosts)).items()]
+        asked = [asyncio.ensure_future(reload_node(*process)) for process in (await _processes(client, hosts)).items()]
         for done, answer in enumerate(asyncio.as_completed(asked)):
             shown.text = f"{done} of {len(asked)} processes have answered"
             shown.fraction = done / len(asked)

@@ -230,6 +230,7 @@ def _amounts(resources: Amounts | None) -> str:
 def _job_fields(job: ListedJob) -> dict[str, str]:
     counts = job.get("progress")
     live = f", {counts['running']} running, {count_waiting(counts)} waiting" if counts and counts["wanted"] else ""
+    left_s = job.get("start_us", 0) / 1e6 - time.time()
     return {
         "job": f"{label(job)}, {kind_of(job)}",
         "id": job["framework_id"],
@@ -238,7 +239,7 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
         "owner": f"{job['principal']}, in the role {', '.join(job['roles'])}",
         "submitted": f"{_age(job)} ago" if job.get("submitted_us") else "",
         "took": _took(job),
-        "starts in": duration(left_s) if (left_s := job.get("start_us", 0) / 1e6 - time.time()) > 0 else "",
+        "starts in": duration(left_s) if left_s > 0 else "",
         "ends in": ends_in(job),
         "holds": _amounts(job.get("used")),
     }

@@ -14,7 +14,9 @@ FINDINGS = (Column("CHECK", "subject"), Column("RESULT", "result"), Column("TEXT
 
 def _kind_of(source: str) -> str:
     """One word, so that the values fit beside their names in 80 columns."""
-    return "file" if source.startswith("/") else "option" if source.startswith("option ") else "variable"
+    if source.startswith("/"):
+        return "file"
+    return "option" if source.startswith("option ") else "variable"
 
 
 def print_check(config: StartConfig, part: ProcessRole) -> None:
@@ -25,10 +27,10 @@ def print_check(config: StartConfig, part: ProcessRole) -> None:
         for name, source in config.sources.items()
     ]
     if given:
-        print_rows(given, SETTINGS, False, "")
+        print_rows(given, SETTINGS, as_json=False, empty="")
         print()
     findings = check(config, part)
-    print_rows([finding._asdict() for finding in findings], FINDINGS, False, "")
+    print_rows([finding._asdict() for finding in findings], FINDINGS, as_json=False, empty="")
     if errors := [finding.subject for finding in findings if finding.result == "error"]:
         fail(f"{KINDS[part.role]} cannot start here; correct: {', '.join(errors)}", Exit.WRONG_USE)
     print(f"\nThe settings are valid for {KINDS[part.role]}.")

@@ -20,7 +20,7 @@ from ...protocol.messages.containers import (
 from ...protocol.messages.executors import LaunchTasks
 from ...protocol.messages.scheduler import Accept, ExecutorLost, Update
 from ...protocol.messages.values import GENERAL, HEALTH, Check, Status
-from ...protocol.task_state import TERMINAL, TaskState
+from ...protocol.task_state import TERMINAL, Source, TaskState
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
 from .base import AGENT, ClusterInvariant, TaskKey, tasks_in, tasks_of
@@ -321,18 +321,38 @@ class HalfIsNotFinished(ClusterInvariant):
 
     def __init__(self, sim: SimCluster) -> None:
         super().__init__(sim)
-        self._interrupted: set[ContainerId] = set()
+        self._interrupted_us: dict[ContainerId, int] = {}
+        """When the agent first heard of each interruption."""
+        self._clocks_agree = True
 
     def look(self, event: Event) -> None:
+        host = self.sim.world.hosts[event.host]
+        if host.skew_us or host.drift_ppm:
+            self._clocks_agree = False
+
         message = event.message
         if isinstance(message, Update):
-            status = message.status
-            is_command = not status.executor_id  # an executor may be killed after its task has finished
-            if is_command and status.state is TaskState.FINISHED and status.container_id in self._interrupted:
-                self.fail(f"task {status.task_id} was interrupted and is told to be FINISHED: {status.message}")
+            self._judge(message.status)
             return
+
         assert isinstance(message, ContainerExited | ContainersRecovered)
         ended = (message,) if isinstance(message, ContainerExited) else message.containers
-        self._interrupted.update(
-            container.container_id for container in ended if container.killed or container.limitation
-        )
+        for container in ended:
+            if container.killed or container.limitation:
+                self._interrupted_us.setdefault(container.container_id, event.time_us)
+
+    def _judge(self, status: Status) -> None:
+        if status.state is not TaskState.FINISHED or status.container_id not in self._interrupted_us:
+            return
+        if not self._may_have_finished_first(status):
+            self.fail(f"task {status.task_id} was interrupted and is told to be FINISHED: {status.message}")
+
+    def _may_have_finished_first(self, status: Status) -> bool:
+        """An executor may be killed after it has reported its task's end, while that update is still on its way."""
+        if not status.executor_id:
+            return False
+        if not status.update_id:
+            return True  # an answer to a reconciliation lacks the time; the update that it repeats is judged
+        if status.source is not Source.EXECUTOR:
+            return False
+        return not self._clocks_agree or status.timestamp_us <= self._interrupted_us[status.container_id]

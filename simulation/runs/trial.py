@@ -427,6 +427,16 @@ def _with_situations(rng: random.Random, trial: Trial, timed: list[Timed]) -> tu
     return replace(trial, work=tuple(work)), sorted(faults, key=lambda fault: fault.at_us)
 
 
+def _draw_teams_that_fit(rng: random.Random, trial: Trial) -> list[AnyStep]:
+    steps = workload.draw_teams(rng, trial.bad_us)
+    has_chores = any(isinstance(step, workload.DoChores) for step in trial.work)
+    if not has_chores or trial.shape.agents * trial.shape.cpus > 2:
+        return steps
+
+    # The chores need a whole cpu beside their idle executors, so of two cpus none can be held back for a guarantee.
+    return [step for step in steps if not (isinstance(step, workload.SetQuota) and step.guarantee_cpus)]
+
+
 def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
     """Add further kinds of work, each to a share of the runs. Each has its own random generator, so that a new kind
     leaves the draws of the others unchanged."""
@@ -440,10 +450,7 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
     if rng := sometimes("commands", 0.2):
         trial = _with_steps(trial, workload.RunCommands(3 * SECOND_US, rng.randrange(5, 25)))
     if rng := sometimes("teams", 0.2):  # quotas, priorities and gangs
-        trial = _with_steps(trial, *workload.draw_teams(rng, bad_us))
-        if shape.agents == 1 and any(isinstance(step, workload.DoChores) for step in trial.work):
-            # The chores' tasks must fit beside an idle executor and an unused guarantee.
-            shape = replace(shape, cpus=max(shape.cpus, 4))
+        trial = _with_steps(trial, *_draw_teams_that_fit(rng, trial))
         if rng.random() < 0.5:
             lent = workload.Submit(rng.randrange(bad_us), rng.randrange(1, 9), 8_000, 500, team="ops", revocable=True)
             trial = _with_steps(trial, lent)

@@ -1,0 +1,42 @@
+"""`half-is-not-finished` judges an executor's task by who reported its end, and when."""
+
+from __future__ import annotations
+
+import pytest
+
+from mesos_actor.protocol.ids import ContainerId, ExecutorId, FrameworkId, TaskId, UpdateId
+from mesos_actor.protocol.messages.containers import ContainerExited
+from mesos_actor.protocol.messages.scheduler import Update
+from mesos_actor.protocol.messages.values import Status
+from mesos_actor.protocol.task_state import Source, TaskState
+from mesos_actor.simulation.checks.tasks import HalfIsNotFinished
+from mesos_actor.simulation.world.trace import Event
+from mesos_actor.testing import START_US, InvariantViolation, cluster
+
+KILLED_US = START_US + 1_000
+
+
+def report_finished_after_a_kill(source: Source, finished_us: int) -> None:
+    container_id = ContainerId("c")
+    status = Status(
+        TaskId("t"),
+        TaskState.FINISHED,
+        source,
+        executor_id=ExecutorId("e"),
+        container_id=container_id,
+        update_id=UpdateId("u"),
+        timestamp_us=finished_us,
+    )
+    invariant = HalfIsNotFinished(cluster(agents=1))
+    for message in (ContainerExited(container_id, killed=True), Update(framework_id=FrameworkId("f"), status=status)):
+        invariant.look(Event(0, KILLED_US, "message", "agent0", "agent", "", "", message, ""))
+
+
+def test_an_executor_may_be_killed_after_its_task_has_finished() -> None:
+    report_finished_after_a_kill(Source.EXECUTOR, KILLED_US - 1)
+
+
+@pytest.mark.parametrize(("source", "finished_us"), [(Source.EXECUTOR, KILLED_US + 1), (Source.AGENT, KILLED_US)])
+def test_the_task_of_a_killed_executor_cannot_finish(source: Source, finished_us: int) -> None:
+    with pytest.raises(InvariantViolation, match="was interrupted"):
+        report_finished_after_a_kill(source, finished_us)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from importlib import import_module
 from pathlib import Path
+
+import pytest
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs/reference/parity.md").read_text()
@@ -13,9 +16,20 @@ ROWS = [
 ]
 
 
-def test_every_claim_names_a_test_that_exists() -> None:
+def test_every_row_has_a_mark_and_every_gap_a_note() -> None:
     assert len(ROWS) > 50
-    for name, mark, notes, test in ROWS:
+    for name, mark, notes, evidence in ROWS:
         assert mark in ("have", "partly", "not"), name
         assert notes or mark != "partly", name
-        assert test == "" if mark == "not" else (ROOT / "tests" / test.strip("`")).is_file(), name
+        assert bool(evidence) == (mark != "not"), name
+
+
+@pytest.mark.parametrize("evidence", sorted({row[-1] for row in ROWS if row[-1]}))
+def test_every_claim_names_a_test_that_must_pass(evidence: str) -> None:
+    file, title = evidence.split(": ")
+    path = Path("tests", file.strip("`"))
+    assert path.match("test_*.py"), "pytest does not collect that file"
+
+    module = import_module(".".join(path.with_suffix("").parts))
+    test = getattr(module, f"test_{title.replace(' ', '_')}")
+    assert not {"skip", "xfail"} & {mark.name for mark in getattr(test, "pytestmark", [])}

@@ -1,7 +1,7 @@
 """Benchmarks the replicated registry: commits, leader failover, agent re-registration after failover, and restarts.
 
     python -m benchmarks.cluster.registry commits [--commits 20000] [--in-flight 100] [--rounds 3]
-    python -m benchmarks.cluster.registry failover [--kills 11]
+    python -m benchmarks.cluster.registry failover [--kills 11] [--silent]
     python -m benchmarks.cluster.registry reregister [--agents 2000] [--tasks 20000] [--rounds 3]
     python -m benchmarks.cluster.registry replace [--writers 4]
     python -m benchmarks.cluster.registry restart [--entries 100000]
@@ -253,7 +253,7 @@ def failover(options: argparse.Namespace) -> None:
     with fresh_cluster(3) as cluster:
         for number in range(options.kills):
             time.sleep(SETTLE_S + random.random() * 0.1)
-            led_s, wrote_s = asyncio.run(_one_failover(cluster, number + 1))
+            led_s, wrote_s = asyncio.run(_one_failover(cluster, number + 1, is_silent=options.silent))
             leads.append(led_s)
             writes.append(wrote_s)
             print(f"  kill {number + 1}: another leads after {led_s:.3f} s, first write {wrote_s:.3f} s", flush=True)
@@ -265,7 +265,7 @@ def failover(options: argparse.Namespace) -> None:
     )
 
 
-async def _one_failover(cluster: LocalCluster, value: int) -> tuple[float, float]:
+async def _one_failover(cluster: LocalCluster, value: int, *, is_silent: bool) -> tuple[float, float]:
     """Seconds from the kill until another leads, and until a write is acknowledged; the dead one is started again."""
     addresses, keys = credentials(cluster.masters, cluster.key_dir, False)
     async with Client(addresses, keys, timeout_s=30) as client:
@@ -275,13 +275,15 @@ async def _one_failover(cluster: LocalCluster, value: int) -> tuple[float, float
         addresses, keys = credentials(left, cluster.key_dir, False)
         async with Client(addresses, keys, timeout_s=30) as other:
             await other.leader()
-            leader.signal(signal.SIGKILL)
+            leader.signal(signal.SIGSTOP if is_silent else signal.SIGKILL)
             began = time.monotonic()
             while (await other.leader()) in ("", dead):
                 await asyncio.sleep(0.002)
             led_s = time.monotonic() - began
             await _weight(other, value)
             wrote_s = time.monotonic() - began
+    if is_silent:
+        leader.signal(signal.SIGKILL)
     leader.ended()
     leader.start()
     return led_s, wrote_s
@@ -516,6 +518,7 @@ def main() -> None:
     one.set_defaults(run=commits)
     two = kinds.add_parser("failover")
     two.add_argument("--kills", type=int, default=11)
+    two.add_argument("--silent", action="store_true", help="freeze the leader, so that its connections stay open")
     two.set_defaults(run=failover)
     four = kinds.add_parser("reregister")
     four.add_argument("--agents", type=int, default=2_000)

@@ -77,7 +77,7 @@ class Entry(NamedTuple):
 
 def _signature(node: Function, name: str, *, returns: bool = True) -> str:
     parameters = re.sub(r"^(self|cls)\b[^,]*(, /)?(, )?", "", ast.unparse(node.args))
-    parameters = re.sub(r", _\w+: \w+=\w+$", "", parameters)
+    parameters = re.sub(r", _\w+: [^=]+=\w+$", "", parameters)
     parameters = re.sub(r"(: [^=]+)=", r"\1 = ", parameters)
     result = f" -> {ast.unparse(node.returns)}" if returns and node.returns else ""
     if any(ast.unparse(one).endswith("property") for one in node.decorator_list):

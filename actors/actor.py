@@ -153,7 +153,7 @@ class Context:
 
     def sent(self) -> list[tuple[Address, Message]]:
         """The messages requested so far, in order; most unit tests check these."""
-        return [(e.to, e.message) for e in self.effects if isinstance(e, Send | SendAtOnce)]
+        return [(effect.to, effect.message) for effect in self.effects if isinstance(effect, Send | SendAtOnce)]
 
 
 class ActorLike(Protocol):
@@ -208,19 +208,20 @@ class Actor:
 
     handlers: ClassVar[dict[type[Message], Handler]] = {}
     """The handler of each class of message."""
-    _public: ClassVar[dict[type[Message], Handler]] = {}
+    _unguarded: ClassVar[dict[type[Message], Handler]] = {}
     """The handlers that accept any sender. Calling a guard for them would add a tenth to the cost of a message."""
     guards: Mapping[Sender | None, Guard] = {None: anybody, Sender.ANYBODY: anybody, Sender.PORT: from_port}
     """What checks each kind of sender that a handler can declare."""
 
     def __init_subclass__(cls, **kwargs: Any) -> None:
         super().__init_subclass__(**kwargs)
-        cls.handlers = dict(cls.handlers)
+        cls.handlers = dict(cls.handlers)  # a copy, or the base class would get these handlers too
         for attribute in vars(cls).values():
             for kind in getattr(attribute, "__handles__", ()):
                 cls.handlers[kind] = attribute
+
         unguarded = (None, Sender.ANYBODY)
-        cls._public = {
+        cls._unguarded = {
             kind: handler for kind, handler in cls.handlers.items() if vars(handler)["__sender__"] in unguarded
         }
 
@@ -228,14 +229,16 @@ class Actor:
         """Called first; the persisted records are in `ctx.recovered`."""
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        handler = self._public.get(type(message))
+        handler = self._unguarded.get(type(message))
         if handler is not None:
             handler(self, ctx, sender, message)
             return
+
         handler = self.handlers.get(type(message))
         if handler is None:
             ctx.warn("unexpected_message", kind=type(message).__name__, sender=sender)
             return
+
         admitted = self.guards[handler.__sender__](ctx, sender, message)  # type: ignore[attr-defined]
         if admitted is not None:
             handler(self, ctx, admitted, message)

@@ -118,12 +118,16 @@ class Agent(Actor):
         )
         kills = self.tasks.kills
         self.recovery = Recovery(settings, self.reports, self.tasks, self.executors, self.workload)
+
         self.requests = ClientRequests(self.workload)
         self.disk = DiskPressure(self.workload, self.conditions)
         self.sessions = ExecSessions(self.registration, self.workload, settings)
+
+        # Earlier parts reach later ones through callbacks.
         self.tasks.exit_listeners.append(self.sessions.on_container_exited)
         self.tasks.warn = self.sessions.warn
         self.reports.on_framework_left = self._report_frameworks
+
         self.checks = Checks(self.reports, self.tasks, self.sessions, self.workload)
         self.configuration = Configuration(
             settings.hostname, self.registration, self.reports, self.tasks, self.sessions, self.workload
@@ -135,6 +139,7 @@ class Agent(Actor):
         self._polls_left = 0
         for create in extensions:
             self.extensions.add(create(self))
+
         parts = (part for part in vars(self).values() if isinstance(part, PARTS))
         self._parts = Composition(
             (self, *parts, kills, sizes, self.sessions.audit, *self.extensions.parts),
@@ -170,12 +175,15 @@ class Agent(Actor):
         self.extensions.emit("agent_started", ctx)
         records = ctx.recovered
         identity = records.get(IDENTITY_KEY)
-        if isinstance(identity, AgentIdentityRecord) and self._is_copy(ctx, identity):
+        if not isinstance(identity, AgentIdentityRecord):
+            identity = None
+        elif self._is_copy(ctx, identity):
             for key in records:
                 ctx.persist(key, None)
             records = {}
             identity = None
-        self.registration.load(ctx, identity if isinstance(identity, AgentIdentityRecord) else None)
+
+        self.registration.load(ctx, identity)
         self.access.restore(records.get(ACCESS_KEY))
         self.keys.restore(ctx, records.get(CLIENTS_KEY))
         ctx.set_timer(GC_TIMER, self.settings.gc_interval_ms * 1_000)
@@ -190,7 +198,10 @@ class Agent(Actor):
     def _is_copy(self, ctx: Context, identity: AgentIdentityRecord) -> bool:
         """Whether the records were copied from another agent, which runs or will run elsewhere. Their tasks belong to
         that agent and must not be reported from here."""
-        why = "" if self.settings.moved else copied(identity.location, self.settings.location)
+        if self.settings.moved:
+            return False
+
+        why = copied(identity.location, self.settings.location)
         if why:
             text = (
                 f"this work directory is a copy ({why}): this is a new agent, and the tasks stay those of "
@@ -247,7 +258,7 @@ class Agent(Actor):
             identity.agent_id,
             identity.cluster_id,
             tuple(run.report() for run in self.workload.runs() if not self.recovery.may_be_queued(run)),
-            tuple(e.report() for framework in frameworks for e in framework.executors.values()),
+            tuple(executor.report() for framework in frameworks for executor in framework.executors.values()),
             tuple((framework.framework_id, framework.info) for framework in frameworks),
             conditions=self.conditions.all,
             ended_tasks=len(self.workload.ended),
@@ -259,24 +270,27 @@ class Agent(Actor):
 
     def _abandoned_text(self) -> str:
         """What an operator must know before following the advice to start with an empty work directory."""
+        sentences = [self.workload.abandoned_text()]
         count = len(self.resources.volumes)
-        volumes = f"It has {count} persistent volumes: keep its directory `volumes`, which holds their data"
-        return ". ".join(filter(None, (self.workload.abandoned_text(), volumes if count else "")))
+        if count:
+            sentences.append(f"It has {count} persistent volumes: keep its directory `volumes`, which holds their data")
+        return ". ".join(filter(None, sentences))
 
     @handles(Registered, sender=Sender.MASTER)
     def on_registered(self, ctx: Context, sender: Address, message: Registered) -> None:
         """Join the cluster: persist the id, resend unacknowledged updates, report missing tasks."""
-        repeated = self.registration.connected and sender == self.registration.master
-        unready = self.recovery.running and not self.recovery.is_late
-        if unready or not self.registration.on_registered(ctx, sender, message):
+        is_repeated = self.registration.connected and sender == self.registration.master
+        is_recovering = self.recovery.running and not self.recovery.is_late
+        if is_recovering or not self.registration.on_registered(ctx, sender, message):
             return
+
         self.access.use(ctx, message.access)
         self.extensions.emit("registered", ctx, message)
         held = self.registration.confirmed_launches(sender, message)
         if self.conditions.blocking is None:  # otherwise they are reported as missing
             for order in held:
                 self.tasks.run(ctx, order)
-        if not repeated:
+        if not is_repeated:
             self.reports.resume(ctx)
             if self.conditions.all:
                 self._report_conditions(ctx)  # some may be newer than our registration request
@@ -309,16 +323,14 @@ class Agent(Actor):
         self.registration.on_ping(ctx, sender, message, self._pong())
 
     def _pong(self) -> Pong:
-        serving = self.workload.serving()
-        digest = self.workload.access.digest
         return Pong(
-            self.registration.agent_id,
-            serving,
-            self.conditions.all,
-            self.reports.sent_end_reports,
-            digest,
-            self.workload.revocable,
-            self.resources.sizes.report(),
+            agent_id=self.registration.agent_id,
+            frameworks=self.workload.serving(),
+            conditions=self.conditions.all,
+            reports=self.reports.sent_end_reports,
+            access_digest=self.workload.access.digest,
+            revocable=self.workload.revocable,
+            volumes=self.resources.sizes.report(),
             keys_digest=self.keys.digest,
             leaving=self.workload.serving(leaving=True),
         )
@@ -352,24 +364,27 @@ class Agent(Actor):
     @handles(RunTasks, sender=Sender.KEY_HOLDER)
     def on_run_tasks(self, ctx: Context, sender: Address, message: RunTasks) -> None:
         """Launch the tasks. If they come from an older leader, or from one that we have left, send a rejection."""
-        if message.queued_indexes and (problem := array_error(message)):
+        problem = None
+        if message.queued_indexes:
+            problem = array_error(message)
+
+        if problem:
             ctx.warn("invalid_order", sender=sender, order="RunTasks", text=problem)
         elif self.registration.is_stale(ctx, message.term):
             ctx.warn("stale_term", sender=sender, order="RunTasks", term=message.term)
             self.tasks.refuse(ctx, sender, message, Reason.AGENT_STALE_TERM)
-        elif (
-            self.registration.queue_launch(ctx, sender, message)
-            or self.registration.leader(ctx, sender, message) is None
-        ):
-            return
+        elif self.registration.queue_launch(ctx, sender, message):
+            pass  # it waits for `on_registered`
+        elif self.registration.leader(ctx, sender, message) is None:
+            pass  # the sender is not our leader
         elif not self.registration.connected:
             # We have reported our tasks to a master, or are about to. Another launch would make that report wrong, and
             # a new leader that relies on it would report a running task as gone.
             ctx.warn("not_connected", sender=sender, order="RunTasks", term=message.term)
             self.tasks.refuse(ctx, sender, message, Reason.AGENT_DISCONNECTED)
-        elif (condition := self.conditions.blocking) is not None:
+        elif self.conditions.blocking is not None:
             # The order was already in flight when the master learned of the condition.
-            text = f"The agent launches nothing now: {condition.text}"
+            text = f"The agent launches nothing now: {self.conditions.blocking.text}"
             self.tasks.refuse(ctx, sender, message, Reason.CONTAINER_LAUNCH_FAILED, text)
         else:
             self.tasks.run(ctx, message)

@@ -131,23 +131,25 @@ class Composition:
             for name, function in marked(type(part)):
                 method = getattr(part, name)
                 for kind in getattr(function, "__handles__", ()):
-                    _enter(self.messages, kind, (guards[function.__sender__], method))
+                    _register(self.messages, kind, (guards[function.__sender__], method))
                 for command in getattr(function, "__commits__", ()):
-                    _enter(self.commits, command, method)
+                    _register(self.commits, command, method)
+
                 for command in getattr(function, "__refusals__", ()):
-                    _enter(self.refusals, command, method)
-                if record := getattr(function, "__recovers__", None):
-                    _enter(self.records, record, method)
-                if timer := getattr(function, "__timer__", ""):
-                    _enter(self.timers, timer, method)
+                    _register(self.refusals, command, method)
+                if hasattr(function, "__recovers__"):
+                    _register(self.records, function.__recovers__, method)
+                if hasattr(function, "__timer__"):
+                    _register(self.timers, function.__timer__, method)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         """Call the handler if the sender is authorized. A message without a handler is logged."""
-        found = self.messages.get(type(message))
-        if found is None:
+        entry = self.messages.get(type(message))
+        if entry is None:
             ctx.warn("unexpected_message", kind=type(message).__name__, sender=sender)
             return
-        guard, handler = found
+
+        guard, handler = entry
         admitted = guard(ctx, sender, message)
         if admitted is not None:
             handler(ctx, admitted, message)
@@ -155,14 +157,14 @@ class Composition:
     def on_timer(self, ctx: Context, name: str) -> None:
         """Call the handler of the timer `kind` or `kind:<rest>`."""
         kind, _, rest = name.partition(":")
-        do = self.timers.get(kind)
-        if do is None:
+        handler = self.timers.get(kind)
+        if handler is None:
             ctx.warn("unknown_timer", name=name)
         else:
-            do(ctx, rest)
+            handler(ctx, rest)
 
 
-def _enter(table: dict[Any, Any], key: Any, value: object) -> None:
+def _register(table: dict[Any, Any], key: Any, value: object) -> None:
     if key in table:
         raise InternalError(f"two methods are marked for {key}")
     table[key] = value

@@ -170,6 +170,8 @@ class Framework(Callbacks):
 
     def __new__(cls, *args: Any, **kwargs: Any) -> Self:
         check_callbacks(cls, Framework)
+
+        # Not in `__init__`, which a subclass may override without calling ours.
         author = super().__new__(cls, *args, **kwargs)
         author.framework_id = FrameworkId("")
         author.connected = False
@@ -322,14 +324,17 @@ class Framework(Callbacks):
             LocalError: The offers are of several agents, or a live task has one of the ids.
         """
         driver = self._driving()
-        asked = tuple(
-            operation if isinstance(operation, Launch) else Launch((), preceded_by=operation)
-            for operation in operations
-        )
-        launched = tuple(tasks)
-        if launched:
-            asked = (Launch(launched, OperationId(operation_id)), *asked)
-        driver.accept(_as_offers(offers), asked, _ms("refuse_s", refuse_s))
+        launches = []
+        for operation in operations:
+            if isinstance(operation, Launch):
+                launches.append(operation)
+            else:  # on the wire, a resource operation precedes a launch, which may be empty
+                launches.append(Launch((), preceded_by=operation))
+
+        tasks = tuple(tasks)
+        if tasks:
+            launches.insert(0, Launch(tasks, OperationId(operation_id)))
+        driver.accept(_as_offers(offers), tuple(launches), _ms("refuse_s", refuse_s))
 
     def accept_gang(
         self,
@@ -353,9 +358,7 @@ class Framework(Callbacks):
             start_timeout_s: Seconds within which all tasks must be RUNNING.
             refuse_s: Seconds for which the unused resources are not offered again, unless `revive` is called.
         """
-        launches = [
-            (offer, [task if isinstance(task, Launch) else Launch((task,)) for task in tasks]) for offer, tasks in parts
-        ]
+        launches = [(offer, [_as_launch(task) for task in tasks]) for offer, tasks in parts]
         self._driving().accept_gang(launches, _ms("refuse_s", refuse_s), _ms("start_timeout_s", start_timeout_s))
 
     def watch_gang(self, task_ids: Iterable[str], start_timeout_s: float = DEFAULT_GANG_START_S) -> None:
@@ -435,7 +438,9 @@ class Framework(Callbacks):
             grace_s: Seconds from SIGTERM to SIGKILL. None: the task's own grace period.
             operation_id: An id of your choice, with which `on_operation` reports the result. Empty: it is not reported.
         """
-        grace_ms = -1 if grace_s is None else _ms("grace_s", grace_s)
+        grace_ms = -1  # the task's own
+        if grace_s is not None:
+            grace_ms = _ms("grace_s", grace_s)
         self._driving().kill(TaskId(task_id), AgentId(agent_id or ""), grace_ms, OperationId(operation_id))
 
     def acknowledge(self, status: Status) -> None:
@@ -460,8 +465,10 @@ class Framework(Callbacks):
         if tasks is None:
             self._driving().reconcile(None)
             return
-        known = tasks if isinstance(tasks, Mapping) else dict.fromkeys(tasks, "")
-        self._driving().reconcile({TaskId(task): AgentId(agent) for task, agent in known.items()})
+
+        if not isinstance(tasks, Mapping):
+            tasks = dict.fromkeys(tasks, "")
+        self._driving().reconcile({TaskId(task): AgentId(agent) for task, agent in tasks.items()})
 
     def send_signal(self, status: Status, number: int, operation_id: str) -> None:
         """Signal the command of the task in `status`, at most once, through its agent. `on_operation` gets the result.
@@ -616,16 +623,28 @@ class Framework(Callbacks):
         """Build the FrameworkInfo from the attributes. Raises ConfigError for invalid ones."""
         if isinstance(self.roles, str) or not self.roles:
             raise ConfigError(f"roles: {self.roles!r} is not a list of roles; write roles = ('name',)")
+
         for role in self.roles:
-            if text := role_error(role):
-                raise ConfigError(f"roles: {text}; choose another name")
+            problem = role_error(role)
+            if problem:
+                raise ConfigError(f"roles: {problem}; choose another name")
+
         if not 0 <= self.failover_timeout_s <= 10 * 365 * 86_400:
             raise ConfigError(f"failover_timeout_s: {self.failover_timeout_s!r} is not a time from 0 to ten years")
-        if text := priority_error(self.priority):
-            raise ConfigError(text)
-        labels = {HANDLES_DRAINS: "true"} if self.handles_drains else {}
-        labels |= {PRIORITY_LABEL: str(self.priority)} if self.priority else {}
-        labels |= {REVOCABLE_LABEL: "true"} if self.takes_revocable else {}
+
+        problem = priority_error(self.priority)
+        if problem:
+            raise ConfigError(problem)
+
+        # FrameworkInfo has no fields for these, so they travel as labels.
+        labels = dict(self.labels)
+        if self.handles_drains:
+            labels[HANDLES_DRAINS] = "true"
+        if self.priority:
+            labels[PRIORITY_LABEL] = str(self.priority)
+        if self.takes_revocable:
+            labels[REVOCABLE_LABEL] = "true"
+
         return FrameworkInfo(
             name=self.name or type(self).__name__,
             user=self.user,
@@ -633,7 +652,7 @@ class Framework(Callbacks):
             failover_timeout_ms=round(self.failover_timeout_s * 1000),
             hostname=self.hostname,
             webui_url=self.webui_url,
-            labels=dict(self.labels) | labels,
+            labels=labels,
         )
 
     def _driving(self) -> SchedulingActions:
@@ -744,6 +763,12 @@ def executor_task(
     return Task(task_id=name, resources=resources, executor=executor, name=task_id, data=data, limits=limits)
 
 
+def _as_launch(task: Task | Launch) -> Launch:
+    if isinstance(task, Launch):
+        return task
+    return Launch((task,))
+
+
 def _as_offers(offers: Offer | OfferId | Iterable[Offer | OfferId]) -> tuple[Offer | OfferId, ...]:
     if isinstance(offers, Offer):
         return (offers,)
@@ -754,6 +779,6 @@ def _as_offers(offers: Offer | OfferId | Iterable[Offer | OfferId]) -> tuple[Off
 
 def _ms(field: str, seconds: float) -> int:
     """Convert seconds to whole milliseconds; infinity becomes the largest value that can be encoded."""
-    if not seconds >= 0:
+    if not seconds >= 0:  # unlike `seconds < 0`, this refuses NaN
         raise ValueError(f"{field}: {seconds!r} is not a number of seconds from 0 on")
     return round(min(seconds, 365 * 86_400) * 1000)

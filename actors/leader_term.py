@@ -64,15 +64,18 @@ class LeaderTerm:
         deposed: Callable[[Context, ProposalRefused], None],
         extensions: Sequence[Callable[[LeaderTerm], object]] = (),
     ) -> None:
-        self.tables = tables = TermTables(settings, facts, allocator, replies)
+        tables = TermTables(settings, facts, allocator, replies)
+        self.tables = tables
         self.facts = facts
         self.cluster = tables.cluster
+
         self.registry = RegistryClient(tables, deposed)
         self.auditor = Auditor(tables, self.registry)
         self.authorizer = Authorizer(tables, self.registry, self.auditor)
         self.secrets = Secrets(tables, self.registry)
         self.job_keys = JobKeys(tables, self.registry)
         self.invitations = Invitations(tables, self.registry, self.job_keys)
+
         self.metrics = TermMetrics(tables, self.registry)
         self.portions = PortionedWork(tables)
         self.sessions = Sessions(tables, self.portions)
@@ -83,6 +86,7 @@ class LeaderTerm:
         self.operations = ResourceOperations(tables, self.offers)
         self.launches = Launches(tables, self.sessions, self.offers, self.operations, self.job_keys)
         self.kills = Kills(tables)
+
         self.history = History(tables)
         self.failures = AgentFailures(tables, self.registry, self.portions, self.sessions, self.offers, self.history)
         self.agents = Agents(
@@ -96,6 +100,7 @@ class LeaderTerm:
             self.operations,
         )
         self.registration_parts = RegistrationParts(tables, self.agents, self.authorizer)
+
         self.operators = Operators(tables, self.registry, self.offers, self.failures)
         self.held = self.operators.held
         self.watchers = Watchers(tables, self.operators)
@@ -106,15 +111,19 @@ class LeaderTerm:
         self.drains = Drains(tables, self.registry, self.kills, self.failures)
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
+
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.authorizer.on_change = self.offers.apply_access
         self.preemption = Preemption(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
+
         self.extensions = Extensions()
         for create in extensions:
             self.extensions.add(create(self))
+
+        kernel_parts = [part for part in vars(self).values() if isinstance(part, TermPart)]
         self.composition = Composition(
-            [*(part for part in vars(self).values() if isinstance(part, TermPart)), *self.extensions.parts],
+            [*kernel_parts, *self.extensions.parts],
             {
                 **Actor.guards,
                 Sender.KEY_HOLDER: replies.key_holder,
@@ -127,6 +136,8 @@ class LeaderTerm:
                 Sender.FRAMEWORK: self.sessions.subscribed,
             },
         )
+
+        # These parts dispatch to the others, which is possible only now that all exist.
         self.registry.steps = self.composition
         self.sessions.dispatch = self.authorizer.dispatch = self.composition.on_message
 
@@ -137,6 +148,7 @@ class LeaderTerm:
             recover = self.composition.records.get(type(record))
             if recover is not None:  # facts about the cluster and its members are in the message itself
                 recover(ctx, record)
+
         self.failures.expect_agents(ctx)
         self.extensions.emit("term_began", ctx, message.records)
         self.quotas.begin(ctx)
@@ -153,8 +165,8 @@ class LeaderTerm:
         self.operations.give_up(ctx, refused)
         self.watchers.end(ctx, refused)
         self.held.give_up(ctx, refused)
-        for where in (*self.cluster.agent_at, *self.cluster.framework_at):
-            ctx.send(where, refused)
+        for peer in (*self.cluster.agent_at, *self.cluster.framework_at):
+            ctx.send(peer, refused)
         self.tables.timers.cancel_all(ctx)
 
     def link_lost(self, ctx: Context, node: Node) -> None:
@@ -198,18 +210,20 @@ class LeaderTerm:
     def check(self) -> None:
         """Check that the tables are consistent, and that every disconnected peer has a deadline or is being removed.
         Raises InternalError with every contradiction."""
-        found = [*contradictions(self.cluster, self.tables.outstanding), *self.held.overdue()]
-        if found:
-            raise InternalError("; ".join(found))
+        problems = [*contradictions(self.cluster, self.tables.outstanding), *self.held.overdue()]
+        if problems:
+            raise InternalError("; ".join(problems))
+
         check_allocator = getattr(self.tables.allocator, "check", None)
         if check_allocator is not None:
             check_allocator()
         for agent_id, agent in self.cluster.agents.items():
-            leaves = self.portions.is_under_way(("lose", agent_id))
-            if not (agent.connected or self.tables.liveness.awaits(agent_id) or leaves):
+            is_leaving = self.portions.is_under_way(("lose", agent_id))
+            if not (agent.connected or self.tables.liveness.awaits(agent_id) or is_leaving):
                 raise InternalError(f"agent {agent_id} is away, and nobody waits for it")
+
         for framework_id, framework in self.cluster.frameworks.items():
-            asked = self.registry.pending.about(("framework", framework_id)) is not None
-            waits = asked or self.tables.timers.is_armed(f"failover:{framework_id}")
-            if not (framework.connected or waits or self.portions.is_under_way(("remove", framework_id))):
+            is_being_written = self.registry.pending.about(("framework", framework_id)) is not None
+            is_awaited = is_being_written or self.tables.timers.is_armed(f"failover:{framework_id}")
+            if not (framework.connected or is_awaited or self.portions.is_under_way(("remove", framework_id))):
                 raise InternalError(f"framework {framework_id} is away, and nobody waits for it")

@@ -75,9 +75,9 @@ class Master(Actor):
         """The keys that encrypt secrets; set by whoever creates the master."""
         self.key_files: Callable[[], KeyFiles] = KeyFiles
         """Reads what the key directory holds for others; set likewise."""
-        self._asks = False
+        self._is_ask_scheduled = False
 
-    # -- for queries from beside it: tests, simulations. What does not lead knows nothing.
+    # -- for tests and simulations. A master that does not lead has empty tables.
 
     @property
     def leading(self) -> bool:
@@ -86,7 +86,9 @@ class Master(Actor):
     @property
     def term(self) -> Term:
         """The term in which this master leads; 0 if it is not the leader."""
-        return Term(0) if self.leadership is None else self.leadership.facts.number
+        if self.leadership is None:
+            return Term(0)
+        return self.leadership.facts.number
 
     @property
     def led(self) -> LeaderTerm:
@@ -97,16 +99,21 @@ class Master(Actor):
 
     @property
     def cluster(self) -> ClusterState:
-        known = self.leadership
-        return ClusterState(self.settings, self._make_allocator()) if known is None else known.cluster
+        if self.leadership is None:
+            return ClusterState(self.settings, self._make_allocator())
+        return self.leadership.cluster
 
     @property
     def offers(self) -> OfferTable:
-        return OfferTable(0) if self.leadership is None else self.leadership.tables.outstanding
+        if self.leadership is None:
+            return OfferTable(0)
+        return self.leadership.tables.outstanding
 
     @property
     def allocator(self) -> Allocator:
-        return self._make_allocator() if self.leadership is None else self.leadership.tables.allocator
+        if self.leadership is None:
+            return self._make_allocator()
+        return self.leadership.tables.allocator
 
     # -- who leads
 
@@ -118,8 +125,8 @@ class Master(Actor):
         self._ask_later(ctx)
 
     def _ask_later(self, ctx: Context) -> None:
-        if not self._asks:
-            self._asks = True
+        if not self._is_ask_scheduled:
+            self._is_ask_scheduled = True
             ctx.set_timer(ASK_TIMER, ASK_REGISTRY_US)
 
     @handles(Leading, sender=Sender.PORT)
@@ -127,6 +134,7 @@ class Master(Actor):
         """Start a term, discarding the state of any earlier one. Agents and frameworks must register again."""
         if sender != REGISTRY or (self.leadership is not None and message.term <= self.leadership.facts.number):
             return
+
         self._step_down(ctx, address(ctx.node, ctx.name), message.term)
         master_id = MasterId(f"{ctx.rng.getrandbits(64):016x}")
         facts = TermFacts(
@@ -168,7 +176,8 @@ class Master(Actor):
         """End the term: another master leads, or will."""
         self.replies.leader = leader
         self.replies.term = term
-        ended, self.leadership = self.leadership, None
+        ended = self.leadership
+        self.leadership = None
         if ended is not None:
             ended.end(ctx, Refused("not-leading", "This master no longer leads", leader=leader, term=term))
 
@@ -209,12 +218,12 @@ class Master(Actor):
             super().on_message(ctx, sender, message)
         elif self.leadership is not None:
             self.leadership.on_message(ctx, sender, message)
-        elif sender != REGISTRY:
+        elif sender != REGISTRY:  # its late answers to an ended term need no refusal
             self.replies.refuse(ctx, sender, message, "not-leading", "This master does not lead")
 
     def on_timer(self, ctx: Context, name: str) -> None:
         if name == ASK_TIMER:
-            self._asks = False
+            self._is_ask_scheduled = False
             if self.leadership is None:
                 self._ask_registry(ctx)
         elif self.leadership is not None:

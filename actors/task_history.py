@@ -3,13 +3,24 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import NamedTuple
 
 from ..protocol.ids import UpdateId
 from ..protocol.ownership import DRAIN, PREEMPTION
 from ..protocol.task_state import TaskState
 
 Change = tuple[int, str, str, str]
-"""`(time_us, state, reason, message)`"""
+"""The fields of `NamedChange`. Histories hold plain tuples, as on the wire, since those are much quicker to make."""
+
+
+class NamedChange(NamedTuple):
+    """A `Change`, for reading."""
+
+    time_us: int
+    state: str
+    reason: str
+    message: str
+
 
 MAX_HISTORY = 20
 """Changes remembered for a task: the first and the newest ones."""

@@ -64,22 +64,31 @@ class Timers:
 
     def next_due_us(self) -> int | None:
         """When the next active timer is due; None if there is none."""
-        heap = self._heap
-        while heap and heap[0][2].timers.get(heap[0][3]) != heap[0][1]:
-            heappop(heap)
-        return heap[0][0] if heap else None
+        while self._heap:
+            due_us, mark, cell, name = self._heap[0]
+            if cell.timers.get(name) == mark:
+                return due_us
+            heappop(self._heap)
+        return None
 
     def may_be_due(self, now_us: int) -> bool:
         """False if no timer is due. Quicker than `pop_due`, because it also counts outdated entries."""
-        return self._heap[0][0] <= now_us if self._heap else False
+        if not self._heap:
+            return False
+        due_us, _, _, _ = self._heap[0]
+        return due_us <= now_us
 
     def pop_due(self, now_us: int) -> Entry | None:
         """Pop the earliest active timer that is due. Its mark stays in its cell."""
         due_us = self.next_due_us()
-        return heappop(self._heap) if due_us is not None and due_us <= now_us else None
+        if due_us is not None and due_us <= now_us:
+            return heappop(self._heap)
+        return None
 
     def _sweep(self) -> None:
-        self._heap = [entry for entry in self._heap if entry[2].timers.get(entry[3]) == entry[1]]
+        self._heap = [
+            (due_us, mark, cell, name) for due_us, mark, cell, name in self._heap if cell.timers.get(name) == mark
+        ]
         heapify(self._heap)
         self._swept_length = max(MIN_SWEEP, len(self._heap))
 
@@ -153,9 +162,11 @@ class MessageLoop(ActorSystem):
         self._regulated: Regulated | None = None
         #: a handler that takes longer is logged
         self._long_ns = settings.slow_handler_ms * 1_000_000
+        #: added to the monotonic clock, it gives a wall clock that never goes back
         self._offset_us = (time.time_ns() - time.monotonic_ns()) // 1_000
         self._seeds = random.SystemRandom()
         self._timers = Timers()
+        #: (recipient, sender, principal, cause, message); plain tuples, because one is made for every message
         self._inbox: deque[tuple[_Target, Address, Principal, str, Message]] = deque()
         #: the queue for urgent ports
         self._urgent: deque[tuple[PortCell | LostLink, Address, Principal, str, Message]] = deque()
@@ -195,8 +206,10 @@ class MessageLoop(ActorSystem):
 
     def queued(self) -> tuple[int, int]:
         """Return the numbers of remote and of local messages that wait in this process's queues."""
-        local_ones = sum(entry[2] == LOCAL for queue in (self._inbox, self._urgent) for entry in queue)
-        return len(self._inbox) + len(self._urgent) - local_ones, local_ones
+        local_count = sum(
+            principal == LOCAL for queue in (self._inbox, self._urgent) for _, _, principal, _, _ in queue
+        )
+        return len(self._inbox) + len(self._urgent) - local_count, local_count
 
     def _deliver(self, actor: str, sender: Address, principal: Principal, cause: str, message: Message) -> None:
         target = self._names.get(actor)
@@ -221,7 +234,7 @@ class MessageLoop(ActorSystem):
     def _drop(self, actor: str, sender: Address, cause: str, message: Message) -> None:
         self.counts["dropped"] += 1
         count = self.counts["dropped"]
-        if not count & (count - 1):  # log only the 1st, 2nd, 4th, 8th ... drop, to avoid flooding the log
+        if count.bit_count() == 1:  # log only the 1st, 2nd, 4th, 8th ... drop, to avoid flooding the log
             fields = {"sender": sender, "kind": type(message).__name__, "count": count}
             self._log("warning", "inbox_full", fields, actor, cause)
 
@@ -238,6 +251,7 @@ class MessageLoop(ActorSystem):
         started_us = time.monotonic_ns() // 1_000
         if not self._timers.may_be_due(started_us):
             return
+
         for _ in range(self.settings.turn_messages):
             entry = self._timers.pop_due(started_us)
             if entry is None or not self._running:
@@ -248,25 +262,36 @@ class MessageLoop(ActorSystem):
             self._check_slow(cell, f"timer {name}", time.monotonic_ns() - before_ns)
 
     def _turn(self) -> None:
-        """Run one turn. This is the hot loop: any work here adds to the cost of every message."""
+        """Run one turn."""
         while self._urgent:
             self._handle_rare_entry(*self._urgent.popleft())
+
+        if self._inbox:
+            self._handle_messages(min(self.settings.turn_messages, len(self._inbox)))
+            if not self._inbox and not self._stopping:
+                self._fire_due()  # so that an update and the offer of the freed resources leave in one frame
+        self._finish_turn()
+
+    def _handle_messages(self, count: int) -> None:
+        """Handle the inbox's first entries. This is the hot loop: any work here adds to the cost of every message."""
         inbox = self._inbox
         routes = self._routes
         monotonic_ns = time.monotonic_ns
         slow_ns = self._long_ns
         offset_us = self._offset_us
         started_ns = monotonic_ns()
-        count = min(self.settings.turn_messages, len(inbox))
+
         for _ in range(count):
             target, sender, principal, cause, message = inbox.popleft()
             if not isinstance(target, Cell):
                 self._handle_rare_entry(target, sender, principal, cause, message)
                 continue
+
             actor = target.actor
             if actor is None:
                 self._dead_letter(target.spec.name, sender, cause, message)
                 continue
+
             ctx = target.ctx
             ctx.principal = principal
             ctx.cause = cause
@@ -275,6 +300,7 @@ class MessageLoop(ActorSystem):
                 actor.on_message(ctx, sender, message)
                 effects = ctx.effects
                 if effects:
+                    # The usual case, one Send that waits for no commit, is routed here without further calls.
                     first = effects[0]
                     if len(effects) > 1 or type(first) is not Send or target.holding:
                         self._apply_effects(target, effects)
@@ -287,13 +313,11 @@ class MessageLoop(ActorSystem):
                 self._crashed(target, error)
                 if not self._running:
                     break
+
             ended_ns = monotonic_ns()
             if ended_ns - started_ns > slow_ns:
                 self._check_slow(target, type(message).__name__, ended_ns - started_ns)
             started_ns = ended_ns
-        if count and not inbox and not self._stopping:
-            self._fire_due()  # so that an update and the offer of the freed resources leave in one frame
-        self._finish_turn()
 
     def _handle_rare_entry(
         self, target: PortCell | LostLink, sender: Address, principal: Principal, cause: str, message: Message
@@ -305,6 +329,7 @@ class MessageLoop(ActorSystem):
             return
         if cell not in self._to_flush:
             self._to_flush.append(cell)
+
         port = cell.port
         if not isinstance(target, LostLink):
             self._guarded(cell.name, port.on_message, sender, cause, principal, message)
@@ -315,10 +340,13 @@ class MessageLoop(ActorSystem):
         """Commit, release the held Sends, then flush."""
         if not self._commit():
             return
-        ports, self._to_flush = self._to_flush, []
+
+        ports = self._to_flush
+        self._to_flush = []
         for cell in ports:
             if cell.flush is not None:
                 self._guarded(cell.name, cell.flush)
+
         if self.transport is not None:
             self.transport.flush()
         if len(self._inbox) > 2 * self.settings.max_inbox:
@@ -353,8 +381,10 @@ class MessageLoop(ActorSystem):
         """Like `_send_from`, for an address that is not in `_routes`."""
         node = to.rpartition("/")[0]
         transport = self.transport
-        if not node or transport is None or node == transport.node:
-            self._dead_letter(actor_of(to) if not node or transport else to, sender, cause, message)
+        if not node or (transport is not None and node == transport.node):
+            self._dead_letter(actor_of(to), sender, cause, message)
+        elif transport is None:
+            self._dead_letter(to, sender, cause, message)
         else:
             try:
                 transport.send(to, name, cause, message)
@@ -367,12 +397,12 @@ class MessageLoop(ActorSystem):
         """Handle a message for an unknown mailbox. A remote sender gets a refusal."""
         if self._ending and not node_of(sender):
             return  # expected between local actors during shutdown
+
         self.counts["dead_letters"] += 1
         kind = type(message).__name__
         is_late = name in self.cells and not self.alive()  # its last actor has ended, so the process is about to
-        self._log(
-            "info" if is_late else "warning", "dead_letter", {"to": name, "kind": kind, "sender": sender}, "", cause
-        )
+        level = "info" if is_late else "warning"
+        self._log(level, "dead_letter", {"to": name, "kind": kind, "sender": sender}, "", cause)
         if node_of(sender) and self.transport is not None and not isinstance(message, Refused):
             text = f"there is no actor {name!r} in {self._node()}"
             self.transport.send(sender, name, cause, Refused(reason="unknown-actor", text=text, about=kind))
@@ -380,7 +410,9 @@ class MessageLoop(ActorSystem):
     # -- ActorSystem's abstract methods --------------------------------------------------------------------------------
 
     def _node(self) -> Node:
-        return Node("") if self.transport is None else self.transport.node
+        if self.transport is None:
+            return Node("")
+        return self.transport.node
 
     def _now_us(self) -> int:
         return time.monotonic_ns() // 1_000 + self._offset_us

@@ -106,7 +106,7 @@ class StatusUpdates:
         if not self._workload.frameworks[run.framework_id].leaving:
             self._send_outcome(ctx, run, TaskOutcome(state, Reason.NONE, message))
 
-    def note_start(self, ctx: Context, run: TaskRun) -> None:
+    def report_start(self, ctx: Context, run: TaskRun) -> None:
         """Send RUNNING. For an instance of an array, do so only if it has not finished by the next batch."""
         if run.array is None or run.task.has_checks:
             self.send_state(ctx, run, TaskState.RUNNING)
@@ -116,7 +116,7 @@ class StatusUpdates:
             self.send_batch_within(ctx, BATCH_US)
 
     def send_start(self, ctx: Context, run: TaskRun) -> None:
-        """Send the RUNNING that `note_start` has held back, if any."""
+        """Send the RUNNING that `report_start` has held back, if any."""
         if run in self._started:
             del self._started[run]
             self.send_state(ctx, run, TaskState.RUNNING)
@@ -175,17 +175,20 @@ class StatusUpdates:
         self.counts[status.state] += 1
         if run is not None and run.killed_by and status.state is TaskState.KILLED:
             status = replace(status, killed_by=run.killed_by)  # the next leader would not know
+
         update = self.streams.add(stream, status, ctx.now_us, name)
         if run is not None and stream.terminal:
             if run.killed_by and status.state is TaskState.KILLED:
                 at_us, state, reason, text = stream.history[-1]
                 stream.history[-1] = (at_us, state, reason, with_killer(text, run.killed_by))
             stream.ended = run.report(whole=True)
+
         if run is not None:
             self.extensions.emit("task_updated", ctx, run, status)
         if update is not None and run is not None and run.has_queue and status.state in _BATCHED:
             self._add_to_batch(ctx, stream, update)
             return
+
         ctx.persist(stream.record_key, self.streams.save(stream))
         if update is not None:
             self._send_waiting(ctx)
@@ -225,15 +228,20 @@ class StatusUpdates:
     def _send_waiting(self, ctx: Context) -> None:
         if not (self._batch or self._finished):
             return
-        batch, self._batch = self._batch, []
+
+        batch = self._batch
+        self._batch = []
         for stream, update in batch:
             if self.streams.unsaved.get(stream.key) is stream:
                 ctx.persist(stream.record_key, self.streams.save(stream))
             if self.streams.connected and stream.pending:
                 ctx.send(self._registration.master, update)
-        finished, self._finished = self._finished, {}
+
+        finished = self._finished
+        self._finished = {}
         for array, ends in finished.items():
             self._send_finished(ctx, array, sorted(ends, key=lambda pair: pair[0].index))
+
         for container_id in self._to_forget:
             ctx.send(CONTAINERIZER, ForgetContainer(container_id))
         self._to_forget.clear()
@@ -250,15 +258,17 @@ class StatusUpdates:
             array.ends[run.index] = end
             run.stream.ended = run.report(whole=True)
             ended.append((run, status))
-        self.counts.update(dict.fromkeys(_BATCHED, len(finished)))
+
+        self.counts[TaskState.RUNNING] += len(finished)
+        self.counts[TaskState.FINISHED] += len(finished)
         array.save(ctx)
         self.extensions.emit("array_finished", ctx, ended)
         if self.streams.connected:
             indexes = arrays.ranges_of(run.index for run, _ in finished)
             ends = tuple([end for _, end in finished])
             number = self.streams.task_number
-            told = ArrayFinished(array.framework_id, agent_id, array.name, indexes, ends, task_number=number)
-            ctx.send(self._registration.master, told)
+            message = ArrayFinished(array.framework_id, agent_id, array.name, indexes, ends, task_number=number)
+            ctx.send(self._registration.master, message)
 
     def end(self, ctx: Context, run: TaskRun, outcome: TaskOutcome) -> None:
         """Record that a task has fully terminated, and notify its framework unless that was removed."""
@@ -275,7 +285,7 @@ class StatusUpdates:
             del self._started[run]
             stream = run.stream
             stream.state = outcome.state
-            end = InstanceEnd(stream.history[0][0], stream.running_since_us, ctx.now_us, outcome.statistics)
+            end = InstanceEnd(stream.launched_us, stream.running_since_us, ctx.now_us, outcome.statistics)
             self._finished.setdefault(run.array, []).append((run, end))
         else:
             self._send_outcome(ctx, run, outcome)
@@ -294,6 +304,7 @@ class StatusUpdates:
         else:
             self._workload.containers.pop(run.container_id, None)
             self._workload.counters.executors_terminated += 1
+
         if run.stream.checks is not None:
             ctx.send(CHECKS, StopChecks(run.container_id))
         if run.task.max_completion_ms > 0:
@@ -305,18 +316,24 @@ class StatusUpdates:
         remains as history."""
         if run.array is None or run.may_be_saved:
             ctx.persist(run.record_key, None)
+
         self._workload.remove_run(framework, run)
         stream = run.stream
         is_outdated = stream.is_bulky
         if stream.ended is None:  # the end had no recipient
             stream.ended = run.report(whole=True)
             is_outdated = True
+
         self.streams.drop(stream)
         if is_outdated:
             ctx.persist(stream.record_key, self.streams.save(stream))
+
+        # The record that keeps the end: the array's for a quick instance, and otherwise the stream's.
+        keeper: Array | str = stream.record_key
         if run.array is not None:
             run.array.close(ctx, (run.index,))
-        keeper = run.array if run.array is not None and run.index in run.array.ends else stream.record_key
+            if run.index in run.array.ends:
+                keeper = run.array
         delete_ended(ctx, self._workload.ended.add(keeper, stream.ended))
         self.forget_if_empty(ctx, framework)
 
@@ -333,10 +350,10 @@ class StatusUpdates:
         while self._unreported_ends:
             task = self._unreported_ends.popleft()
             self.sent_end_reports += 1
-            told = RecalledTasks(
+            message = RecalledTasks(
                 self._registration.agent_id, (task,), 0, ctx.now_us, unasked=True, number=self.sent_end_reports
             )
-            ctx.send(self._registration.master, told)
+            ctx.send(self._registration.master, message)
 
     def _forget_stream(self, ctx: Context, stream: Stream) -> None:
         if stream.saved:
@@ -354,8 +371,8 @@ class StatusUpdates:
         """Discard the updates of a removed framework, and forget its ended tasks at once."""
         self._send_waiting(ctx)
         framework = self._workload.frameworks.get(framework_id)
-        for stream in [s for s in self.streams.streams.values() if s.framework_id == framework_id]:
-            run = framework.runs.get(stream.task_id) if framework is not None else None
+        for stream in [stream for stream in self.streams.streams.values() if stream.framework_id == framework_id]:
+            run = self._workload.run(framework_id, stream.task_id)
             if framework is not None and run is not None and stream.terminal:
                 self._forget_and_report(ctx, framework, run)
             else:
@@ -368,7 +385,9 @@ class StatusUpdates:
         if len(self.streams.streams) >= self._max_streams:
             self.drop_once(ctx, self._registration.master, key, reason, text, state)
             return
-        stream = self.streams.open(*key, run_id(key[1], ctx.rng.getrandbits(48)))
+
+        framework_id, task_id = key
+        stream = self.streams.open(framework_id, task_id, run_id(task_id, ctx.rng.getrandbits(48)))
         status = self._drop_status(ctx, stream.task_id, reason, text, state)
         self.record(ctx, stream, replace(status, update_id=stream.next_update_id()))
 
@@ -394,6 +413,7 @@ class StatusUpdates:
     def on_acknowledge_array(self, ctx: Context, _sender: Address, message: AcknowledgeArray) -> None:
         if not self._registration.connected or indexes_error(message.indexes):
             return
+
         updates = arrays.acknowledged_updates(message)
         runs = (self._workload.run(message.framework_id, task_id) for task_id, _ in updates)
         array = next((run.array for run in runs if run and run.array and run.array.name == message.array), None)
@@ -407,19 +427,21 @@ class StatusUpdates:
         stream = self.streams.streams.get((framework_id, task_id))
         if stream is None:
             return
+
         updates = self.streams.acknowledge(stream, update_id, ctx.now_us)
         if updates is None:
             return
         if stream.closed:
             framework = self._workload.frameworks.get(framework_id)
-            run = framework.runs.get(task_id) if framework is not None else None
-            if framework is not None and run is not None:
+            if framework is not None and task_id in framework.runs:
+                run = framework.runs[task_id]
                 self.forget(ctx, framework, run)
                 if run.task.group_executor:
                     self._end_group_executor(ctx, framework, run.task.group_executor)
             else:
                 self._forget_stream(ctx, stream)
             return
+
         if not self._is_save_scheduled:
             self._is_save_scheduled = True
             ctx.set_timer(SAVE_TIMER, SAVE_AFTER_US)
@@ -452,9 +474,9 @@ class StatusUpdates:
 
     def sent_reports(self) -> int:
         """Return the value of `RegisterAgent.reports`. A restart or a full queue may have dropped unsent reports."""
-        return (
-            self.sent_end_reports if self._has_registered and len(self._unreported_ends) < MAX_UNREPORTED_ENDS else -1
-        )
+        if self._has_registered and len(self._unreported_ends) < MAX_UNREPORTED_ENDS:
+            return self.sent_end_reports
+        return -1
 
     def _send(self, ctx: Context, updates: list[Update]) -> None:
         self._send_waiting(ctx)

@@ -23,7 +23,7 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.messages.executors import KillExecutorTask
 from ...protocol.messages.scheduler import SetTimeLimits
-from ...protocol.messages.values import NO_LIMITS, CheckState, Task
+from ...protocol.messages.values import NO_LIMITS, CheckState, Command, Task
 from ...protocol.ownership import TRUSTED
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender
@@ -117,57 +117,100 @@ class Tasks:
         if id_error(framework_id) is not None:
             ctx.warn("bad_framework_id", framework=framework_id)
             return
-        master = self._registration.master
+
         framework = self._update_framework(ctx, message)
-        for_executors: dict[Executor, list[Task]] = {}
-        streams = self._reports.streams.streams
-        access = self._workload.access
-        version = message.resource_version
-        has_operations = bool(version or self._resources.record.version)
-        first: TaskId | None = None
-        slots = [
-            task.task_id for task in message.tasks if message.queued_indexes and task.task_id not in framework.runs
-        ]
-        for task in message.tasks:
-            first = first if task.queued and first is not None else task.task_id
-            key = (framework_id, task.task_id)
-            if key in streams or task.task_id in framework.runs or key in self._queues.waiting:
-                continue
-            problem = task_error(task) or volume_refusal(task, framework.info.principal, self._settings.docker_volumes)
-            if problem is not None:
-                self._reports.drop_once(ctx, master, key, Reason.TASK_INVALID, problem, TaskState.ERROR)
-            elif first != task.task_id and (why := self._capacity_error(framework)):
-                self._reports.drop(ctx, key, Reason.AGENT_FULL, why)
-            elif first != task.task_id:
-                self._queues.add(ctx, message, first, task)
-            elif access.enforced and (
-                problem := access.launch_error(framework.info, message.role, task, self._settings.container_pids_limit)
-            ):
-                # Not ERROR: the leader has allowed it, so a table is about to change, or another agent may take it.
-                self._reports.drop_once(ctx, master, key, Reason.TASK_UNAUTHORIZED, problem)
-            elif framework.leaving:
-                text = "The framework was removed and what it ran is being ended"
-                self._reports.drop_once(ctx, master, key, Reason.FRAMEWORK_REMOVED, text)
-            elif why := self._capacity_error(framework) or self._ports_error(task):
-                self._reports.drop(ctx, key, Reason.AGENT_FULL, why)
-            elif self._settings.isolation == "process" and _has_limits(task):
-                self._reports.drop(ctx, key, Reason.TASK_INVALID, NO_LIMITS_HERE)
-            elif has_operations and (problem := self._resources.refusal(task, version, framework)):
-                self._reports.drop(ctx, key, Reason.CONTAINER_LAUNCH_FAILED, problem)
-            elif task.command is not None:
-                self._launch(ctx, framework, message, task, recorded)
-            elif executor := self._add_to_executor(ctx, framework, message, task):
-                for_executors.setdefault(executor, []).append(task)
+        # An array's instances queue behind the tasks that this order launches, not behind any that ran before it.
+        slots = []
+        if message.queued_indexes:
+            slots = [task.task_id for task in message.tasks if task.task_id not in framework.runs]
+
+        for_executors = self._accept_tasks(ctx, framework, message, recorded)
         if message.queued_indexes:
             self._queue_array(ctx, framework, message, slots)
+
+        # A group runs whole or not at all.
         if framework.groups:
             for task in message.tasks:
                 if task.group and task.task_id not in framework.runs:
                     self.kills.kill_group(ctx, framework_id, task.group)
+
         for executor, tasks in for_executors.items():
             self._executors.resize(ctx, executor)
             self._executors.deliver(ctx, executor, tasks)
         self._reports.forget_if_empty(ctx, framework)
+
+    def _accept_tasks(
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, recorded: ContainerId | None
+    ) -> dict[Executor, list[Task]]:
+        """Launch, queue or drop each new task. Returns those that must still be delivered to custom executors."""
+        for_executors: dict[Executor, list[Task]] = {}
+        queue_head: TaskId | None = None
+        for task in order.tasks:
+            if queue_head is None or not task.queued:
+                queue_head = task.task_id
+
+            key = (framework.framework_id, task.task_id)
+            if key in self._reports.streams.streams or task.task_id in framework.runs or key in self._queues.waiting:
+                continue
+
+            problem = task_error(task) or volume_refusal(task, framework.info.principal, self._settings.docker_volumes)
+            if problem is not None:
+                master = self._registration.master
+                self._reports.drop_once(ctx, master, key, Reason.TASK_INVALID, problem, TaskState.ERROR)
+            elif queue_head != task.task_id:
+                self._queue_task(ctx, framework, order, task, behind=queue_head)
+            elif not self._admit(ctx, framework, order, task):
+                continue
+            elif task.command is not None:
+                self._launch(ctx, framework, order, task, recorded)
+            else:
+                executor = self._add_to_executor(ctx, framework, order, task)
+                if executor is not None:
+                    for_executors.setdefault(executor, []).append(task)
+        return for_executors
+
+    def _queue_task(
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task, behind: TaskId
+    ) -> None:
+        """Queue a task if there is room. It passes `_admit` when its turn comes."""
+        problem = self._capacity_error(framework)
+        if problem:
+            self._reports.drop(ctx, (framework.framework_id, task.task_id), Reason.AGENT_FULL, problem)
+        else:
+            self._queues.add(ctx, order, behind, task)
+
+    def _admit(self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task) -> bool:
+        """Return whether a valid task may start here now. If not, report it as dropped."""
+        key = (framework.framework_id, task.task_id)
+        access = self._workload.access
+        if access.enforced:
+            problem = access.launch_error(framework.info, order.role, task, self._settings.container_pids_limit)
+            if problem:
+                # Not ERROR: the leader has allowed it, so a table is about to change, or another agent may take it.
+                self._reports.drop_once(ctx, self._registration.master, key, Reason.TASK_UNAUTHORIZED, problem)
+                return False
+
+        if framework.leaving:
+            text = "The framework was removed and what it ran is being ended"
+            self._reports.drop_once(ctx, self._registration.master, key, Reason.FRAMEWORK_REMOVED, text)
+            return False
+
+        problem = self._capacity_error(framework) or self._ports_error(task)
+        if problem:
+            self._reports.drop(ctx, key, Reason.AGENT_FULL, problem)
+            return False
+
+        if self._settings.isolation == "process" and _has_limits(task):
+            self._reports.drop(ctx, key, Reason.TASK_INVALID, NO_LIMITS_HERE)
+            return False
+
+        # Only resources that an operation has changed have a version.
+        if order.resource_version or self._resources.record.version:
+            problem = self._resources.refusal(task, order.resource_version, framework)
+            if problem:
+                self._reports.drop(ctx, key, Reason.CONTAINER_LAUNCH_FAILED, problem)
+                return False
+        return True
 
     def _queue_array(self, ctx: Context, framework: HostedFramework, order: RunTasks, slots: list[TaskId]) -> None:
         """Queue the order's `queued_indexes` behind those of `slots` that have been launched."""
@@ -179,8 +222,11 @@ class Tasks:
                 continue
             if queue is None:
                 self._queues.report(ctx, key, NOT_STARTED)
-            elif why := self._capacity_error(framework):
-                self._reports.drop(ctx, key, Reason.AGENT_FULL, why)
+                continue
+
+            problem = self._capacity_error(framework)
+            if problem:
+                self._reports.drop(ctx, key, Reason.AGENT_FULL, problem)
             else:
                 self._queues.append(queue, task_id, index, size_bytes)
         if queue is not None:
@@ -190,10 +236,10 @@ class Tasks:
         """Why the agent cannot keep another task of this framework; empty if it can."""
         workload = self._workload
         principal = framework.info.principal
-        most = self._max_tasks
+        max_tasks = self._max_tasks
         count = workload.run_count + len(self._queues.waiting)
         is_shared = workload.access.enforced
-        if count >= most or (is_shared and 2 * count >= most and workload.is_full_for(principal, most)):
+        if count >= max_tasks or (is_shared and 2 * count >= max_tasks and workload.is_full_for(principal, max_tasks)):
             return f"The agent holds {count} tasks already (max_tasks)"
         if workload.task_bytes >= MAX_TASK_BYTES:
             return (
@@ -203,13 +249,17 @@ class Tasks:
 
     def _ports_error(self, task: Task) -> str:
         """Why the task cannot have its ports outside its resources, which no offer has promised; empty if it can."""
-        if not (wanted := set(task.unlisted_ports)):
+        wanted = set(task.unlisted_ports)
+        if not wanted:
             return ""
+
         runs = (container for container in self._workload.containers.values() if isinstance(container, TaskRun))
         taken = {port for run in runs for port in run.task.unlisted_ports}
         listed = self._settings.resources.ranges("ports")
         refused = [port for port in wanted if port in taken or contains(listed, ((port, port),))]
-        return f"The agent keeps port {min(refused)} for another task" if refused else ""
+        if not refused:
+            return ""
+        return f"The agent keeps port {min(refused)} for another task"
 
     def _update_framework(self, ctx: Context, message: RunTasks) -> HostedFramework:
         """The framework, with its newest info."""
@@ -219,6 +269,7 @@ class Tasks:
             self._workload.frameworks[message.framework_id] = framework
         elif framework.info == message.framework:
             return framework
+
         before = framework.info.roles
         framework.info = message.framework
         framework.note_roles(before, self._workload.access)
@@ -230,41 +281,55 @@ class Tasks:
     ) -> None:
         """Launch one command task of `order` in its own container."""
         assert task.command is not None
-        name = recorded or run_id(task.task_id, ctx.rng.getrandbits(48))
+        container_id = recorded or run_id(task.task_id, ctx.rng.getrandbits(48))
         framework_id = framework.framework_id
         role = order.role
-        run = TaskRun(
-            framework_id, role, task, name, self._reports.streams.open(framework_id, task.task_id, name, ctx.now_us)
-        )
+        stream = self._reports.streams.open(framework_id, task.task_id, container_id, ctx.now_us)
+        run = TaskRun(framework_id, role, task, container_id, stream)
         self._workload.add_run(framework, run)
-        self._workload.containers[name] = run
+        self._workload.containers[container_id] = run
         if task.group:
             run.group_container = framework.runs.get(order.tasks[0].task_id, run).container_id
+
         self._reports.extensions.emit("task_launched", ctx, run, order)
         run.gpus = choose_gpus(task.resources, self._workload, self._settings)
-        recorded = None if run.gpus else recorded  # a queued task's record lacks them
-        if not recorded:
+        is_on_disk = bool(recorded) and not run.gpus  # a queued task's record lacks its GPUs
+        if not is_on_disk:
             run.save(ctx)
+
         command = as_user(task.command, framework.info)
+        launch = self._container_launch(ctx, framework, order, run, command)
+        group = order.tasks if task.group else ()
+        if command.expands or command.templates or (group and any(member.init for member in group)):
+            self.configuration.hold(ctx, run, launch, group)
+        elif is_on_disk:
+            ctx.send_at_once(CONTAINERIZER, launch)  # it need not wait for a sync
+        else:
+            ctx.send(CONTAINERIZER, launch)
+
+    def _container_launch(
+        self, ctx: Context, framework: HostedFramework, order: RunTasks, run: TaskRun, command: Command
+    ) -> LaunchContainer:
+        """Return the order for the containerizer. Each addition copies it, so a task gets only those that it needs."""
+        task = run.task
         agent_id = self._registration.identity.agent_id
-        launch = command_container(framework_id, task, command, name, agent_id)
+        launch = command_container(framework.framework_id, task, command, run.container_id, agent_id)
         launch = with_share(launch, run, self._settings, self._registration)
         if self._resources.volumes:
             launch = self._resources.bind(launch)
         if task.group or command.uris or command.container or command.templates:
             launch = replace(launch, group_container=run.group_container, principal=framework.info.principal)
-        if (endpoint := self._settings.http_endpoint) and framework.info.capabilities is not None:
-            launch = with_mesos_environment(launch, endpoint, task.task_id, role, task.kill_grace_ms)
+
+        endpoint = self._settings.http_endpoint
+        if endpoint and framework.info.capabilities is not None:
+            launch = with_mesos_environment(launch, endpoint, task.task_id, order.role, task.kill_grace_ms)
         has_secrets = command.needed_secrets or command.credential
         if has_secrets or self._workload.access.enforced or framework.info.principal not in TRUSTED:
             owner = framework.info.principal
             launch = with_size(launch, size_of(run, self._workload, self._settings, ctx.node, order.tasks))
             launch = replace(launch, principal=owner)
             launch = with_access(launch, self._workload.access, owner, order.secrets)
-        if command.expands or command.templates or (task.group and any(task.init for task in order.tasks)):
-            self.configuration.hold(ctx, run, launch, order.tasks if task.group else ())
-        else:
-            (ctx.send_at_once if recorded else ctx.send)(CONTAINERIZER, launch)
+        return launch
 
     def _add_to_executor(
         self, ctx: Context, framework: HostedFramework, order: RunTasks, task: Task
@@ -272,12 +337,13 @@ class Tasks:
         """Add a task to its custom executor, and return that; None if the task is dropped instead."""
         assert task.executor is not None
         executor = self._executors.find_or_launch(ctx, framework, order, task.executor, task.resources)
-        if isinstance(executor, str):
+        if isinstance(executor, str):  # the reason why there is none
             known = framework.executors.get(task.executor.executor_id)
             stopping = known is not None and known.stopping
             reason = Reason.EXECUTOR_TERMINATED if stopping else Reason.AGENT_FULL
             self._reports.drop(ctx, (framework.framework_id, task.task_id), reason, executor)
             return None
+
         name = run_id(task.task_id, ctx.rng.getrandbits(48))
         stream = self._reports.streams.open(framework.framework_id, task.task_id, name, ctx.now_us)
         run = TaskRun(framework.framework_id, order.role, task, executor.container_id, stream)
@@ -307,6 +373,7 @@ class Tasks:
             ctx.warn("unknown_container", container=message.container_id)
             ctx.send(CONTAINERIZER, KillContainer(message.container_id, 0))
             return
+
         command = run.task.command if isinstance(run, TaskRun) else run.info.command
         if command is not None and command.uris and not run.pid:
             self._workload.counters.task_fetches_succeeded += 1
@@ -321,8 +388,9 @@ class Tasks:
         if run.stream.state is TaskState.STAGING and run.kill_grace_ms is None:
             if run.task.has_checks:
                 run.stream.checks = CheckState()
-            self._reports.note_start(ctx, run)
+            self._reports.report_start(ctx, run)
             self.start_time_limit(ctx, run)
+
         if run.stream.checks is not None and run.stream.state is TaskState.RUNNING:
             for listener in self.check_listeners:
                 listener(ctx, run)
@@ -360,6 +428,7 @@ class Tasks:
             self.warn(ctx, run)
             self.start_time_limit(ctx, run)
             return
+
         run.overdue = run.kill_grace_ms is None  # an earlier kill remains the reason for the end
         if run.executor is None:
             ctx.send(CONTAINERIZER, KillContainer(run.container_id, max(0, run.task.kill_grace_ms)))
@@ -376,13 +445,16 @@ class Tasks:
         if entry is None:
             ctx.send(CONTAINERIZER, ForgetContainer(message.container_id))
             return
+
         self._resources.sizes.on_ended(ctx, message.container_id)  # it may have fetched into a volume
         self._workload.counters.container_launch_errors += 1
-        self._workload.counters.task_fetches_failed += message.reason in ("fetch", "fetch-full")
+        if message.reason in ("fetch", "fetch-full"):
+            self._workload.counters.task_fetches_failed += 1
+
         if isinstance(entry, Executor):
             self._executors.remove_terminated(ctx, entry, failure_outcome(message, killed=False))
         else:
-            self._end(ctx, entry, failure_outcome(message, entry.kill_grace_ms is not None))
+            self._end(ctx, entry, failure_outcome(message, killed=entry.kill_grace_ms is not None))
 
     @handles(ContainerExited, sender=Sender.PORT)
     def on_exited(self, ctx: Context, _sender: Address, message: ContainerExited) -> None:
@@ -391,6 +463,7 @@ class Tasks:
             listener(ctx, message)
         if self._resources.volumes:
             self._resources.sizes.on_ended(ctx, message.container_id)
+
         entry = self._workload.containers.get(message.container_id)
         if entry is None:
             ctx.send(CONTAINERIZER, ForgetContainer(message.container_id))
@@ -400,9 +473,8 @@ class Tasks:
             stream = entry.stream
             asked = entry.kill_grace_ms is not None
             killed = asked or message.killed
-            limit_us = entry.task.max_completion_ms * 1_000
-            past = 0 < limit_us <= ctx.now_us - stream.running_since_us if stream.running_since_us else False
-            overdue = entry.overdue or (message.killed and not asked and past)
+            # `overdue` is lost in a restart. Then a kill that nobody asked for is recognised by its time.
+            overdue = entry.overdue or (message.killed and not asked and _is_past_limit(entry, ctx.now_us))
             started = stream.state is not TaskState.STAGING or stream.running_since_us > 0
             self._end(ctx, entry, exit_outcome(message, killed, started, overdue))
 
@@ -412,6 +484,7 @@ class Tasks:
             text = run.stream.sidecar_failure
             reason = Reason.COMMAND_FAILED if run.pid else Reason.CONTAINER_LAUNCH_FAILED
             outcome = TaskOutcome(TaskState.FAILED, reason, text, statistics=outcome.statistics)
+
         self._reports.end(ctx, run, outcome)
         self._reports.forget_container(ctx, run)
         self.configuration.on_ended(ctx, run, outcome.state is TaskState.FINISHED)
@@ -423,11 +496,17 @@ class Tasks:
 
     def on_missing(self, ctx: Context, missing: tuple[tuple[FrameworkId, TaskId], ...]) -> None:
         """Report reliably the tasks that the master expects here but that do not exist."""
-        from_master = "The master had this task on the agent, but the agent does not know it"
+        text = "The master had this task on the agent, but the agent does not know it"
         for framework_id, task_id in missing:
             is_known = self._workload.run(framework_id, task_id) or (framework_id, task_id) in self._queues.waiting
             if not is_known and id_error(task_id) is None:
-                self._reports.drop(ctx, (framework_id, task_id), Reason.RECONCILIATION, from_master)
+                self._reports.drop(ctx, (framework_id, task_id), Reason.RECONCILIATION, text)
+
+
+def _is_past_limit(run: TaskRun, now_us: int) -> bool:
+    limit_us = run.task.max_completion_ms * 1_000
+    started_us = run.stream.running_since_us
+    return bool(started_us) and 0 < limit_us <= now_us - started_us
 
 
 def _has_limits(task: Task) -> bool:

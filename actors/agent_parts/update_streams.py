@@ -108,6 +108,14 @@ class Stream(msgspec.Struct, eq=False):
         self.record_key = stream_key(self.framework_id, self.run_id)
 
     @property
+    def launched_us(self) -> int:
+        """When the task was launched; 0 if this agent never had it."""
+        if not self.history:
+            return 0
+        time_us, _, _, _ = self.history[0]
+        return time_us
+
+    @property
     def terminal(self) -> bool:
         return self.state in TERMINAL
 

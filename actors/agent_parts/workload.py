@@ -254,8 +254,7 @@ class TaskRun(msgspec.Struct, eq=False):
         return task_key(self.framework_id, self.task.task_id)
 
     def save(self, ctx: Context) -> None:
-        history = self.stream.history
-        launched_us = history[0][0] if history else 0
+        launched_us = self.stream.launched_us
         record = TaskRecord(
             self.framework_id,
             self.role,

@@ -11,6 +11,8 @@ import random
 from collections.abc import Hashable, Iterator
 from itertools import chain
 
+import msgspec
+
 from ...protocol.resources.details import REVOCABLE
 from .agent_pool import AgentPool, Bundle, trimmed
 from .demand import Wanted
@@ -23,8 +25,6 @@ VISITS_PER_RUN = 50
 VISITS_PER_BATCH = 20_000
 """How many agents the searches of all gangs may visit with each run and each batch run. Shapes and constraints count
 too. No search begins while a whole batch's are owed. So gangs that do not fit cannot slow down the master."""
-Part = tuple[AgentPool, Bundle, list[int]]
-"""An agent, the offer on it, and the number of tasks of each shape in that offer."""
 STARVATION_RUNS = 10
 """A framework starves when its declared demand was skipped in this many runs that made offers, multiplied by the number
 of waiting frameworks. Starving frameworks go first, longest wait first. The factor is needed because with one agent per
@@ -36,6 +36,15 @@ PARK_FROM_AGENTS = 8
 LARGE_RUN_AGENTS = 100
 """A run with at least this many agents does not shuffle them if no client can use any."""
 _UNRESERVED = frozenset("*")
+
+
+class Part(msgspec.Struct, gc=False):
+    """What a client gets on one agent."""
+
+    pool: AgentPool
+    bundle: Bundle
+    counts: list[int]
+    """For a gang, the number of its tasks of each shape in the bundle."""
 
 
 # Finds the offers for a gang: resources for all of its tasks at once, or nothing.
@@ -54,73 +63,97 @@ def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> lis
     """The offers that hold the whole gang, each cut to its tasks; empty if there are none. Allocates nothing."""
     if state.gang_visits >= VISITS_PER_BATCH or client in state.paused_gangs or not wanted.is_untouched:
         return []
+
     missing = [demand.count for demand in wanted.demands]
     parts: list[Part] = []
     visits = 0
     claimed = {pool: None for pool, claim in state.claims.items() if claim.client is client and pool in state.open}
     for pool in chain(claimed, (pool for pool in state.open if pool not in claimed)):
         offer = state.offer_for(client, pool)
-        visits += 1 if isinstance(offer, str) else len(missing) + wanted.constraint_work
-        if not isinstance(offer, str) and (part := _part(state, client, wanted, (pool, offer), missing)) is not None:
+        if isinstance(offer, str):  # the reason why there is none
+            visits += 1
+            continue
+
+        visits += len(missing) + wanted.constraint_work
+        part = _gang_part(state, client, wanted, pool, offer, missing)
+        if part is not None:
             parts.append(part)
-            _charge(state, client, part[1], 1)
-            missing = [count - placed for count, placed in zip(missing, part[2], strict=True)]
+            _charge(state, client, part.bundle, 1)
+            missing = [count - placed for count, placed in zip(missing, part.counts, strict=True)]
             if not any(missing):
                 break
+
     state.gang_visits += visits
     if any(missing) and state.gang_visits >= VISITS_PER_BATCH:
         state.paused_gangs.add(client)
-    for _, bundle, _ in parts:
-        _charge(state, client, bundle, -1)
-    return [] if any(missing) else parts
+
+    # The charges only made each further part respect the quotas. Granting the parts charges them for good.
+    for part in parts:
+        _charge(state, client, part.bundle, -1)
+    if any(missing):
+        return []
+    return parts
 
 
-def _part(
-    state: AllocatorState, client: RoleMember, wanted: Wanted, offer: tuple[AgentPool, Bundle], missing: list[int]
+def _gang_part(
+    state: AllocatorState, client: RoleMember, wanted: Wanted, pool: AgentPool, bundle: Bundle, missing: list[int]
 ) -> Part | None:
-    pool, bundle = offer
-    limits = [
-        0 if not count or state.suitability.unmet(demand, pool.agent_id) else 1 if demand.spread else count
-        for demand, count in zip(wanted.demands, missing, strict=True)
-    ]
-    counts = wanted.packed(bundle[1], limits)
-    bundle = bundle if wanted.is_exclusive else trimmed(bundle, wanted.size_of(counts), state.kinds)
-    if not any(counts) or any(
-        offer_filter.resources.contains(bundle[0]) for offer_filter in client.filters.get(pool.agent_id, ())
-    ):
+    """Fit missing tasks of a gang into one agent's offer. None if none fits, or it is filtered."""
+    limits = []
+    for demand, count in zip(wanted.demands, missing, strict=True):
+        if not count or state.suitability.unmet(demand, pool.agent_id):
+            limits.append(0)
+        elif demand.spread:
+            limits.append(1)
+        else:
+            limits.append(count)
+
+    _, vector = bundle
+    counts = wanted.packed(vector, limits)
+    if not any(counts):
         return None
-    return pool, bundle, counts
+    if not wanted.is_exclusive:
+        bundle = trimmed(bundle, wanted.size_of(counts), state.kinds)
+
+    resources, _ = bundle
+    if any(offer_filter.resources.contains(resources) for offer_filter in client.filters.get(pool.agent_id, ())):
+        return None
+    return Part(pool, bundle, counts)
 
 
 def _charge(state: AllocatorState, client: RoleMember, bundle: Bundle, sign: int) -> None:
     """Count a planned offer against the quotas, or take that back. The role's own reservations count already."""
     if client.account is not None:
-        client.account.charge(state.kinds.vector(bundle[0] - bundle[0].reserved(client.account.role)), sign)
+        resources, _ = bundle
+        uncounted = resources - resources.reserved(client.account.role)
+        client.account.charge(state.kinds.vector(uncounted), sign)
 
 
 def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) -> list[Allocation]:
     """Make all possible offers on `candidates`, which are open agents. Reorders `candidates`."""
-    this = _Run(state, candidates)
+    current = _Run(state, candidates)
     if state.gang_visits:
         state.gang_visits = max(0, state.gang_visits - VISITS_PER_RUN)
     if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
         rng.shuffle(candidates)
-    offers = this.offers
-    starving = this.starving
+
+    # The loop runs for every agent, so what it needs is looked up once.
+    offers = current.offers
+    starving = current.starving
     first = state.tree.first
-    owed, first_owed = ([], first) if this.owed is None else (this.owed.order, this.owed.first)
+    owed = current.owed
     move = state.tree.move
     still_open = state.open
-    has_rules = bool(state.offer_limit.is_set or this.ranks or state.claims)
+    has_rules = bool(state.offer_limit.is_set or current.ranks or state.claims)
     for pool in candidates:
-        client = first_owed() if owed else first()
+        client = owed.first() if owed is not None and owed.order else first()
         if client is None:
             break
         if client.filters or client.wanted or starving or has_rules:
-            this.visit(pool)
+            current.visit(pool)
         elif not pool.is_plain:
-            if not this.offer_both_parts(pool, client):
-                this.visit(pool)
+            if not current.offer_both_parts(pool, client):
+                current.visit(pool)
         elif client.account is None or client.account.consume(pool.free_vector):
             # Fast path: the result of `visit` for nearly every agent of a large run, without its checks.
             resources, vector = pool.take_all(client)
@@ -129,8 +162,8 @@ def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) 
             offers.append(Allocation(client.framework_id, pool.agent_id, client.role, resources))
         else:  # the quotas may leave less than all of it
             client.account.charge(pool.free_vector, -1)
-            this.visit(pool)
-    this.finish(candidates)
+            current.visit(pool)
+    current.finish(candidates)
     return offers
 
 
@@ -148,16 +181,24 @@ class _Run:
         self._gangs_tried: set[RoleMember] = set()
         self.ranks = _ranks(state) if state.prioritized else {}
         self.starving = starving_clients(state)
-        self.owed = OwedRoles(state.book, state.tree) if state.book is not None and state.book.guaranteed else None
+        self.owed: OwedRoles | None = None
+        """The roles below their guarantee; None if no role has one."""
+        if state.book is not None and state.book.guaranteed:
+            self.owed = OwedRoles(state.book, state.tree)
 
     def visit(self, pool: AgentPool, only_reserved: bool = False) -> None:
         """Offer the free resources of one agent to the clients, in order."""
         state = self.state
-        while pool in state.open and (found := self._choose(pool, only_reserved)) is not None:
-            client, parts = found
-            for where, bundle, counts in parts:
-                state.grant(where, client, bundle, counts)
-                self.offers.append(Allocation(client.framework_id, where.agent_id, client.role, bundle[0]))
+        while pool in state.open:
+            choice = self._choose(pool, only_reserved)
+            if choice is None:
+                return
+
+            client, parts = choice
+            for part in parts:
+                state.grant(part.pool, client, part.bundle, part.counts)
+                resources, _ = part.bundle
+                self.offers.append(Allocation(client.framework_id, part.pool.agent_id, client.role, resources))
             if client in self.starving:
                 self.starving.remove(client)
 
@@ -167,8 +208,10 @@ class _Run:
         Returns False at the first step that needs the checks of `visit`, which must then continue."""
         state = self.state
         tree = self.state.tree
-        if (parts := pool.split()) is None:
+        parts = pool.split()
+        if parts is None:
             return False
+
         role, unreserved, reserved = parts
         resources, vector = unreserved
         if role in client.scopes or not (state.is_allocatable(vector) and state.is_allocatable(reserved[1])):
@@ -176,19 +219,26 @@ class _Run:
         if client.account is not None and not client.account.consume(vector):
             client.account.charge(vector, -1)
             return False
+
         pool.take_part(client, unreserved, reserved)
         tree.move(client, vector, 1)
         self.offers.append(Allocation(client.framework_id, pool.agent_id, client.role, resources))
 
         resources, vector = reserved
         node = tree.roles.get(role)
-        owner = None if node is None or node.entry is None else tree.first(node)
+        if node is None or node.entry is None:
+            return False
+
+        owner = tree.first(node)
         if owner is None or owner.filters or owner.wanted:
             return False
-        if state.book is not None and (account := owner.account) is not None:
+
+        account = owner.account
+        if state.book is not None and account is not None:
             is_own = owner.role == account.role == role and vector[0] and vector[1]  # `within_quota` never cuts it
             if not (is_own and state.book.hand_over(pool.agent_id, account, vector)):
                 return False
+
         pool.take_all(owner)
         tree.move(owner, vector, 1)
         del state.open[pool]
@@ -204,9 +254,13 @@ class _Run:
             if isinstance(offer, str):
                 if offer == "quota" and self._may_park:
                     without_room.append(client)
-            elif not (self.ranks and self._is_outranked(client, pool)) and (parts := self._parts(client, pool, offer)):
-                found = client, parts
-                break
+            elif not (self.ranks and self._is_outranked(client, pool)):
+                parts = self._parts(client, pool, offer)
+                if parts:
+                    found = client, parts
+                    break
+
+        # Only now, because the order must not change while it is walked.
         for client in without_room:
             if client.entry is not None and self.state.has_no_room(client):
                 self.state.tree.leave(client)
@@ -215,7 +269,9 @@ class _Run:
 
     def _parts(self, client: RoleMember, pool: AgentPool, offer: Bundle) -> list[Part]:
         if client.wanted is None or not client.wanted.is_gang:
-            return [] if self.state.suitability.exclusion(client.wanted, pool.agent_id) else [(pool, offer, [])]
+            if self.state.suitability.exclusion(client.wanted, pool.agent_id):
+                return []
+            return [Part(pool, offer, counts=[])]
         if client in self._gangs_tried:
             return []
         self._gangs_tried.add(client)
@@ -238,17 +294,23 @@ class _Run:
         for client in (*self._parked, *self._without_room):
             if state.may_compete(client):
                 state.tree.enter(client)
+
         self._may_park = False
-        for pool in filter(state.open.__contains__, candidates) if self._without_room else ():
-            if not pool.is_plain:
-                self.visit(pool, only_reserved=True)
-        state.runs += bool(self.offers)
+        if self._without_room:
+            for pool in candidates:
+                if pool in state.open and not pool.is_plain:
+                    self.visit(pool, only_reserved=True)
+
+        if self.offers:
+            state.runs += 1
 
     def _clients_in_order(self, pool: AgentPool, only_reserved: bool) -> Iterator[RoleMember]:
         """Yield the candidate clients in allocation order. The state must not change during the iteration."""
         state = self.state
-        if (claim := state.claims.get(pool)) is not None and claim.client.entry is not None:
+        claim = state.claims.get(pool)
+        if claim is not None and claim.client.entry is not None:
             yield claim.client
+
         yield from self.starving
         roles = _UNRESERVED if pool.is_plain else pool.free.roles()
         if pool.is_plain or (not only_reserved and "*" in roles and state.is_allocatable(pool.unreserved_vector())):
@@ -281,11 +343,15 @@ def starving_clients(state: AllocatorState) -> list[RoleMember]:
 
 def _park(state: AllocatorState, candidates: list[AgentPool]) -> list[RoleMember]:
     """Remove the clients that can use none of these agents from the order, to avoid checking them for every agent."""
-    most = tuple(map(max, *(pool.free_vector for pool in candidates))) if state.waiting else ()
+    # A demand that exceeds the largest free amount of some resource fits on no agent.
+    largest_free: tuple[int, ...] = ()
+    if state.waiting:
+        largest_free = tuple(map(max, *(pool.free_vector for pool in candidates)))
+
     parked = [
         client
         for client in state.tree.walk()
-        if (client.wanted is not None and not client.wanted.fits(most))
+        if (client.wanted is not None and not client.wanted.fits(largest_free))
         or (len(client.filters) >= len(candidates) and _all_filtered(state, client, candidates))
     ]
     for client in parked:
@@ -297,15 +363,17 @@ def _all_filtered(state: AllocatorState, client: RoleMember, candidates: list[Ag
     """Whether filters block all these agents. This holds for the whole run, because free resources only shrink."""
     if client.all_filtered_at == state.growth:
         return True
+
     filters = client.filters
     for pool in candidates:
-        there = filters.get(pool.agent_id)
-        if there is None:
+        agent_filters = filters.get(pool.agent_id)
+        if agent_filters is None:
             return False
-        if there[0].seen != pool.version:
+        if agent_filters[0].seen != pool.version:
             resources, _ = pool.offerable(client)
-            if not any(offer_filter.blocks(resources, pool.version) for offer_filter in there):
+            if not any(offer_filter.blocks(resources, pool.version) for offer_filter in agent_filters):
                 return False
+
     if len(candidates) == len(state.open):
         client.all_filtered_at = state.growth
     return True

@@ -82,7 +82,8 @@ class FrameworkActor(CallbackActor):
         self.kept: dict[str, bytes] = {}
         self.is_check_scheduled = False
         """Whether the timer for the timeout check is set."""
-        self.link = link = Link(self, framework)
+        link = Link(self, framework)
+        self.link = link
         self.requests = Requests(link)
         self.roles = RoleRequests(link)
         self.known = TrackedTasks(link, self.requests)
@@ -130,18 +131,23 @@ class FrameworkActor(CallbackActor):
                 self.link.framework_id = record.framework_id
                 self.subscription.operation_id = record.operation_id
                 self.subscription.incarnation = record.incarnation
-                ending = record if record.ending else None
+                if record.ending:
+                    ending = record
+
         self.author.framework_id = self.link.framework_id
         if not self.call(ctx, "on_start"):
             return
+
         try:
             self.subscription.info = self.author.info()
         except ConfigError as error:
             self._fail(error)
             raise
+
         if not self.subscription.operation_id:
             self.subscription.operation_id = new_operation_id(ctx)
         self.subscription.incarnation += 1
+        # An earlier run began a teardown, and ended before that was confirmed.
         if ending is not None and self.link.teardown is None:
             self._tear_down(ctx, ending.outcome)
         ctx.persist(SUBSCRIPTION, self.subscription.record())
@@ -149,38 +155,47 @@ class FrameworkActor(CallbackActor):
 
     @handles(Subscribed, sender=Sender.ASKED)
     def on_subscribed(self, ctx: Context, sender: Address, message: Subscribed) -> None:
-        returning = bool(self.link.framework_id)
-        if message.operation_id not in ("", self.subscription.operation_id):
-            ctx.warn("foreign_subscription", sender=sender, operation=message.operation_id)
+        if not self._is_awaited(ctx, sender, message):
             return
-        if returning and message.framework_id != self.link.framework_id:
-            ctx.warn("foreign_subscription", sender=sender, framework=message.framework_id)
-            return
-        if message.cluster_id == self.subscription.cluster_id and message.term < self.subscription.term:
-            ctx.log("stale_master", sender=sender, term=message.term, newest=self.subscription.term)
-            return
-        if message.attempt and (
-            message.attempt != self.subscription.attempt
-            or (sender, message.term) == (self.link.leader, self.subscription.term)
-        ):
-            return  # a stale or duplicate reply: our offers remain valid
         if self.link.leader and not self.offers.rescind_all(ctx):
-            return
-        again = sender == self.link.leader
+            return  # the author's callback has ended the run
+
+        returning = bool(self.link.framework_id)
+        is_same_leader = sender == self.link.leader
         self.subscription.cluster_id = message.cluster_id
         self.subscription.term = message.term
-        self.link.leader = self.subscription.search.current = sender
+        self.link.leader = sender
+        self.subscription.search.current = sender
         self.subscription.search.found()
         ctx.cancel_timer("subscribe")
         self.absence.finish(ctx)
         self.subscription.start_heartbeats(ctx)
         if not returning:
             self.subscription.persist_id(ctx, message.framework_id)
+
         self.author.connected = True
         if self.link.teardown is not None:
             ctx.send(self.link.leader, self.link.teardown)
-        elif again or self.call(ctx, "on_registered", self.link.framework_id):
+        elif is_same_leader or self.call(ctx, "on_registered", self.link.framework_id):
             self._resume(ctx, returning)
+
+    def _is_awaited(self, ctx: Context, sender: Address, message: Subscribed) -> bool:
+        """Whether this answers our latest subscription, for the first time, and not from a deposed leader."""
+        if message.operation_id not in ("", self.subscription.operation_id):
+            ctx.warn("foreign_subscription", sender=sender, operation=message.operation_id)
+            return False
+        if self.link.framework_id and message.framework_id != self.link.framework_id:
+            ctx.warn("foreign_subscription", sender=sender, framework=message.framework_id)
+            return False
+        if message.cluster_id == self.subscription.cluster_id and message.term < self.subscription.term:
+            ctx.log("stale_master", sender=sender, term=message.term, newest=self.subscription.term)
+            return False
+        if not message.attempt:
+            return True
+
+        # A stale or duplicate reply must not invalidate our offers.
+        is_duplicate = sender == self.link.leader and message.term == self.subscription.term
+        return message.attempt == self.subscription.attempt and not is_duplicate
 
     def stop(self, failover: bool, outcome: str) -> None:
         """End the run. A teardown is persisted first, so that a restart does not mistake the removal for a failure."""
@@ -216,9 +231,11 @@ class FrameworkActor(CallbackActor):
         self.known.reconcile_all(ctx)
 
     def _link_lost(self, ctx: Context, node: Node) -> None:
-        for operation_id in [known for known, (where, _) in self.requests.reads.items() if where == node]:
+        lost_reads = [read_id for read_id, (agent_node, _) in self.requests.reads.items() if agent_node == node]
+        for operation_id in lost_reads:
             del self.requests.reads[operation_id]
             self.call(ctx, "on_file", FileData(operation_id, 0, 0, error="the link to the agent ended; read again"))
+
         if self.link.leader and node == node_of(self.link.leader):
             self.subscription.search.lost()
             self._disconnect(ctx)
@@ -239,14 +256,17 @@ class FrameworkActor(CallbackActor):
             self.subscription.subscribe(ctx)
         else:
             ctx.set_timer("subscribe", self.subscription.search.pause_us(ctx.rng))
+
         self.roles.forget()  # the next subscription sends the current state
         operations = list(self.requests.operations)
         self.requests.operations.clear()
         if not self.offers.rescind_all(ctx):
             return
+
         text = "the connection to the master ended before it answered"
         for operation_id in operations:
-            if not self.call(ctx, "on_operation", OperationResult(operation_id, False, "unknown", text)):
+            result = OperationResult(operation_id, ok=False, reason="unknown", text=text)
+            if not self.call(ctx, "on_operation", result):
                 return
         self.call(ctx, "on_disconnected")
 
@@ -256,23 +276,30 @@ class FrameworkActor(CallbackActor):
             del self.requests.reads[message.operation_id]
             self.call(ctx, "on_file", FileData(message.operation_id, 0, 0, error=message.text))
         elif message.about == SignalContainer.__name__:
-            result = OperationResult(message.operation_id, False, message.reason, message.text)
+            result = OperationResult(message.operation_id, ok=False, reason=message.reason, text=message.text)
             self.requests.finish_signal(ctx, sender, result)
         elif sender != (self.link.leader or self.subscription.search.current):
             ctx.log("stale_sender", sender=sender, kind="Refused", reason=message.reason)
-        elif message.reason in (*ASK_ELSEWHERE, "unknown-actor"):  # the latter while a master shuts down
-            self._follow(ctx, message.leader)
+        else:
+            self._on_master_refusal(ctx, message)
+
+    def _on_master_refusal(self, ctx: Context, message: Refused) -> None:
+        """Handle a refusal by the leader, or by the master that we are trying."""
+        is_about_other_framework = message.about == Teardown.__name__ and self.link.teardown is None
+
+        if message.reason in (*ASK_ELSEWHERE, "unknown-actor"):  # the latter while a master shuts down
+            self._follow_redirect(ctx, message.leader)
         elif message.text == EXPIRED and self.author.is_attended:
             if message.operation_id == self.subscription.operation_id:  # else it answers a repetition
                 self.absence.expire(ctx)
-        elif message.fatal and (message.about != Teardown.__name__ or self.link.teardown is not None):
-            self._on_fatal_refusal(ctx, message)  # unless it refers to the teardown of another framework
+        elif message.fatal and not is_about_other_framework:
+            self._on_fatal_refusal(ctx, message)
         elif message.reason == "not-subscribed":
             if self.link.leader:
                 self._disconnect(ctx)
         elif message.operation_id in self.requests.operations:
             del self.requests.operations[message.operation_id]
-            result = OperationResult(message.operation_id, False, message.reason, message.text)
+            result = OperationResult(message.operation_id, ok=False, reason=message.reason, text=message.text)
             self.call(ctx, "on_operation", result)
         else:
             self.roles.confirmed(message.operation_id)
@@ -281,12 +308,12 @@ class FrameworkActor(CallbackActor):
             ctx.warn("refused", about=message.about, reason=message.reason, text=message.text)
             self.call(ctx, "on_error", message.reason, message.text)
 
-    def _follow(self, ctx: Context, leader: Address) -> None:
+    def _follow_redirect(self, ctx: Context, leader: Address) -> None:
         """Handle a reply from a non-leader: follow a few redirects in a row at once, otherwise finish the pause."""
-        hinted = self.subscription.search.follow(leader)
+        is_redirected = self.subscription.search.follow(leader)
         if self.link.leader:
-            self._disconnect(ctx, at_once=hinted)
-        elif hinted:
+            self._disconnect(ctx, at_once=is_redirected)
+        elif is_redirected:
             self.subscription.subscribe(ctx)
         else:
             ctx.set_timer("subscribe", self.subscription.search.retry_us(ctx.rng))
@@ -312,8 +339,7 @@ class FrameworkActor(CallbackActor):
 
     @handles(ExecutorLost, sender=Sender.LEADER)
     def on_executor_lost(self, ctx: Context, sender: Address, message: ExecutorLost) -> None:
-        lost = (message.agent_id, message.executor_id, message.exit_status, message.signal)
-        self.call(ctx, "on_executor_lost", *lost)
+        self.call(ctx, "on_executor_lost", message.agent_id, message.executor_id, message.exit_status, message.signal)
 
     @handles(QueryResult, sender=Sender.LEADER)
     def on_query_result(self, ctx: Context, sender: Address, message: QueryResult) -> None:
@@ -369,7 +395,8 @@ class FrameworkActor(CallbackActor):
     @timer("deferred")
     def run_deferred(self, ctx: Context, _rest: str) -> None:
         """Run the callbacks that actions deferred because another callback was running."""
-        deferred, self.link.deferred_callbacks = self.link.deferred_callbacks, []
+        deferred = self.link.deferred_callbacks
+        self.link.deferred_callbacks = []
         for callback, argument in deferred:
             if isinstance(argument, Status):
                 self.known.note_status(argument)
@@ -408,7 +435,7 @@ class FrameworkActor(CallbackActor):
             ctx.set_timer("look", LOOK_EVERY_US)
 
     @timer("look")
-    def on_look_timer(self, ctx: Context, _rest: str) -> None:
+    def check_timeouts(self, ctx: Context, _rest: str) -> None:
         """Retry or abandon the requests that have timed out."""
         self.is_check_scheduled = False
         if self.link.leader and self.link.teardown is None:

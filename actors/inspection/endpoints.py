@@ -116,7 +116,7 @@ def _lost_at_once(cluster: ClusterState, now_us: int) -> dict[AgentId, None]:
 
 def _was_ready(task: TaskEntry) -> bool:
     """Whether clients could use the task when its agent was lost."""
-    states = [entry[1] for entry in task.history[-2:]]
+    states = [state for _, state, _, _ in task.history[-2:]]
     return (
         states == [TaskState.RUNNING, TaskState.UNREACHABLE] and task.healthy is not False and not task.summary.sidecar
     )

@@ -419,7 +419,7 @@ def task_row(view: View, task: TaskEntry) -> TaskRow:
         "executor_id": task.executor_id,
         "container_id": task.container_id,
         "labels": task.summary.labels,
-        "launched_us": task.history[0][0],
+        "launched_us": task.launched_us,
         "updated_us": updated_us,
     }
 

@@ -1,5 +1,8 @@
 """Launches: validates the tasks of accepted offers and sends them to the agents.
 
+A launch has two steps. `validate` changes nothing and returns a `LaunchPlan`; `commit` enters the plan's tasks and
+sends them. So a gang can validate all its launches before it commits the first.
+
 An accept with many tasks is too much work for one turn, so it is processed in portions. After each portion the
 remaining resources become an internal offer, which the rest of the accept uses in a later turn. So any event that ends
 an offer (a lost agent, a disconnected framework) also cancels the remaining launches, by the same rules.
@@ -16,7 +19,7 @@ from msgspec.structs import replace
 
 from ...protocol.access import command_of
 from ...protocol.arrays import indexes_in, instance, queued_ids
-from ...protocol.ids import AgentId, ExecutorId, Role, id_error
+from ...protocol.ids import AgentId, ExecutorId, Role, TaskId, id_error
 from ...protocol.messages.access import SecretValue
 from ...protocol.messages.agents import RunTasks
 from ...protocol.messages.bounds import MAX_GANG_TASKS
@@ -35,7 +38,7 @@ from ...protocol.validation.task_queue import DROP_REASON, array_error, queue_er
 from ..access.job_keys import JobKeys
 from ..actor import Context, Send, handles
 from ..allocator.interface import Allocation
-from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, TaskEntry
+from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
 from ..tables.offer_table import offers_error
 from ..tables.term_tables import TermPart, TermTables
 from .offers import Offers
@@ -81,6 +84,67 @@ class _Rejection(msgspec.Struct, eq=False):
     state: TaskState = TaskState.DROPPED
 
 
+class _Outcome(msgspec.Struct, gc=False):
+    """How many tasks of a launch were refused, and why the first of them was."""
+
+    refused: int = 0
+    problem: str = ""
+
+
+class LaunchPlan:
+    """Which tasks of one launch start and which are refused, and what they leave of the offered resources."""
+
+    def __init__(self, offered: Resources, executors: dict[ExecutorId, ExecutorInfo], task_count: int) -> None:
+        self.tasks: dict[TaskId, Task] = {}
+        self.rejections: list[tuple[Task, _Rejection]] = []
+        self.secrets: dict[str, SecretValue] = {}
+        #: The framework's executors on the agent, with those that the plan starts.
+        self.executors = executors
+        self.last_task: Task | None = None
+        #: The task behind which the next one can be queued, and how many are queued behind it.
+        self.queue_head: Task | None = None
+        self._queue_length = 0
+        self._rest = offered
+        #: Stands for `_rest` while the tasks are as large as the first, because counting is quicker than subtracting.
+        self._remainder: Remainder | None = None
+        self._has_many_tasks = task_count > FEW_TASKS
+
+    def rest(self) -> Resources:
+        """Return the resources that the plan leaves."""
+        if self._remainder is None:
+            return self._rest
+        return self._remainder.left()
+
+    def add(self, task: Task) -> str | None:
+        """Add a valid task, behind `queue_head` or on its own resources. Returns why it does not fit, or None."""
+        if self.queue_head is not None:
+            problem = queue_error(task, self.queue_head, self._queue_length)
+            if problem:
+                return problem
+            self._queue_length += 1
+        else:
+            is_counted = self._remainder is not None and task.executor is None and self._remainder.take(task.resources)
+            if not is_counted:
+                problem = self._subtract(task)
+                if problem:
+                    return problem
+            self.queue_head = task
+            self._queue_length = 0
+
+        self.tasks[task.task_id] = task
+        self.last_task = task
+        if task.executor is not None:
+            self.executors[task.executor.executor_id] = task.executor
+        return None
+
+    def _subtract(self, task: Task) -> str | None:
+        self._rest, problem = validation.fits(task, self.executors, self.rest())
+        self._remainder = None
+        if self._has_many_tasks and not self.tasks:
+            self._remainder = Remainder(self._rest, task.resources)
+        return problem
+
+
 class Launches(TermPart):
     """Validates accepts and launches or refuses their tasks. Large accepts are processed in portions."""
 
@@ -96,69 +160,94 @@ class Launches(TermPart):
 
     @handles(Accept, sender=Sender.FRAMEWORK)
     def on_accept(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> None:
-        room = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN
-        team_of = self.cluster.access.team_of
-        if problem := next(
-            filter(None, (array_error(operation) for operation in message.operations if operation.queued_indexes)), None
-        ):
-            self.offers.release(ctx, framework, message.offer_ids)
-            self.replies.refuse(ctx, framework.address, message, "invalid", problem)
+        budget = 1 if ctx.sometimes("launches-one-a-turn") else TASKS_PER_TURN
+        for launch in message.operations:
+            if launch.queued_indexes:
+                problem = array_error(launch)
+                if problem:
+                    self._refuse_message(ctx, framework, message, "invalid", problem)
+                    return
+
+        if sum(map(_cost, message.operations)) > budget and not self._may_postpone(framework):
+            text = f"Too many accepts of more than {budget} tasks are under way: send this one again later"
+            self._refuse_message(ctx, framework, message, "full", text)
             return
-        if (
-            sum(map(_cost, message.operations)) > room
-            and self.sessions.catching_up != framework.framework_id
-            and not self.sessions.postponed.has_room(framework.framework_id, team_of(framework.info.principal))
-        ):
-            self.offers.release(ctx, framework, message.offer_ids)
-            text = f"Too many accepts of more than {room} tasks are under way: send this one again later"
-            self.replies.refuse(ctx, framework.address, message, "full", text)
-            return
+
         problem = offers_error(message.offer_ids, framework.framework_id, self.outstanding)
         if problem is None:
-            self.launch_on_offers(ctx, framework, message, room)
+            self.launch_on_offers(ctx, framework, message, budget)
             return
+
+        # Every task gets an update also if the offers are invalid, so that takes portions too.
         rejection = self._rejection(framework, message, problem)
         self.offers.release(ctx, framework, message.offer_ids)
-        later = self._apply_operations(ctx, framework, message.operations, room, rejection)
-        if later:
-            self.sessions.postpone_rest(ctx, framework, replace(message, operations=later))
+        postponed = self._apply_operations(ctx, framework, message.operations, budget, rejection)
+        if postponed:
+            self.sessions.postpone_rest(ctx, framework, replace(message, operations=postponed))
 
-    def launch_on_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept, room: int) -> None:
+    def _may_postpone(self, framework: FrameworkEntry) -> bool:
+        if self.sessions.catching_up == framework.framework_id:  # this accept is itself a postponed one
+            return True
+        team = self.cluster.access.team_of(framework.info.principal)
+        return self.sessions.postponed.has_room(framework.framework_id, team)
+
+    def _refuse_message(self, ctx: Context, framework: FrameworkEntry, message: Accept, reason: str, text: str) -> None:
+        """Refuse the accept as a whole, without updates for its tasks."""
+        self.offers.release(ctx, framework, message.offer_ids)
+        self.replies.refuse(ctx, framework.address, message, reason, text)
+
+    def launch_on_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept, budget: int) -> None:
         """Launch tasks on validated offers, and return the unused resources."""
         grant = self._take_offers(ctx, framework, message)
         agent_id = grant.agent.agent_id
         role = grant.role
-        later = self._apply_operations(ctx, framework, message.operations, room, grant)
-        offered = grant.offered
+        postponed = self._apply_operations(ctx, framework, message.operations, budget, grant)
+
         rest = grant.rest
+        is_used = rest is not grant.offered
         refuse_us = validation.refuse_us(message.filters)
-        if rest is offered or not self.backoff.is_clear(framework.framework_id):
-            self.offers.answered(ctx, framework, rest is not offered, refuse_us)
-        if rest is not offered and (used := offered - rest):
-            self.cluster.hold(grant.agent, framework.framework_id, role, used)
-            self.allocator.accepted(framework.framework_id, agent_id, role, used)
-        if later:
+        if not is_used or not self.backoff.is_clear(framework.framework_id):
+            self.offers.answered(ctx, framework, is_used, refuse_us)
+
+        if is_used:
+            used = grant.offered - rest
+            if used:
+                self.cluster.hold(grant.agent, framework.framework_id, role, used)
+                self.allocator.accepted(framework.framework_id, agent_id, role, used)
+
+        if postponed:
             allocation = Allocation(framework.framework_id, agent_id, role, rest)
             offer = self.outstanding.issue(allocation, grant.agent.info, (), ctx.now_us, is_accepted=True)
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
-            self.sessions.postpone_rest(ctx, framework, replace(message, offer_ids=(offer.offer_id,), operations=later))
+            self.sessions.postpone_rest(
+                ctx, framework, replace(message, offer_ids=(offer.offer_id,), operations=postponed)
+            )
         elif rest:
             until_us = ctx.now_us + refuse_us if refuse_us else 0
             self.allocator.recover(framework.framework_id, agent_id, role, rest, until_us)
             self.offers.schedule_allocation(ctx)
 
-    def dry_run_error(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> str:
+    def dry_run_error(self, framework: FrameworkEntry, message: Accept) -> str:
         """The first error that launching on these validated offers would meet; empty if none. Changes nothing."""
-        offers = [found.offer for found in map(self.outstanding.get, message.offer_ids) if found is not None]
+        offers = [entry.offer for entry in map(self.outstanding.get, message.offer_ids) if entry is not None]
         offered = total(offer.resources for offer in offers)
         grant = _Grant(self.cluster.agents[offers[0].agent_id], offers[0].role, offered, offered)
         executors = self._executors(framework, grant.agent)
         for launch in message.operations:
             if any(task.queued for task in launch.tasks):
                 return "the tasks of a gang start together; unset 'queued'"
-            problem = self._group_error(framework, grant, launch) if launch.tasks and launch.tasks[0].group else None
-            if text := self._launch(ctx, framework, grant, launch.tasks, problem, executors)[1]:
-                return text
+
+            group_problem = None
+            if _is_group(launch.tasks):
+                group_problem = self._group_error(framework, grant, launch)
+
+            plan = self.validate(framework, grant, launch.tasks, group_problem, executors)
+            if plan.rejections:
+                task, rejection = plan.rejections[0]
+                return f"task '{task.task_id}': {rejection.text}"
+
+            grant.rest = plan.rest()
+            executors = plan.executors
         return ""
 
     def refuse(
@@ -172,7 +261,7 @@ class Launches(TermPart):
 
     def _take_offers(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> _Grant:
         """Remove the accepted offers. Returns their sum."""
-        taken = [taken for taken in map(self.outstanding.take, message.offer_ids) if taken is not None]
+        taken = [entry for entry in map(self.outstanding.take, message.offer_ids) if entry is not None]
         offers = [outstanding.offer for outstanding in taken]
         first = offers[0]
         resources = first.resources if len(offers) == 1 else total(offer.resources for offer in offers)
@@ -186,9 +275,10 @@ class Launches(TermPart):
         """The error to report for each task of an accept whose offers are invalid."""
         rejection = _Rejection(AgentId(""), Reason.INVALID_OFFERS, f"Task launched with invalid offers: {problem}")
         for offer_id in message.offer_ids:
-            rejection.reason, rejection.text = _RESCINDED.get(
-                self.outstanding.void_reason(offer_id), (rejection.reason, rejection.text)
-            )
+            void_reason = self.outstanding.void_reason(offer_id)
+            if void_reason in _RESCINDED:
+                rejection.reason, rejection.text = _RESCINDED[void_reason]
+
             outstanding = self.outstanding.get(offer_id)
             if outstanding is not None and outstanding.framework_id == framework.framework_id:
                 rejection.agent_id = outstanding.offer.agent_id
@@ -199,64 +289,71 @@ class Launches(TermPart):
         ctx: Context,
         framework: FrameworkEntry,
         operations: Sequence[Launch],
-        room: int,
+        budget: int,
         place: _Grant | _Rejection,
     ) -> tuple[Launch, ...]:
-        """Launch or refuse the first `room` tasks, and reply to every completed operation. Returns the operations left
-        for a later turn."""
-        for at, launch in enumerate(operations):
+        """Launch or refuse the first `budget` tasks, and reply to every completed operation. Returns the operations
+        left for a later turn."""
+        for position, launch in enumerate(operations):
             if launch.preceded_by is not None:
-                if not room:
-                    return tuple(operations[at:])
+                if not budget:
+                    return tuple(operations[position:])
                 self._apply_resource_operation(ctx, framework, place, launch.preceded_by)
-                room = max(0, room - OPERATION_COST)
-            tasks = launch.tasks
-            if launch.queued_indexes and not room:
-                return (replace(launch, preceded_by=None), *operations[at + 1 :])
-            is_whole = launch.queued_indexes or (room and tasks and tasks[0].group and len(tasks) <= MAX_GROUP_TASKS)
-            if len(tasks) > room and not is_whole:
-                tasks = tasks[: whole_queues(tasks, room)]
-            room = max(0, room - len(tasks) - ranges.size(launch.queued_indexes))
-            refused, text = self._launch_or_drop(ctx, framework, place, launch, tasks)
+                budget = max(0, budget - OPERATION_COST)
+            if launch.queued_indexes and not budget:
+                return (replace(launch, preceded_by=None), *operations[position + 1 :])
+
+            tasks = _next_portion(launch, budget)
+            budget = max(0, budget - len(tasks) - ranges.size(launch.queued_indexes))
+            outcome = self._launch_or_drop(ctx, framework, place, launch, tasks)
             if len(tasks) < len(launch.tasks):
-                return (PartialLaunch.of(launch, len(tasks), refused, text), *operations[at + 1 :])
+                rest = PartialLaunch.of(launch, len(tasks), outcome.refused, outcome.problem)
+                return (rest, *operations[position + 1 :])
+
             if launch.operation_id:
-                begun = PartialLaunch.of(launch, len(tasks), refused, text)
-                text = begun.text if isinstance(place, _Grant) else text
-                result = OperationResult(launch.operation_id, not text, "invalid" if text else "", text)
-                ctx.send(framework.address, result)
+                ctx.send(framework.address, _operation_result(launch, place, outcome))
         return ()
 
     def _launch_or_drop(
         self, ctx: Context, framework: FrameworkEntry, place: _Grant | _Rejection, launch: Launch, tasks: Sequence[Task]
-    ) -> tuple[int, str]:
-        """Carry out the launch's `tasks` and its `queued_indexes`. Returns the number refused, and the first error."""
+    ) -> _Outcome:
+        """Carry out the launch's `tasks` and its `queued_indexes`."""
         if isinstance(place, _Rejection):
             self._drop_array(ctx, framework, place, launch, launch.queued_indexes)
             return self._drop(ctx, framework, place, tasks)
-        problem = self._group_error(framework, place, launch) if tasks and tasks[0].group else None
-        is_limited = framework.usage is not None or self.cluster.access.enforced
+
+        group_problem = None
+        if _is_group(tasks):
+            group_problem = self._group_error(framework, place, launch)
+
         place.array = launch if launch.queued_indexes else None
         place.queued_indexes = ()
-        result = (self._launch_within_limit if is_limited else self._launch)(ctx, framework, place, tasks, problem)
-        if left := ranges.subtract(launch.queued_indexes, place.queued_indexes):
+        if framework.usage is not None or self.cluster.access.enforced:
+            outcome = self._launch_unless_preempted(ctx, framework, place, tasks, group_problem)
+        else:
+            outcome = self._launch(ctx, framework, place, tasks, group_problem)
+
+        unqueued = ranges.subtract(launch.queued_indexes, place.queued_indexes)
+        if unqueued:
             text = "The task was not queued: another of its launch was refused, or its id or its owner's share is taken"
-            self._drop_array(ctx, framework, _Rejection(place.agent.agent_id, DROP_REASON, text), launch, left)
-        return result
+            self._drop_array(ctx, framework, _Rejection(place.agent.agent_id, DROP_REASON, text), launch, unqueued)
+        return outcome
 
     def _drop_array(
         self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, launch: Launch, indexes: ranges.Ranges
     ) -> None:
-        bare = [replace(task, command=None) for task in launch.tasks[-1:]]
-        self._drop(ctx, framework, rejection, [instance(bare[0], index) for index in indexes_in(indexes)])
+        if indexes:
+            template = replace(launch.tasks[-1], command=None)  # an update needs no copy of the command
+            self._drop(ctx, framework, rejection, [instance(template, index) for index in indexes_in(indexes)])
 
     def _queue_array(self, framework: FrameworkEntry, grant: _Grant, launch: Launch) -> ranges.Ranges:
         """Enter as many of the launch's queued tasks as the limits allow, behind its others. Returns their indexes."""
         task_ids = queued_ids(launch)
-        if id_error(task_ids[-1]) or any(
-            task_id in framework.tasks or task_id in framework.unreachable for task_id in task_ids
-        ):
+        if id_error(task_ids[-1]):  # the last id is the longest
             return ()
+        if any(task_id in framework.tasks or task_id in framework.unreachable for task_id in task_ids):
+            return ()
+
         room = min(len(task_ids), self.settings.max_tasks_per_framework - len(framework.tasks))
         if framework.usage is not None or self.cluster.access.enforced:
             room = min(room, self.limits.task_room(framework.info.principal))
@@ -265,6 +362,7 @@ class Launches(TermPart):
         for task_id in task_ids[:room]:
             queue.append(template.copy(self.cluster.next_number(), task_id))
             self.cluster.add_task(framework, grant.agent, queue[-1])
+
         for task in launch.tasks:
             framework.tasks[task.task_id].queue = queue
         return ranges.lowest(launch.queued_indexes, room) or ()
@@ -274,11 +372,13 @@ class Launches(TermPart):
     ) -> None:
         """Apply a resource operation to what is left of the offers."""
         if isinstance(place, _Rejection):
-            self.operations.refuse(
-                ctx, framework, operation, place.text.replace("Task launched", "Operation attempted")
-            )
-        elif done := self.operations.on_offer(ctx, framework, place.agent, place.role, place.rest, operation):
-            consumed, result = done
+            text = place.text.replace("Task launched", "Operation attempted")
+            self.operations.refuse(ctx, framework, operation, text)
+            return
+
+        conversion = self.operations.on_offer(ctx, framework, place.agent, place.role, place.rest, operation)
+        if conversion:
+            consumed, result = conversion
             place.offered = place.offered - consumed + result
             place.rest = place.rest - consumed + result
 
@@ -287,112 +387,139 @@ class Launches(TermPart):
             return TOO_LARGE  # only such a group is split, and its first portion was refused
         if len(framework.tasks) + len(launch.tasks) > self.settings.max_tasks_per_framework:
             return f"Framework has {len(framework.tasks)} tasks, and the group would exceed the most it may have"
+
         for task in launch.tasks:
-            if task.mounts and (problem := shared_volumes_error(task, grant.agent, grant.role)):
-                return problem
+            if task.mounts:
+                problem = shared_volumes_error(task, grant.agent, grant.role)
+                if problem:
+                    return problem
         return group_error(launch.tasks, framework.tasks, framework.unreachable, grant.rest)
+
+    def _launch_unless_preempted(
+        self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
+    ) -> _Outcome:
+        """Like `_launch_within_limit`, but drop the tasks that would start a preempted executor again."""
+        executors = grant.agent.executors.get(framework.framework_id, {})
+        preempted = {executor_id for executor_id, entry in executors.items() if entry.preempted_until_us > ctx.now_us}
+        if not preempted or preempted.isdisjoint(task.executor_id for task in tasks):
+            return self._launch_within_limit(ctx, framework, grant, tasks, group_problem)
+
+        dropped = [task for task in tasks if task.executor_id in preempted]
+        others = [task for task in tasks if task.executor_id not in preempted]
+        if _is_group(others):  # without the dropped tasks it would pass for a group that was validated
+            group_problem = group_problem or MIXED
+
+        refused = len(dropped)
+        if others:
+            refused += self._launch_within_limit(ctx, framework, grant, others, group_problem).refused
+
+        text = "The task's executor is being preempted"
+        self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.EXECUTOR_TERMINATED, text), dropped)
+        return _Outcome(refused, text)
 
     def _launch_within_limit(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
-    ) -> tuple[int, str]:
-        """Like `_launch`, but drop the tasks beyond their owner's limits, and those that would start a preempted
-        executor again. A group is dropped whole."""
-        mine = grant.agent.executors.get(framework.framework_id, {})
-        ending = {name for name, entry in mine.items() if entry.preempted_until_us > ctx.now_us}
-        if ending and (late := [task for task in tasks if task.executor_id in ending]):
-            rejection = _Rejection(
-                grant.agent.agent_id, Reason.EXECUTOR_TERMINATED, "The task's executor is being preempted"
-            )
-            rest = [task for task in tasks if task.executor_id not in ending]
-            if rest and rest[0].group:  # without the late tasks it would pass for a group that was validated
-                group_problem = group_problem or MIXED
-            refused = self._launch_within_limit(ctx, framework, grant, rest, group_problem)[0] if rest else 0
-            return refused + self._drop(ctx, framework, rejection, late)[0], rejection.text
+    ) -> _Outcome:
+        """Like `_launch`, but drop the tasks beyond their owner's limits. A group is dropped whole."""
         room = self.limits.task_room(framework.info.principal)
-        room = 0 if room < len(tasks) and tasks[0].group else room
-        refused, text = self._launch(ctx, framework, grant, tasks[:room], group_problem)
         if room >= len(tasks):
-            return refused, text
-        problem = f"The task would exceed {self.limits.task_limit_text(framework.info.principal)}"
-        self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, problem), tasks[room:])
-        return refused + len(tasks) - room, text or problem
+            return self._launch(ctx, framework, grant, tasks, group_problem)
+
+        if _is_group(tasks):
+            room = 0
+        outcome = self._launch(ctx, framework, grant, tasks[:room], group_problem)
+
+        text = f"The task would exceed {self.limits.task_limit_text(framework.info.principal)}"
+        self._drop(ctx, framework, _Rejection(grant.agent.agent_id, Reason.TASK_UNAUTHORIZED, text), tasks[room:])
+        return _Outcome(outcome.refused + len(tasks) - room, outcome.problem or text)
 
     def _executors(self, framework: FrameworkEntry, agent: AgentEntry) -> dict[ExecutorId, ExecutorInfo]:
         return {key: entry.info for key, entry in agent.executors.get(framework.framework_id, {}).items()}
 
     def _launch(
+        self, ctx: Context, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], group_problem: str | None
+    ) -> _Outcome:
+        """Launch the valid tasks on the remaining resources, and refuse the others."""
+        plan = self.validate(framework, grant, tasks, group_problem, self._executors(framework, grant.agent))
+        self.commit(ctx, framework, grant, plan)
+
+        if not plan.rejections:
+            return _Outcome()
+        _, first_rejection = plan.rejections[0]
+        return _Outcome(len(plan.rejections), first_rejection.text)
+
+    def validate(
         self,
-        ctx: Context,
         framework: FrameworkEntry,
         grant: _Grant,
         tasks: Sequence[Task],
         group_problem: str | None,
-        rehearsed: dict[ExecutorId, ExecutorInfo] | None = None,
-    ) -> tuple[int, str]:
-        """Launch the valid tasks on the remaining resources. Returns the number refused, and the first error.
+        executors: dict[ExecutorId, ExecutorInfo],
+    ) -> LaunchPlan:
+        """Decide which tasks can start on what is left of the grant, beside `executors`. Changes nothing."""
+        plan = LaunchPlan(grant.rest, dict(executors), len(tasks))
+        agent_id = grant.agent.agent_id
+        if group_problem:
+            rejection = _Rejection(agent_id, Reason.TASK_GROUP_INVALID, group_problem, TaskState.ERROR)
+            plan.rejections = [(task, rejection) for task in tasks]
+            return plan
 
-        With `rehearsed`, the executors that there would be, it changes only those and the grant.
-        """
-        agent = grant.agent
-        rest = grant.rest
-        executors = self._executors(framework, agent) if rehearsed is None else rehearsed
-        started: list[Task] = []
-        secrets: dict[str, SecretValue] = {}
-        run: Remainder | None = None  # stands for `rest` while the tasks are as large as the first
-        first: tuple[Task, TaskEntry] | None = None  # the task behind which the next one can be queued
-        first_problem = ""
+        # A group is authorized once, as a whole.
         is_enforced = self.cluster.access.enforced
-        denial = None
-        is_judged = False  # a group is judged once, whole
+        group_denial = None
+        if is_enforced and _is_group(tasks):
+            group_denial = self._authorization_error(framework, grant, tasks)
+
         for task in tasks:
-            valid = started[-1] if started else None
-            first = first if task.queued else None
-            if task.queued and first is None:  # the task before it was refused, or there is none
+            if not task.queued:
+                plan.queue_head = None
+            elif plan.queue_head is None:  # the task before it was refused, or there is none
                 task = replace(task, queued=False)
-            problem = group_problem or self._task_error(framework, grant, task, tasks[0].group, valid)
-            if problem is None and is_enforced and not is_judged:
-                denial = self._authorization_error(framework, grant, tasks if task.group else [task])
-                is_judged = bool(task.group)
-            denied = problem is None and denial
-            command = task.command if task.executor is None else task.executor.command  # inline: this loop is hot
-            if problem is None and not denied and (task.group or (command is not None and command.needed_secrets)):
-                problem = self._secrets_error(framework, grant, tasks if task.group else [task], secrets)
-            if problem is not None or denied:
-                problem = denied or problem
-            elif first is not None:
-                problem = queue_error(task, first[0], len(first[1].queue))
-            elif not (run and task.executor is None and run.take(task.resources)):
-                rest, problem = validation.fits(task, executors, run.left() if run else rest)
-                run = Remainder(rest, task.resources) if valid is None and len(tasks) > FEW_TASKS else None
-            if problem is None:
-                started.append(task)
-                if rehearsed is None:
-                    entry = self._add_task(ctx, framework, grant, task, first and first[1])
-                    first = first or (task, entry)
-                if task.executor is not None:
-                    executors[task.executor.executor_id] = task.executor
-                continue
-            if rehearsed is not None:
-                return 1, f"task '{task.task_id}': {problem}"
-            first_problem = first_problem or problem
-            reason = Reason.TASK_GROUP_INVALID if group_problem else Reason.TASK_INVALID
-            reason = Reason.TASK_UNAUTHORIZED if denied else reason
-            self._refuse_task(ctx, framework, _Rejection(agent.agent_id, reason, problem, TaskState.ERROR), task)
-        if started and rehearsed is None:
-            self._send_tasks(ctx, framework, grant, tuple(started), tuple(secrets.values()))
-        grant.rest = run.left() if run else rest
-        return len(tasks) - len(started), first_problem
+
+            reason = Reason.TASK_INVALID
+            problem = self._task_error(framework, grant, plan, task, tasks[0].group)
+            if not problem and is_enforced:
+                problem = group_denial if task.group else self._authorization_error(framework, grant, [task])
+                if problem:
+                    reason = Reason.TASK_UNAUTHORIZED
+
+            if not problem:
+                problem = self._resolve_secrets(framework, grant, plan, task, tasks) or plan.add(task)
+            if problem:
+                plan.rejections.append((task, _Rejection(agent_id, reason, problem, TaskState.ERROR)))
+        return plan
+
+    def commit(self, ctx: Context, framework: FrameworkEntry, grant: _Grant, plan: LaunchPlan) -> None:
+        """Enter the plan's tasks and send them to the agent, and tell the framework of the refused ones."""
+        queue_head = None
+        for task in plan.tasks.values():
+            if task.queued:
+                self._add_task(ctx, framework, grant, task, behind=queue_head)
+            else:
+                queue_head = self._add_task(ctx, framework, grant, task, behind=None)
+
+        for task, rejection in plan.rejections:
+            self._refuse_task(ctx, framework, rejection, task)
+
+        if plan.tasks:
+            self._send_tasks(ctx, framework, grant, tuple(plan.tasks.values()), tuple(plan.secrets.values()))
+        grant.rest = plan.rest()
 
     def _task_error(
-        self, framework: FrameworkEntry, grant: _Grant, task: Task, group: str, valid: Task | None
+        self, framework: FrameworkEntry, grant: _Grant, plan: LaunchPlan, task: Task, group: str
     ) -> str | None:
-        """Why the task is invalid in a launch of `group` on this agent. `valid` has passed this check."""
-        if problem := validation.task_error(task, framework.tasks, framework.unreachable, valid):
+        """Why the task is invalid as the next one of `plan`, in a launch of `group`."""
+        # The plan's tasks are not among the framework's yet, but their ids are taken and they count.
+        taken_ids = plan.tasks if task.task_id in plan.tasks else framework.tasks
+        task_count = len(framework.tasks) + len(plan.tasks)
+
+        problem = validation.task_error(task, taken_ids, framework.unreachable, plan.last_task)
+        if problem:
             return problem
         if task.group != group:
             return MIXED
-        if len(framework.tasks) >= self.settings.max_tasks_per_framework:
-            return f"Framework has {len(framework.tasks)} tasks, the most it may"
+        if task_count >= self.settings.max_tasks_per_framework:
+            return f"Framework has {task_count} tasks, the most it may"
         if task.command is None or task.command.mounts:
             return shared_volumes_error(task, grant.agent, grant.role)
         return None
@@ -410,28 +537,45 @@ class Launches(TermPart):
         term = self.term.number
         if any(command_of(task).credential for task in tasks):
             secrets += self.job_keys.issue(ctx, framework)
+
         agent.send_access(ctx, term, self.cluster.access)
         agent.send_keys(ctx, term, self.cluster.keys)
         if grant.array is not None and len(tasks) == len(grant.array.tasks):
             grant.queued_indexes = self._queue_array(framework, grant, grant.array)
-        version = "" if agent.ledger is None else agent.ledger.version
-        info = framework.info
-        number = self.cluster.last_number
-        order = RunTasks(term, framework.framework_id, info, grant.role, tasks, version, grant.origin, secrets, number)
-        ctx.send(agent.address, replace(order, queued_indexes=grant.queued_indexes))
+
+        order = RunTasks(
+            term,
+            framework.framework_id,
+            framework.info,
+            grant.role,
+            tasks,
+            resource_version="" if agent.ledger is None else agent.ledger.version,
+            origin=grant.origin,
+            secrets=secrets,
+            task_number=self.cluster.last_number,
+            queued_indexes=grant.queued_indexes,
+        )
+        ctx.send(agent.address, order)
 
     def _authorization_error(self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task]) -> str | None:
         """Why the framework's owner may not launch `tasks`, which are one task or one group."""
         errors = (self.cluster.access.launch_error(framework.info, grant.role, task) for task in tasks)
         return next(filter(None, errors), None)
 
-    def _secrets_error(
-        self, framework: FrameworkEntry, grant: _Grant, tasks: Sequence[Task], found: dict[str, SecretValue]
+    def _resolve_secrets(
+        self, framework: FrameworkEntry, grant: _Grant, plan: LaunchPlan, task: Task, launched: Sequence[Task]
     ) -> str | None:
-        """Add the tasks' secrets to `found`. Returns why that is impossible, or None."""
-        names = [name for task in tasks for name in command_of(task).needed_secrets]
+        """Add the secrets of `task`, which is one of `launched`, to the plan. Returns why that fails, or None."""
+        if task.group:  # each member needs those of all, so that they are refused together
+            names = tuple(name for member in launched for name in command_of(member).needed_secrets)
+        else:
+            names = command_of(task).needed_secrets
+        if not names:
+            return None
+
         store = self.cluster.secrets
-        return store.owner_error(framework.info.principal, grant.role, names) or store.resolve(grant.role, names, found)
+        problem = store.owner_error(framework.info.principal, grant.role, names)
+        return problem or store.resolve(grant.role, names, plan.secrets)
 
     def _add_task(
         self, ctx: Context, framework: FrameworkEntry, grant: _Grant, task: Task, behind: TaskEntry | None
@@ -448,22 +592,22 @@ class Launches(TermPart):
             entry.resources = _NOTHING
             behind.queue = behind.queue or deque()
             behind.queue.append(entry)
+
         if executor is not None:
             known_here = agent.executors.get(framework.framework_id, {})
             if executor.executor_id not in known_here:
                 self.cluster.add_executor(agent, framework.framework_id, ExecutorEntry(executor, role, held=True))
         return entry
 
-    def _drop(
-        self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, tasks: Sequence[Task]
-    ) -> tuple[int, str]:
+    def _drop(self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, tasks: Sequence[Task]) -> _Outcome:
         """Report each of the tasks as not launched."""
         for task in tasks:
-            if (running := framework.tasks.get(task.task_id)) is not None:  # the first of two equal accepts launched it
+            running = framework.tasks.get(task.task_id)
+            if running is not None:  # the first of two equal accepts launched it
                 ctx.send(framework.address, Update(framework.framework_id, known(running, ctx.now_us)))
             else:
                 self._refuse_task(ctx, framework, rejection, task)
-        return len(tasks), rejection.text
+        return _Outcome(len(tasks), rejection.text)
 
     def _refuse_task(self, ctx: Context, framework: FrameworkEntry, rejection: _Rejection, task: Task) -> None:
         """Send the update for a refused launch, and record the refusal for `why` queries."""
@@ -472,11 +616,36 @@ class Launches(TermPart):
         text = rejection.text
         state = rejection.state
         self.journal.add(ctx, "task-refused", text, agent_id, framework.framework_id, task.task_id)
-        self.cluster.add_refusal(framework, (ctx.now_us, agent_id, task.task_id, text))
+        self.cluster.add_refusal(framework, Refusal(ctx.now_us, agent_id, task.task_id, text))
         status = Status(
             task.task_id, state, Source.MASTER, reason, text, agent_id, task.executor_id, timestamp_us=ctx.now_us
         )
         ctx.send(framework.address, Update(framework.framework_id, status))
+
+
+def _is_group(tasks: Sequence[Task]) -> bool:
+    return bool(tasks and tasks[0].group)
+
+
+def _next_portion(launch: Launch, budget: int) -> Sequence[Task]:
+    """Return the tasks for this turn. An array, a valid group or a queue is not split, whatever the budget."""
+    tasks = launch.tasks
+    if len(tasks) <= budget or launch.queued_indexes:
+        return tasks
+    if budget and _is_group(tasks) and len(tasks) <= MAX_GROUP_TASKS:
+        return tasks
+    return tasks[: whole_queues(tasks, budget)]
+
+
+def _operation_result(launch: Launch, place: _Grant | _Rejection, outcome: _Outcome) -> OperationResult:
+    """Return the answer to a whole launch, given the outcome of its last portion."""
+    text = outcome.problem
+    if isinstance(place, _Grant):
+        text = PartialLaunch.of(launch, len(launch.tasks), outcome.refused, outcome.problem).text
+
+    if text:
+        return OperationResult(launch.operation_id, ok=False, reason="invalid", text=text)
+    return OperationResult(launch.operation_id, ok=True)
 
 
 def _cost(launch: Launch) -> int:
@@ -490,6 +659,7 @@ def _launch_origin(ctx: Context, framework: FrameworkEntry, offer_id: str, offer
     gang share that of the first."""
     if not any(type(effect) is Send and type(effect.message) is RunTasks for effect in ctx.effects):
         ctx.cause = offer_id
+
     submitted_us = 0
     if claimed_properties(framework.info.labels).runs_to_completion:
         submitted_us = framework.admitted_us

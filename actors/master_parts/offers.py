@@ -20,6 +20,7 @@ from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.scheduler import Decline, OperationResult, RequestDemand, Rescind, Revive, Suppress
 from ...protocol.messages.values import DEFAULT_REFUSE_MS, Demand, Offer
 from ...protocol.resources.bundle import Resources, total
+from ...protocol.resources.ranges import Ranges
 from ...protocol.senders import Sender
 from ...protocol.validation import rules as validation
 from ..access.principal_limits import PrincipalLimits, take_demand_room
@@ -82,21 +83,23 @@ class Offers(TermPart):
 
     def rescind(self, ctx: Context, offer_ids: Iterable[OfferId], reason: str, refuse_until_us: int = 0) -> None:
         """Rescind offers, and notify their frameworks if connected."""
-        told: dict[FrameworkId, list[OfferId]] = {}
+        by_framework: dict[FrameworkId, list[OfferId]] = {}
         for outstanding in self.outstanding.void(list(offer_ids), reason):
             offer = outstanding.offer
             self.allocator.recover(
                 outstanding.framework_id, offer.agent_id, offer.role, offer.resources, refuse_until_us
             )
-            told.setdefault(outstanding.framework_id, []).append(offer.offer_id)
-        for framework_id, mine in told.items():
+            by_framework.setdefault(outstanding.framework_id, []).append(offer.offer_id)
+
+        for framework_id, rescinded in by_framework.items():
             framework = self.cluster.frameworks.get(framework_id)
             if framework is not None and framework.connected:
-                ctx.send(framework.address, Rescind(tuple(mine), reason))
+                ctx.send(framework.address, Rescind(tuple(rescinded), reason))
 
     def schedule_allocation(self, ctx: Context) -> None:
         """Schedule an allocation for after this turn's messages, because resources were freed."""
-        self.timers.arm(ctx, "allocate", ALLOCATION_LATE_US if ctx.sometimes("allocation-late") else 0)
+        delay_us = ALLOCATION_LATE_US if ctx.sometimes("allocation-late") else 0
+        self.timers.arm(ctx, "allocate", delay_us)
 
     def rescind_silently(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Rescind the offers of a closing connection, without notifying the framework."""
@@ -107,21 +110,20 @@ class Offers(TermPart):
     def update_roles(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Give the allocator those of the framework's roles that its owner may use now. In a role that it has lost, it
         gets no offers and preempts nothing."""
-        name = framework.framework_id
+        framework_id = framework.framework_id
         owner = framework.info.principal
         roles = [role for role in framework.info.roles if self.cluster.access.may_use_role(owner, role)]
-        self.allocator.update_framework(name, roles, framework.suppressed)
-        lost_before, framework.lost_roles = framework.lost_roles, frozenset(framework.info.roles).difference(roles)
+        self.allocator.update_framework(framework_id, roles, framework.suppressed)
+
+        lost_before = framework.lost_roles
+        framework.lost_roles = frozenset(framework.info.roles).difference(roles)
         if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
-            self.allocator.set_demand(name, framework.demands)
+            self.allocator.set_demand(framework_id, framework.demands)
             self.schedule_preemption(ctx)
         if framework.lost_roles:
-            offers = filter(None, map(self.outstanding.get, self.outstanding.of_framework(name)))
-            self.rescind(
-                ctx,
-                [outstanding.offer.offer_id for outstanding in offers if outstanding.offer.role not in roles],
-                "quota",
-            )
+            entries = filter(None, map(self.outstanding.get, self.outstanding.of_framework(framework_id)))
+            forbidden = [entry.offer.offer_id for entry in entries if entry.offer.role not in roles]
+            self.rescind(ctx, forbidden, "quota")
 
     def apply_access(self, ctx: Context) -> None:
         """Apply a new access table to the roles of the connected frameworks."""
@@ -141,7 +143,11 @@ class Offers(TermPart):
 
     def schedule_backoff_end(self, ctx: Context) -> None:
         """Set the timer for the end of the next back-off pause."""
-        if self.backoff and (next_us := self.backoff.next_us()) is not None:
+        if not self.backoff:
+            return
+
+        next_us = self.backoff.next_us()
+        if next_us is not None:
             self.timers.advance(ctx, "backoff", max(0, next_us - ctx.now_us))
 
     def set_revocable(self, ctx: Context, agent: AgentEntry, estimate: Resources) -> None:
@@ -149,16 +155,18 @@ class Offers(TermPart):
         if estimate.error() or estimate != estimate.revocable():
             ctx.warn("invalid_estimate", agent=agent.agent_id)
             return
+
         agent.revocable = estimate
         self.cluster.changes.note(("agent", agent.agent_id))
         if self.allocator_state is not None:
-            standing = self.outstanding.on_agent(agent.agent_id)
-            lent = {
-                outstanding.offer.offer_id: part
-                for outstanding in standing
-                if (part := outstanding.offer.resources.revocable())
-            }
-            if not estimate.contains(total((*lent.values(), self.cluster.in_use(agent).revocable()))):
+            lent = {}
+            for outstanding in self.outstanding.on_agent(agent.agent_id):
+                revocable = outstanding.offer.resources.revocable()
+                if revocable:
+                    lent[outstanding.offer.offer_id] = revocable
+
+            promised = total((*lent.values(), self.cluster.in_use(agent).revocable()))
+            if not estimate.contains(promised):
                 self.rescind(ctx, lent, "quota")
             self.allocator_state.set_revocable(agent.agent_id, estimate)
             self.schedule_allocation(ctx)
@@ -191,16 +199,9 @@ class Offers(TermPart):
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:
-        new: dict[FrameworkId, list[Offer]] = {}
-        if self.cluster.withheld:
-            allocations = self._without_withheld(ctx, allocations)
-        if self.backoff:
-            allocations = self._limit_backed_off(ctx, allocations)
-        if self.cluster.usages:
-            allocations, withheld = self.limits.divide(allocations)
-            for unsent in withheld:
-                self._defer(ctx, unsent)
-        for allocation in allocations:
+        """Turn allocations into offers and send them. What may not be offered goes back to the allocator."""
+        by_framework: dict[FrameworkId, list[Offer]] = {}
+        for allocation in self._filter_allocations(ctx, allocations):
             framework = self.cluster.frameworks.get(allocation.framework_id)
             agent = self.cluster.agents.get(allocation.agent_id)
             if framework is None or agent is None or not (framework.connected and agent.connected):
@@ -208,36 +209,69 @@ class Offers(TermPart):
                     allocation.framework_id, allocation.agent_id, allocation.role, allocation.resources
                 )
                 continue
-            executors = tuple(agent.executors.get(allocation.framework_id, ()))
-            shared = NOTHING if agent.ledger is None else agent.ledger.shared.for_role(allocation.role)
-            ports = agent.unlisted_ports()[:MAX_FEW] if self._may_fix_ports(allocation.framework_id) else ()
-            offer = self.outstanding.issue(
-                allocation, agent.info, executors, ctx.now_us, agent.unavailability, shared, unlisted_ports=ports
-            )
-            if framework.demands and framework.demands[0].exclusive:
-                regular = offer.resources - offer.resources.revocable()
-                is_whole = all(regular.scalar(name) >= agent.info.resources.scalar(name) for name in ("cpus", "mem"))
-                offer = replace(offer, is_whole_host=is_whole)
-            new.setdefault(allocation.framework_id, []).append(offer)
-        for framework_id, offers in new.items():
-            where = self.cluster.frameworks[framework_id].address
-            if contended := self.outstanding.contended_agents(framework_id):
-                contended -= self._unsuitable_on_offer(framework_id, offers[0].role)
-                offers[0] = replace(offers[0], contended_agents=max(0, contended))
-            most = MAX_RESERVED_OFFERS_PER_MESSAGE if self.cluster.has_ledgers else MAX_OFFERS_PER_MESSAGE
-            for at in range(0, len(offers), most):
-                ctx.send(where, scheduler.Offers(tuple(offers[at : at + most])))
-            self.backoff.offered(framework_id)
-            if not self.backoff.has_answered(framework_id):
-                self._first_offers.extend(offer.offer_id for offer in offers)
-                self._schedule_first_offer_check(ctx)
-        if new:
+            offer = self._issue_offer(ctx, framework, agent, allocation)
+            by_framework.setdefault(allocation.framework_id, []).append(offer)
+
+        for framework_id, offers in by_framework.items():
+            self._send_to_framework(ctx, framework_id, offers)
+
+        if by_framework:
             self.timers.arm(ctx, "offers", self.outstanding.timeout_us)
             if ctx.sometimes("offers-rescinded-at-once"):
-                self.rescind(ctx, [offer.offer_id for offers in new.values() for offer in offers], "timed-out")
+                self.rescind(ctx, [offer.offer_id for offers in by_framework.values() for offer in offers], "timed-out")
                 self.schedule_allocation(ctx)
-        if (expiry_us := self.allocator.next_expiry_us()) is not None:  # no message announces the end of a filter
+
+        # No message announces the end of a filter.
+        expiry_us = self.allocator.next_expiry_us()
+        if expiry_us is not None:
             self.timers.advance(ctx, "filters", max(MIN_FILTER_WAIT_US, expiry_us - ctx.now_us))
+
+    def _filter_allocations(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
+        """Apply the rules that the allocator does not know: quarantine, back-off, and the limits of principals."""
+        if self.cluster.withheld:
+            allocations = self._without_withheld(ctx, allocations)
+        if self.backoff:
+            allocations = self._limit_backed_off(ctx, allocations)
+        if self.cluster.usages:
+            allocations, over_limit = self.limits.divide(allocations)
+            for allocation in over_limit:
+                self._defer(ctx, allocation)
+        return allocations
+
+    def _issue_offer(self, ctx: Context, framework: FrameworkEntry, agent: AgentEntry, allocation: Allocation) -> Offer:
+        executors = tuple(agent.executors.get(allocation.framework_id, ()))
+        shared_volumes = NOTHING
+        if agent.ledger is not None:
+            shared_volumes = agent.ledger.shared.for_role(allocation.role)
+
+        ports: Ranges = ()
+        if self._may_fix_ports(allocation.framework_id):
+            ports = agent.unlisted_ports()[:MAX_FEW]
+
+        offer = self.outstanding.issue(
+            allocation, agent.info, executors, ctx.now_us, agent.unavailability, shared_volumes, unlisted_ports=ports
+        )
+        if framework.demands and framework.demands[0].exclusive:
+            regular = offer.resources - offer.resources.revocable()
+            is_whole = all(regular.scalar(name) >= agent.info.resources.scalar(name) for name in ("cpus", "mem"))
+            offer = replace(offer, is_whole_host=is_whole)
+        return offer
+
+    def _send_to_framework(self, ctx: Context, framework_id: FrameworkId, offers: list[Offer]) -> None:
+        contended = self.outstanding.contended_agents(framework_id)
+        if contended:
+            contended -= self._unsuitable_on_offer(framework_id, offers[0].role)
+            offers[0] = replace(offers[0], contended_agents=max(0, contended))
+
+        address = self.cluster.frameworks[framework_id].address
+        per_message = MAX_RESERVED_OFFERS_PER_MESSAGE if self.cluster.has_ledgers else MAX_OFFERS_PER_MESSAGE
+        for start in range(0, len(offers), per_message):
+            ctx.send(address, scheduler.Offers(tuple(offers[start : start + per_message])))
+
+        self.backoff.offered(framework_id)
+        if not self.backoff.has_answered(framework_id):
+            self._first_offers.extend(offer.offer_id for offer in offers)
+            self._schedule_first_offer_check(ctx)
 
     def _may_fix_ports(self, framework_id: FrameworkId) -> bool:
         """Whether it is a job that may take ports outside the agents' resources. A team could block the host's."""
@@ -251,9 +285,13 @@ class Offers(TermPart):
         """Count agents on offer that the framework's constraints exclude, so that it does not wait for them."""
         if self.allocator_state is None:
             return 0
+
         state = self.allocator_state
         wanted = state.frameworks[framework_id].clients[role].wanted
-        agents = islice(self.outstanding.agents(), MAX_CHECKED_AGENTS) if wanted and wanted.check_work else ()
+        if not wanted or not wanted.check_work:
+            return 0
+
+        agents = islice(self.outstanding.agents(), MAX_CHECKED_AGENTS)
         return sum(1 for agent_id in agents if state.suitability.exclusion(wanted, agent_id))
 
     def _without_withheld(self, ctx: Context, allocations: list[Allocation]) -> list[Allocation]:
@@ -263,7 +301,8 @@ class Offers(TermPart):
             if allocation.framework_id not in self.cluster.withheld.get(allocation.agent_id, ()):
                 kept.append(allocation)
                 continue
-            if framework := self.cluster.frameworks.get(allocation.framework_id):
+            framework = self.cluster.frameworks.get(allocation.framework_id)
+            if framework:
                 framework.declined(allocation.agent_id, "withheld by the master, because its tasks fail on this host")
             self._defer(ctx, allocation)
         return kept
@@ -308,30 +347,40 @@ class Offers(TermPart):
 
     def _rescind_wanted(self, ctx: Context) -> None:
         """Rescind long-unanswered offers whose resources another framework is waiting for."""
-        table = self.outstanding
+        # A round of checks may take several batches. The next one takes all offers older than BACKOFF_TURN_US.
+        self._late = deque(filter(self.outstanding.get, self._late))
+        if not self._late:
+            due_us = ctx.now_us + self.outstanding.timeout_us - BACKOFF_TURN_US
+            self._late = deque(self.outstanding.expired(due_us, len(self.outstanding)))
+
+        wanted = []
         self._claimants = 0
-        due_us = ctx.now_us + table.timeout_us - BACKOFF_TURN_US
-        self._late = deque(filter(table.get, self._late)) or deque(table.expired(due_us, len(table)))
-        turns = range(min(MAX_LATE, len(self._late)))
-        late = (self._late.popleft() for _ in turns if self._claimants < MAX_CLAIMANTS)
-        self._rescind_unanswered(ctx, [offer_id for offer_id in late if self._is_wanted(ctx, offer_id)])
+        for _ in range(min(MAX_LATE, len(self._late))):
+            if self._claimants >= MAX_CLAIMANTS:
+                break
+            offer_id = self._late.popleft()
+            if self._is_wanted(ctx, offer_id):
+                wanted.append(offer_id)
+        self._rescind_unanswered(ctx, wanted)
 
     def _is_wanted(self, ctx: Context, offer_id: OfferId) -> bool:
         """Whether to rescind an offer early: its framework is in doubt, or is late while another one waits."""
-        found = self.outstanding.get(offer_id)
-        if found is None or found.is_accepted or not hasattr(self.allocator, "claimants"):
+        outstanding = self.outstanding.get(offer_id)
+        if outstanding is None or outstanding.is_accepted or not hasattr(self.allocator, "claimants"):
             return False
-        holder = self.cluster.frameworks[found.framework_id]
+        holder = self.cluster.frameworks[outstanding.framework_id]
         if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
             return True
-        return any(self._waiting(ctx, found, self.settings.offer_patience_ms))
+        return any(self._waiting_frameworks(ctx, outstanding, self.settings.offer_patience_ms))
 
-    def _waiting(self, ctx: Context, found: Outstanding, patience_ms: int) -> Iterator[FrameworkEntry]:
+    def _waiting_frameworks(self, ctx: Context, outstanding: Outstanding, patience_ms: int) -> Iterator[FrameworkEntry]:
         """The frameworks without any offer that wait for this offer's resources, once it is `patience_ms` old."""
         claimants = getattr(self.allocator, "claimants", None)
-        if claimants is None or ctx.now_us < found.expires_us - self.outstanding.timeout_us + patience_ms * 1_000:
+        offered_us = outstanding.expires_us - self.outstanding.timeout_us
+        if claimants is None or ctx.now_us < offered_us + patience_ms * 1_000:
             return
-        for other in claimants(found.offer.agent_id, found.offer.resources):
+
+        for other in claimants(outstanding.offer.agent_id, outstanding.offer.resources):
             self._claimants += 1
             if other in self.cluster.frameworks and not self.outstanding.count_of(other):
                 yield self.cluster.frameworks[other]
@@ -340,19 +389,22 @@ class Offers(TermPart):
     def check_first_offers(self, ctx: Context, _rest: str) -> None:
         """Rescind early the offers of a framework that has never answered, if another principal waits for them."""
         while self._first_offers:
-            found = self.outstanding.get(self._first_offers.popleft())
-            if found is None or self.backoff.has_answered(found.framework_id):
+            outstanding = self.outstanding.get(self._first_offers.popleft())
+            if outstanding is None or self.backoff.has_answered(outstanding.framework_id):
                 continue
-            principal = self.cluster.frameworks[found.framework_id].info.principal
+
+            principal = self.cluster.frameworks[outstanding.framework_id].info.principal
             least_ms = self.settings.first_offer_patience_ms
             most_ms = self.settings.offer_patience_ms
-            patience_ms = self.backoff.first_patience_ms(found.framework_id, least_ms, most_ms)
+            patience_ms = self.backoff.first_patience_ms(outstanding.framework_id, least_ms, most_ms)
             if patience_ms >= most_ms:
                 continue  # the usual rule applies
-            if any(other.info.principal != principal for other in self._waiting(ctx, found, patience_ms)):
+            if any(
+                other.info.principal != principal for other in self._waiting_frameworks(ctx, outstanding, patience_ms)
+            ):
                 self._pause_new_frameworks(ctx, principal)
             else:
-                self._first_offers.append(found.offer.offer_id)
+                self._first_offers.append(outstanding.offer.offer_id)
             break  # one walk over the waiting frameworks is enough for a turn
         self._schedule_first_offer_check(ctx)
 
@@ -367,9 +419,10 @@ class Offers(TermPart):
             is_own = framework.connected and framework.info.principal == principal
             if is_own and not self.backoff.has_answered(framework_id):
                 held = self.outstanding.of_framework(framework_id)[:DECLINES_PER_TURN]
-                self.backoff.pause(framework_id, ctx.now_us, bool(held))
-                self.allocator.set_framework_active(framework_id, False)
+                self.backoff.pause(framework_id, ctx.now_us, had_offers=bool(held))
+                self.allocator.set_framework_active(framework_id, active=False)
                 self.rescind(ctx, held, "timed-out")
+
         ctx.log("first_offers_not_answered", principal=principal)
         self.schedule_backoff_end(ctx)
         self.schedule_allocation(ctx)
@@ -378,16 +431,25 @@ class Offers(TermPart):
         """Rescind unanswered offers. Their frameworks back off: they get fewer offers, and later."""
         if not offer_ids:
             return
+
         silent: dict[Principal, dict[FrameworkId, None]] = {}
         for offer_id in offer_ids:
-            if (found := self.outstanding.get(offer_id)) is not None:
-                principal = self.cluster.frameworks[found.framework_id].info.principal
-                silent.setdefault(principal, {})[found.framework_id] = None
+            outstanding = self.outstanding.get(offer_id)
+            if outstanding is not None:
+                principal = self.cluster.frameworks[outstanding.framework_id].info.principal
+                silent.setdefault(principal, {})[outstanding.framework_id] = None
+
         self.rescind(ctx, offer_ids, "timed-out", ctx.now_us + DEFAULT_REFUSE_MS * 1_000)
         for principal, frameworks in silent.items():
-            own = [f for f in self.cluster.frameworks.values() if f.connected and f.info.principal == principal]
+            own = [
+                framework
+                for framework in self.cluster.frameworks.values()
+                if framework.connected and framework.info.principal == principal
+            ]
+            own_ids = [framework.framework_id for framework in own]
             for framework_id in frameworks:
-                self.backoff.lapsed(framework_id, principal, [f.framework_id for f in own], ctx.now_us)
+                self.backoff.lapsed(framework_id, principal, own_ids, ctx.now_us)
+
             ctx.log("offers_not_answered", principal=principal, frameworks=len(frameworks))
             for framework in own:
                 self.update_eligibility(ctx, framework)
@@ -400,6 +462,7 @@ class Offers(TermPart):
             changed |= self.backoff.used(framework.framework_id)
         elif not refuse_us:
             changed |= self.backoff.declined(framework.framework_id, ctx.now_us)
+
         if changed:
             self.update_eligibility(ctx, framework)
             self.schedule_allocation(ctx)
@@ -425,8 +488,12 @@ class Offers(TermPart):
                 offer = outstanding.offer
                 self.outstanding.take(offer.offer_id)
                 framework.declined(offer.agent_id, why)
-                filter_us = refuse_us or (0 if offer.resources.millicpus() else LEFTOVER_REFUSE_US)
-                until_us = ctx.now_us + filter_us if filter_us else 0
+
+                until_us = 0
+                if refuse_us:
+                    until_us = ctx.now_us + refuse_us
+                elif not offer.resources.millicpus():
+                    until_us = ctx.now_us + LEFTOVER_REFUSE_US
                 self.allocator.recover(framework.framework_id, offer.agent_id, offer.role, offer.resources, until_us)
                 self.schedule_allocation(ctx)
         return len(self.outstanding) < before
@@ -435,25 +502,31 @@ class Offers(TermPart):
 
     @handles(Revive, sender=Sender.FRAMEWORK)
     def on_revive(self, ctx: Context, framework: FrameworkEntry, message: Revive) -> None:
-        if problem := validation.roles_error(message.roles, framework.info):
+        problem = validation.roles_error(message.roles, framework.info)
+        if problem:
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
+
         revived = frozenset(message.roles or framework.info.roles)
         framework.suppressed = tuple(role for role in framework.suppressed if role not in revived)
         self.cluster.changes.note(("framework", framework.framework_id))
         self.allocator.revive(framework.framework_id, message.roles)
         if self.backoff.returned(framework.framework_id, ctx.now_us):
             self.update_eligibility(ctx, framework)
+
         self.schedule_allocation(ctx)
         self.schedule_preemption(ctx)
         self._confirm(ctx, framework.address, message)
 
     @handles(Suppress, sender=Sender.FRAMEWORK)
     def on_suppress(self, ctx: Context, framework: FrameworkEntry, message: Suppress) -> None:
-        if problem := validation.roles_error(message.roles, framework.info):
+        problem = validation.roles_error(message.roles, framework.info)
+        if problem:
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
-        framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *(message.roles or framework.info.roles))))
+
+        roles = message.roles or framework.info.roles
+        framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *roles)))
         self.cluster.changes.note(("framework", framework.framework_id))
         self.allocator.suppress(framework.framework_id, message.roles)
         self.schedule_allocation(ctx)
@@ -461,13 +534,16 @@ class Offers(TermPart):
 
     @handles(RequestDemand, sender=Sender.FRAMEWORK)
     def on_request_demand(self, ctx: Context, framework: FrameworkEntry, message: RequestDemand) -> None:
-        if problem := validation.demands_error(message.demands, framework.info) or constraints_error(message.demands):
+        problem = validation.demands_error(message.demands, framework.info) or constraints_error(message.demands)
+        if problem:
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
+
         problem = take_demand_room(self.cluster, framework, message.demands)
         framework.demands = () if problem else message.demands  # outdated demands could keep all offers from it
         if framework.job is None:
             self.cluster.changes.note(("framework", framework.framework_id))
+
         self.allocator.set_demand(framework.framework_id, framework.demands)
         self.schedule_preemption(ctx)
         self.schedule_allocation(ctx)
@@ -486,6 +562,7 @@ def constraints_error(demands: Sequence[Demand]) -> str | None:
     texts = dict.fromkeys(text for demand in demands for text in demand.constraints)
     if len(texts) > MAX_DEMAND_CONSTRAINTS:
         return f"Demands have {len(texts)} different constraints; at most {MAX_DEMAND_CONSTRAINTS} are accepted"
+
     try:
         for text in texts:
             parse_constraint(text)

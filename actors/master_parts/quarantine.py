@@ -154,13 +154,13 @@ class Quarantine(TermPart):
         framework_id = framework.framework_id
         before = suspect.blames.get(framework_id)
         failure = next(failure for failure in reversed(suspect.streak) if failure.framework is framework)
-        if before is not None and failure.task.history[0][0] < before.until_us:
+        if before is not None and failure.task.launched_us < before.until_us:
             return  # no task was tried since the last measure ended
         if before is None and len(suspect.blames) >= MAX_BLAMES:
             del suspect.blames[next(iter(suspect.blames))]
         until_us = ctx.now_us + (self.settings.quarantine_ms * 1_000 << min(suspect.periods, MAX_DOUBLINGS))
         suspect.periods += 1
-        since_us = failure.task.history[0][0] if before is None else before.since_us
+        since_us = failure.task.launched_us if before is None else before.since_us
         suspect.blames[framework_id] = Blame(framework, failure, count, since_us, until_us)
         cause = f"{count} tasks in a row failed there quickly, while the same work succeeds on other hosts"
         self.journal.add(ctx, "agent-withheld", cause, agent_id, framework_id)

@@ -58,7 +58,11 @@ def status_of(
 
 def _evictor(task: TaskEntry) -> Principal:
     """What has evicted a killed task, as its history tells it also after a failover; empty if nothing has."""
-    return Principal(next((name for name, text in EVICTIONS.items() if task.history[-1][3].endswith(text)), ""))
+    message = task.last_change.message
+    for principal, text in EVICTIONS.items():
+        if message.endswith(text):
+            return Principal(principal)
+    return Principal("")
 
 
 def known(task: TaskEntry, now_us: int) -> Status:

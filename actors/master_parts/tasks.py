@@ -53,7 +53,8 @@ class Tasks(TermPart):
     @handles(Update, sender=Sender.AGENT)
     def on_update(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
         """Record and forward an agent's update. If it cannot be forwarded now, the agent retries."""
-        if (status := self._record(ctx, agent, message)) is not None:
+        status = self._record(ctx, agent, message)
+        if status is not None:
             self._forward(ctx, agent, Update(message.framework_id, status))
 
     @handles(ArrayFinished, sender=Sender.AGENT)
@@ -65,6 +66,7 @@ class Tasks(TermPart):
             update = Update(message.framework_id, status, task_number=message.task_number)
             if self._record(ctx, agent, update, ran_us=end.ended_us - end.started_us) is not None:
                 passed.append(status)
+
         if len(passed) == len(statuses):
             self._forward(ctx, agent, replace(message, task_number=0))
         else:
@@ -81,6 +83,7 @@ class Tasks(TermPart):
         status = message.status
         if agent.unconfirmed_missing:
             agent.unconfirmed_missing.pop((message.framework_id, status.task_id), None)
+
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is None:
             ctx.send(agent.address, ShutdownFramework(self.term.number, message.framework_id))
@@ -88,43 +91,62 @@ class Tasks(TermPart):
         if status.state not in validation.REPORTED_STATES or status.agent_id not in (agent.agent_id, ""):
             ctx.warn("invalid_update", agent=agent.agent_id, task=status.task_id, state=status.state)
             return None
+
         task = framework.tasks.get(status.task_id)
-        if task is not None:
-            if task.agent_id != agent.agent_id:
-                self._acknowledge_stale(ctx, agent, message)
-                return None
-            if 0 < message.task_number < task.number and task.state is TaskState.STAGING:
-                # Otherwise the end of an earlier task would free the resources of this one, which then runs uncounted.
-                ctx.log("update_before_launch", agent=agent.agent_id, task=status.task_id, state=status.state)
-                return None
-            self.valid[Update] += 1
-            if ran_us is not None and task.state is TaskState.STAGING:
-                since_us = max(task.history[-1][0], ctx.now_us - max(0, ran_us))
-                note(task.history, since_us, TaskState.RUNNING, Reason.NONE, "")
-            status = task.with_killer(status)
-            if not self._apply_update(ctx, agent, framework, task, status, message):
-                if covers_update(task.acknowledged, status.update_id):  # the agent has missed the acknowledgement
-                    ctx.send(agent.address, AcknowledgeUpdate(message.framework_id, task.task_id, task.acknowledged))
-                return None  # otherwise it is not cached: forward nothing until the agent resends it
-            # An update without an id is sent once: a disconnected framework learns of it by reconciliation.
-            if (framework.connected or not status.update_id) and task.forwarded not in TERMINAL:
-                task.forwarded = status.state
+        if task is None:
+            return status  # the agent repeats it until the framework has acknowledged it
+        if task.agent_id != agent.agent_id:
+            self._acknowledge_stale(ctx, agent, message)
+            return None
+        if 0 < message.task_number < task.number and task.state is TaskState.STAGING:
+            # Otherwise the end of an earlier task would free the resources of this one, which then runs uncounted.
+            ctx.log("update_before_launch", agent=agent.agent_id, task=status.task_id, state=status.state)
+            return None
+
+        self.valid[Update] += 1
+        if ran_us is not None and task.state is TaskState.STAGING:
+            since_us = max(task.updated_us, ctx.now_us - max(0, ran_us))
+            note(task.history, since_us, TaskState.RUNNING, Reason.NONE, "")
+
+        status = task.with_killer(status)
+        if not self._apply_update(ctx, agent, framework, task, status, message):
+            self._repeat_acknowledgement(ctx, agent, task, status)
+            return None  # if it is not acknowledged, the agent sends it again
+
+        # An update without an id is sent once: a disconnected framework learns of it by reconciliation.
+        if (framework.connected or not status.update_id) and task.forwarded not in TERMINAL:
+            task.forwarded = status.state
         return status
 
+    def _repeat_acknowledgement(self, ctx: Context, agent: AgentEntry, task: TaskEntry, status: Status) -> None:
+        """If the framework has acknowledged this update already, the agent has missed that."""
+        if covers_update(task.acknowledged, status.update_id):
+            ctx.send(agent.address, AcknowledgeUpdate(task.framework_id, task.task_id, task.acknowledged))
+
     def _apply_update(
-        self, ctx: Context, agent: AgentEntry, framework: FrameworkEntry, task: TaskEntry, status: Status, told: Update
+        self,
+        ctx: Context,
+        agent: AgentEntry,
+        framework: FrameworkEntry,
+        task: TaskEntry,
+        status: Status,
+        update: Update,
     ) -> bool:
         """Apply an update to the tables. Returns whether all earlier updates have arrived."""
-        latest = _REPORTED.get(told.latest_state, status.state)
-        newest = task.history[-1]
+        latest = _REPORTED.get(update.latest_state, status.state)
+        previous_change = task.history[-1]
+        _, previous_state, _, _ = previous_change
         freed, is_next = self._observe(framework, task, status, latest, ctx.now_us)
-        if status.state in UNFINISHED and newest[1] not in TERMINAL and task.history[-1] is not newest:
+
+        # A failure counts once, when it enters the history, however often its update is repeated.
+        if status.state in UNFINISHED and previous_state not in TERMINAL and task.history[-1] is not previous_change:
             self.journal.task_ended(ctx, agent, task)
             self.quarantine.failed(ctx, framework, task)
         elif self.cluster.suspects and status.state is TaskState.FINISHED:
             self.quarantine.succeeded(ctx, task)
-        if told.latest_healthy is not None:
-            task.healthy = told.latest_healthy
+
+        if update.latest_healthy is not None:
+            task.healthy = update.latest_healthy
         if freed:
             self.offers.schedule_allocation(ctx)
         return is_next
@@ -136,38 +158,43 @@ class Tasks(TermPart):
 
         Returns (whether resources were freed, whether all earlier updates have arrived).
         """
-        is_next = self._keep_waiting(framework, task, status, now_us)
+        is_next = self._cache_update(framework, task, status, now_us)
         if task.executor_id and latest is not TaskState.DROPPED:
             self._mark_executor_seen(task)
         if status.container_id:
             task.container_id = status.container_id
         if status.healthy is not None:
             task.healthy = status.healthy
+
         task.end_cause = task.end_cause or EndCause.of(status)
         self.cluster.changes.note(task)
         if latest is task.state or latest not in TRANSITIONS[task.state]:
             return False, is_next
+
         task.state = latest
         if latest not in TERMINAL or not task.held:
             return False, is_next
+
         self.cluster.release(task.agent_id, task, task.framework_id)
         if task.executor_id and latest is TaskState.DROPPED:
             self._remove_unused_executor(task)
         return True, is_next
 
-    def _keep_waiting(self, framework: FrameworkEntry, task: TaskEntry, status: Status, now_us: int) -> bool:
+    def _cache_update(self, framework: FrameworkEntry, task: TaskEntry, status: Status, now_us: int) -> bool:
         """Cache an update until it is acknowledged. False if its predecessor was lost or its owner has no room for it:
         the agent sends it again."""
         waiting = task.waiting
         update_id = status.update_id
-        after = status.after_update_id
+        predecessor_id = status.after_update_id
         if task.acknowledged and covers_update(task.acknowledged, update_id):
             return False
-        is_next = not after or after == task.acknowledged
-        for known in waiting:
-            if known.update_id == update_id:
+
+        is_next = not predecessor_id or predecessor_id == task.acknowledged
+        for cached in waiting:
+            if cached.update_id == update_id:
                 return True
-            is_next = is_next or known.update_id == after
+            is_next = is_next or cached.update_id == predecessor_id
+
         usage = framework.usage
         is_cached = update_id and is_next and len(waiting) < MAX_WAITING
         if usage is not None and is_cached:
@@ -175,10 +202,13 @@ class Tasks(TermPart):
             if (waiting or size_bytes > SMALL_UPDATE_BYTES) and self._is_full(usage.update_bytes):
                 return False
             usage.update_bytes += size_bytes
+
+        # The agent's registration may have put this change into the history already, with a shortened text.
         if task.reported and covers_update(task.reported, update_id):
             complete(task.history, now_us, status.state, status.reason, status.message)
         else:
             note(task.history, now_us, status.state, status.reason, status.message)
+
         if usage is not None and (len(status.message) > SHORT_TEXT or not status.message.isascii()):
             if self._is_full(usage.task_bytes):
                 task.history[:] = brief(task.history)
@@ -200,8 +230,12 @@ class Tasks(TermPart):
         agent = self.cluster.agents[task.agent_id]
         executor = agent.executors.get(task.framework_id, {}).get(task.executor_id)
         if executor is not None and not executor.seen:
-            mine = [t for t in agent.tasks if t.executor_id == task.executor_id and t.framework_id == task.framework_id]
-            if all(t.state is TaskState.DROPPED for t in mine):
+            its_tasks = [
+                other
+                for other in agent.tasks
+                if other.executor_id == task.executor_id and other.framework_id == task.framework_id
+            ]
+            if all(other.state is TaskState.DROPPED for other in its_tasks):
                 self.cluster.forget_executor(agent, task.framework_id, task.executor_id)
 
     def _acknowledge_stale(self, ctx: Context, agent: AgentEntry, message: Update) -> None:
@@ -224,7 +258,8 @@ class Tasks(TermPart):
     @handles(AcknowledgeArray, sender=Sender.FRAMEWORK)
     def on_acknowledge_array(self, ctx: Context, framework: FrameworkEntry, message: AcknowledgeArray) -> None:
         agent = self.cluster.agents.get(message.agent_id)
-        if problem := indexes_error(message.indexes):
+        problem = indexes_error(message.indexes)
+        if problem:
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
         elif agent is not None and agent.connected:
             ctx.send(agent.address, message)
@@ -236,11 +271,12 @@ class Tasks(TermPart):
         task = framework.tasks.get(task_id)
         if task is None or task.agent_id != agent_id:
             return
-        for at, status in enumerate(task.waiting, 1):
+
+        for count, status in enumerate(task.waiting, 1):
             if status.update_id == update_id:
                 if framework.usage is not None:
-                    framework.usage.update_bytes -= sum(map(update_bytes, task.waiting[:at]))
-                del task.waiting[:at]
+                    framework.usage.update_bytes -= sum(map(update_bytes, task.waiting[:count]))
+                del task.waiting[:count]
                 task.acknowledged = update_id
                 if status.state in TERMINAL:
                     self.cluster.forget_task(task)

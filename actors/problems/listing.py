@@ -93,7 +93,7 @@ def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool)
         title=f"{host} fails every task quickly",
         remedy="Cordon it, and repair it. An uncordon then returns it to service at once.",
         command=command("cordon", host),
-        since_us=min((suspect.streak[0].task.history[0][0], *(blame.since_us for blame in suspect.blames.values()))),
+        since_us=min((suspect.streak[0].task.launched_us, *(blame.since_us for blame in suspect.blames.values()))),
         agent_id=agent.agent_id,
     )
     if suspect.until_us:
@@ -105,7 +105,7 @@ def _of_suspect(view: View, agent: AgentEntry, suspect: Suspect, is_alone: bool)
             text = f"Tasks of {blame.framework.info.name} fail there, and succeed on other hosts."
             if blame.until_us > view.now_us:
                 text += f" It is withheld from that work {lasting(view.now_us, blame.until_us)} more."
-            text += f" Last, {task.task_id}: {(task.history[-1][3] or task.history[-1][2])[:300]}."
+            text += f" Last, {task.task_id}: {(task.last_change.message or task.last_change.reason)[:300]}."
             yield problem(
                 kind="agent-withheld", severity="warning", text=text, framework_id=framework_id, task_id=task.task_id
             )
@@ -437,14 +437,14 @@ def _needs(progress: Progress) -> str:
 def _failed_check(framework: FrameworkEntry, task_id: str) -> str:
     """The agent's report of the failed check. A scheduler that was restarted since then does not have it."""
     task = framework.tasks.get(TaskId(task_id))
-    return task.history[-1][3][:MAX_QUOTED_CHARS] if task is not None and task.healthy is False else ""
+    return task.last_change.message[:MAX_QUOTED_CHARS] if task is not None and task.healthy is False else ""
 
 
 def _refusal(framework: FrameworkEntry, task_id: str) -> str:
     """Why this task could not be launched, so that it has no output; empty if it was."""
     ended = next((task for task in reversed(framework.completed) if task.task_id == task_id), None)
-    if ended is not None and ended.history[-1][2] in NEVER_RAN:
-        return quoted(ended.history[-1][3])
+    if ended is not None and ended.last_change.reason in NEVER_RAN:
+        return quoted(ended.last_change.message)
     return next((quoted(text) for _, _, refused, text in reversed(framework.refusals) if refused == task_id), "")
 
 

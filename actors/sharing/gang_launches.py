@@ -103,7 +103,7 @@ class GangLaunches(TermPart):
         ranked = with_ranks(message.accepts, [self._host_of(accept) for accept in message.accepts])
         if ranked is not None:
             message = replace(message, accepts=tuple(ranked))
-        refusal = self._refusal(ctx, framework, message, count)
+        refusal = self._refusal(framework, message, count)
         if refusal is None and ranked is None:
             text = "The gang is invalid: its addresses are too long for so many tasks on one agent; spread or split it"
             refusal = TaskState.ERROR, Reason.TASK_GROUP_INVALID, text
@@ -118,7 +118,7 @@ class GangLaunches(TermPart):
         return "" if found is None else host_of(found.offer.agent_address)
 
     def _refusal(
-        self, ctx: Context, framework: FrameworkEntry, message: AcceptGang, count: int
+        self, framework: FrameworkEntry, message: AcceptGang, count: int
     ) -> tuple[TaskState, Reason, str] | None:
         """The state, reason and text with which all tasks are refused; None if all can be launched."""
         agents = []
@@ -140,5 +140,5 @@ class GangLaunches(TermPart):
         if len(framework.tasks) + count > self.settings.max_tasks_per_framework:
             problem = f"it would exceed max_tasks_per_framework ({self.settings.max_tasks_per_framework})"
         for accept in message.accepts:
-            problem = problem or self.launches.dry_run_error(ctx, framework, accept)
+            problem = problem or self.launches.dry_run_error(framework, accept)
         return (TaskState.ERROR, Reason.TASK_GROUP_INVALID, f"The gang is invalid: {problem}") if problem else None

@@ -69,28 +69,30 @@ class UnreachableTasks:
     """The awaited tasks, by agent. The caller must skip frameworks that have since been removed."""
 
     def __init__(self) -> None:
-        self._by: dict[Principal, dict[tuple[AgentId, TaskKey], None]] = {}
-        self._on: dict[AgentId, dict[TaskKey, Principal]] = {}
+        self._by_principal: dict[Principal, dict[tuple[AgentId, TaskKey], None]] = {}
+        self._by_agent: dict[AgentId, dict[TaskKey, Principal]] = {}
 
     def add(self, principal: Principal, framework_id: FrameworkId, task_id: TaskId, agent_id: AgentId) -> None:
         """Record that a task on this agent was reported as unreachable to a framework of `principal`. Invalid task ids
         are ignored."""
         if id_error(task_id) is not None:
             return
-        mine = self._by.setdefault(principal, {})
+
+        awaited = self._by_principal.setdefault(principal, {})
         key = (framework_id, task_id)
-        mine[agent_id, key] = None
-        self._on.setdefault(agent_id, {})[key] = principal
-        if len(mine) > MAX_AWAITED:
-            oldest, key = next(iter(mine))
-            del mine[oldest, key], self._on[oldest][key]
+        awaited[agent_id, key] = None
+        self._by_agent.setdefault(agent_id, {})[key] = principal
+        if len(awaited) > MAX_AWAITED:
+            oldest_agent_id, oldest_key = next(iter(awaited))
+            del awaited[oldest_agent_id, oldest_key]
+            del self._by_agent[oldest_agent_id][oldest_key]
 
     def take(self, agent_id: AgentId) -> list[TaskKey]:
         """Remove and return the tasks awaited on this agent, whose outcome is now known."""
-        found = self._on.pop(agent_id, {})
-        for key, principal in found.items():
-            del self._by[principal][agent_id, key]
-        return list(found)
+        awaited = self._by_agent.pop(agent_id, {})
+        for key, principal in awaited.items():
+            del self._by_principal[principal][agent_id, key]
+        return list(awaited)
 
 
 class ClusterState:
@@ -123,14 +125,19 @@ class ClusterState:
         self.keys = KeyTable()
         self.weights: dict[Role, int] = {}
         self.quotas: dict[Role, Quota] = {}
+
+        # Indexes of `agents` and `frameworks`. A dictionary without values is a set that keeps its order, which a
+        # simulation needs in order to repeat itself.
         self.agent_at: dict[Address, AgentEntry] = {}
         self.framework_at: dict[Address, FrameworkEntry] = {}
         self.agents_on: dict[Node, dict[AgentEntry, None]] = {}
         self.frameworks_on: dict[Node, dict[FrameworkEntry, None]] = {}
         self.frameworks_of: dict[Principal, dict[FrameworkEntry, None]] = {}
         self.framework_index = FrameworkIndex()
+        #: `RegisterAgent.registration` -> the agent
         self.agent_with: dict[str, AgentEntry] = {}
         self._executor_agents: dict[FrameworkId, dict[AgentId, None]] = {}
+
         #: what was released since the last flush
         self.unflushed: dict[Key, list[Resources]] = {}
         self.last_number = 0
@@ -160,6 +167,7 @@ class ClusterState:
             self.agents[record.agent_id] = entry
             self.agent_with[record.registration] = entry
             self.not_reregistered[record.agent_id] = None
+
         entry.info = record.info
         self.apply_schedule(entry)
         self.changes.note(("agent", record.agent_id))
@@ -172,7 +180,9 @@ class ClusterState:
     def set_maintenance(self, maintenance: Maintenance) -> None:
         """Replace the schedule. The caller applies it to each agent."""
         self.maintenance = maintenance
-        self._schedule = {canonical(machine): w.unavailability for w in maintenance.windows for machine in w.machines}
+        self._schedule = {
+            canonical(machine): window.unavailability for window in maintenance.windows for machine in window.machines
+        }
         self._down = set(map(canonical, maintenance.down))
         self.changes.note(("master",))
 
@@ -180,36 +190,45 @@ class ClusterState:
         """Whether the agent's machine is down for maintenance."""
         return bool(self._down) and not self._down.isdisjoint(machine_ids(info))
 
+    def _unavailability_of(self, info: AgentInfo) -> Unavailability | None:
+        if self._schedule:
+            for machine in machine_ids(info):
+                if machine in self._schedule:
+                    return self._schedule[machine]
+        return None
+
     def apply_schedule(self, entry: AgentEntry) -> bool:
         """Update what follows from the schedule and the agent's cordon. Returns whether its maintenance has changed."""
-        ids = machine_ids(entry.info) if self._schedule else ()
-        planned = (
-            next((self._schedule[framework_id] for framework_id in ids if framework_id in self._schedule), None),
-            self.is_down(entry.info),
-        )
-        changed = planned != (entry.unavailability, entry.down)
-        entry.unavailability, entry.down = planned
-        entry.drained = entry.drained and entry.drain is not None
+        unavailability = self._unavailability_of(entry.info)
+        is_down = self.is_down(entry.info)
+        changed = unavailability != entry.unavailability or is_down != entry.down
+        entry.unavailability = unavailability
+        entry.down = is_down
+        if entry.drain is None:
+            entry.drained = False
+
         if entry.drain or entry.unavailability:
             self.vacating[entry.agent_id] = entry
         else:
             self.vacating.pop(entry.agent_id, None)
+
         if changed or entry.agent_id not in self.vacating:
             entry.answers.clear()
         return changed
 
-    def connect_agent(self, entry: AgentEntry, where: Address) -> None:
+    def connect_agent(self, entry: AgentEntry, address: Address) -> None:
         """Bind the agent to the address `where`, replacing any other agent there."""
         self._unbind_agent(entry)
-        former = self.agent_at.get(where)
+        former = self.agent_at.get(address)
         if former is not None:
             self._unbind_agent(former)
             former.connected = False
             self.changes.note(("agent", former.agent_id))
-        entry.address = where
+
+        entry.address = address
         entry.connected = True
-        self.agent_at[where] = entry
-        self.agents_on.setdefault(node_of(where), {})[entry] = None
+        self.agent_at[address] = entry
+        self.agents_on.setdefault(node_of(address), {})[entry] = None
         self.changes.note(("agent", entry.agent_id))
 
     def _unbind_agent(self, entry: AgentEntry) -> None:
@@ -232,8 +251,11 @@ class ClusterState:
         if record is not None:
             self.inactive_agents[entry.agent_id] = record
         self.changes.note(("agent", entry.agent_id))
-        for key in [key for key in self.unflushed if key[1] == entry.agent_id]:
-            del self.unflushed[key]
+
+        # The allocator forgets the whole agent, and must not be told of its releases afterwards.
+        for framework_id, agent_id, role in list(self.unflushed):
+            if agent_id == entry.agent_id:
+                del self.unflushed[framework_id, agent_id, role]
         entry.used = {}
         if entry.registered:
             self.allocator.remove_agent(entry.agent_id)
@@ -253,7 +275,7 @@ class ClusterState:
                 entry.usage = self.usages.setdefault(record.info.principal, PrincipalUsage())
             self.frameworks[record.framework_id] = entry
             self.allocator.add_framework(entry.framework_id, record.info.roles, ())
-            self.allocator.set_framework_active(entry.framework_id, False)
+            self.allocator.set_framework_active(entry.framework_id, active=False)
             self.frameworks_of.setdefault(record.info.principal, {})[entry] = None
             self.set_info(entry, record.info)
             self.changes.note(("framework", entry.framework_id))
@@ -263,17 +285,18 @@ class ClusterState:
         """Replace a framework's info, and tell the allocator what its labels ask for."""
         entry.info = info
         self.framework_index.put(entry.framework_id, info)
-        if (state := state_of(self.allocator)) is not None:
+        state = state_of(self.allocator)
+        if state is not None:
             takes_revocable = REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ())
             state.set_preferences(entry.framework_id, info.principal, priority_of(info.labels), takes_revocable)
 
-    def connect_framework(self, entry: FrameworkEntry, where: Address) -> None:
+    def connect_framework(self, entry: FrameworkEntry, address: Address) -> None:
         self.disconnect_framework(entry)
-        entry.address = where
+        entry.address = address
         entry.connected = True
         entry.deadline_us = 0
-        self.framework_at[where] = entry
-        self.frameworks_on.setdefault(node_of(where), {})[entry] = None
+        self.framework_at[address] = entry
+        self.frameworks_on.setdefault(node_of(address), {})[entry] = None
         self.changes.note(("framework", entry.framework_id))
 
     def disconnect_framework(self, entry: FrameworkEntry) -> None:
@@ -303,6 +326,7 @@ class ClusterState:
         self.disconnect_framework(entry)
         for task_id in list(entry.unreachable):
             self.pop_unreachable(entry, task_id)
+
         del self.frameworks[entry.framework_id]
         _discard(self.frameworks_of, entry.info.principal, entry)
         self.removed[entry.framework_id] = record
@@ -310,29 +334,40 @@ class ClusterState:
         entry.unregistered_us = record.since_us
         entry.job = None
         if len(self.completed) == self.completed.maxlen and self.completed:
-            teams = (self.access.team_of(framework.info.principal) for framework in self.completed)
-            (at,) = evicted(list(teams), 1) if self.access.enforced else (0,)
-            self.changes.note(("framework", self.completed[at].framework_id))
-            if self.completed[at].usage is not None:
-                self.completed[at].shrink()
-            del self.completed[at]
+            self._evict_completed_framework()
         elif entry.usage is not None and not self.completed.maxlen:
             entry.shrink()
+
         self.completed.append(entry)
         self.flush()
         self.allocator.remove_framework(entry.framework_id)
+
+    def _evict_completed_framework(self) -> None:
+        position = 0
+        if self.access.enforced:  # one team must not push all the others' frameworks out
+            teams = [self.access.team_of(framework.info.principal) for framework in self.completed]
+            (position,) = evicted(teams, 1)
+
+        framework = self.completed[position]
+        self.changes.note(("framework", framework.framework_id))
+        if framework.usage is not None:
+            framework.shrink()
+        del self.completed[position]
 
     # -- tasks
 
     def add_task(self, framework: FrameworkEntry, agent: AgentEntry, task: TaskEntry) -> None:
         """Add a task to its framework and agent. Its resources are counted separately, by `hold`."""
+        # Equal tasks share one object, to save memory.
         if task.resources == framework.last_resources:
             task.resources = framework.last_resources
+
         framework.last_resources = task.resources
         framework.tasks[task.task_id] = task
         agent.tasks[task] = None
         if task.summary.unlisted_ports:
             agent.port_holders[task] = None
+
         self.changes.note(task)
         if framework.usage is not None:
             framework.usage.tasks += 1
@@ -341,30 +376,46 @@ class ClusterState:
     def hold(self, agent: AgentEntry, framework: FrameworkId, role: Role, resources: Resources) -> None:
         """Count `resources` as used. The caller marks the tasks and executors that use them as `held`."""
         key = (framework, role)
-        before = agent.used.get(key)
-        agent.used[key] = resources if before is None else before + resources
+        if key in agent.used:
+            agent.used[key] += resources
+        else:
+            agent.used[key] = resources
 
-    def release(self, agent: AgentId, held: TaskEntry | ExecutorEntry, framework: FrameworkId) -> None:
+    def release(self, agent: AgentId, holder: TaskEntry | ExecutorEntry, framework: FrameworkId) -> None:
         """Free the resources of a task or executor at the next flush, if it holds any and no queued task takes them."""
-        if held.held:
-            held.held = False
-            if isinstance(held, TaskEntry) and held.queue and (heir := held.pass_on(self.agents.get(agent))):
-                self.changes.note(heir)
-                return
-            resources = held.resources if isinstance(held, TaskEntry) else held.info.resources
-            if resources:
-                self.unflushed.setdefault((framework, agent, held.role), []).append(resources)
+        if not holder.held:
+            return
+        holder.held = False
+
+        if isinstance(holder, TaskEntry):
+            resources = holder.resources
+            if holder.queue:
+                successor = holder.pass_on(self.agents.get(agent))
+                if successor is not None:
+                    self.changes.note(successor)
+                    return
+        else:
+            resources = holder.info.resources
+
+        if resources:
+            self.unflushed.setdefault((framework, agent, holder.role), []).append(resources)
 
     def flush(self) -> None:
         """Tell the allocator what was released since the last time."""
         if not self.unflushed:
             return
-        freed, self.unflushed = self.unflushed, {}
-        for (framework, agent, role), bundles in freed.items():
-            resources = bundles[0] if len(bundles) == 1 else total(bundles)
-            entry = self.agents.get(agent)
-            if entry is not None and (resources := entry.give_back((framework, role), resources)):
-                self.allocator.recover(framework, agent, role, resources)
+
+        freed = self.unflushed
+        self.unflushed = {}
+        for (framework_id, agent_id, role), bundles in freed.items():
+            agent = self.agents.get(agent_id)
+            if agent is None:
+                continue
+
+            released = bundles[0] if len(bundles) == 1 else total(bundles)
+            recovered = agent.give_back((framework_id, role), released)
+            if recovered:
+                self.allocator.recover(framework_id, agent_id, role, recovered)
 
     def change(self, task: TaskEntry, state: TaskState, now_us: int, reason: str, message: str) -> bool:
         """Apply a valid state transition. Returns True if the task just became terminal or unreachable, which frees its
@@ -386,15 +437,19 @@ class ClusterState:
             agent.port_holders.pop(task, None)
             if agent.kills:
                 agent.kills.pop((task.framework_id, task.task_id), None)
-        waiting, task.waiting = task.waiting, []
+
+        waiting = task.waiting
+        task.waiting = []
         if framework is None:
             return
         if framework.tasks.get(task.task_id) is task:
             del framework.tasks[task.task_id]
-            if (usage := framework.usage) is not None:
+            usage = framework.usage
+            if usage is not None:
                 usage.tasks -= 1
                 usage.task_bytes -= task.size_bytes
                 usage.update_bytes -= sum(map(update_bytes, waiting))
+
         if task.state is TaskState.UNREACHABLE:
             framework.unreachable[task.task_id] = task
             self.unreachable_on.setdefault(task.agent_id, {})[task] = None
@@ -409,10 +464,11 @@ class ClusterState:
         ring = framework.completed
         self.changes.note(task)
         if len(ring) == ring.maxlen:
-            oldest = ring[0] if ring else task
+            oldest = ring[0] if ring else task  # a ring of size 0 drops the task itself
             self.changes.note(oldest.number)
             if oldest.size_bytes:
                 oldest.shrink()
+
         ring.append(task)
         if framework.usage is not None:
             self._add_past(framework.usage, ENTRY_BYTES + task.size_bytes)
@@ -426,25 +482,32 @@ class ClusterState:
     def _add_past(self, usage: PrincipalUsage, size_bytes: int) -> None:
         """Count an ended task or a refusal. Above the limit, evict down to half, from the largest frameworks."""
         usage.past_bytes += size_bytes
-        if not 0 < (limit_bytes := self.settings.max_task_bytes_per_principal // 4) < usage.past_bytes:
+        limit_bytes = self.settings.max_task_bytes_per_principal // 4
+        if not 0 < limit_bytes < usage.past_bytes:
             return
+
         sizes = {
             framework: _past_bytes(framework)
             for framework in (*self.frameworks.values(), *self.completed)
             if framework.usage is usage
         }
+
+        # Max-min fairness: from the smallest on, each framework may keep an equal share of the room that is left.
         usage.past_bytes = 0
-        for at, (owner, kept_bytes) in enumerate(sorted(sizes.items(), key=lambda pair: pair[1])):
-            while kept_bytes > (limit_bytes // 2 - usage.past_bytes) // (len(sizes) - at):
-                kept_bytes -= self._evict_oldest(owner)
+        for position, framework in enumerate(sorted(sizes, key=sizes.__getitem__)):
+            share_bytes = (limit_bytes // 2 - usage.past_bytes) // (len(sizes) - position)
+            kept_bytes = sizes[framework]
+            while kept_bytes > share_bytes:
+                kept_bytes -= self._evict_oldest(framework)
             usage.past_bytes += kept_bytes
 
     def _evict_oldest(self, framework: FrameworkEntry) -> int:
         """Forget the framework's oldest ended task or refusal, and return its size in bytes."""
         tasks = framework.completed
         refusals = framework.refusals
-        if refusals and (not tasks or refusals[0][0] <= tasks[0].history[-1][0]):
+        if refusals and (not tasks or refusals[0].time_us <= tasks[0].updated_us):
             return _refusal_bytes(refusals.popleft())
+
         task = tasks.popleft()
         size_bytes = ENTRY_BYTES + task.size_bytes
         self.changes.note(task.number)
@@ -493,7 +556,8 @@ class ClusterState:
         self._count_executor(framework, executor, 1)
 
     def _count_executor(self, framework_id: FrameworkId, executor: ExecutorEntry, sign: int) -> None:
-        if (framework := self.frameworks.get(framework_id)) is not None and framework.usage is not None:
+        framework = self.frameworks.get(framework_id)
+        if framework is not None and framework.usage is not None:
             framework.usage.task_bytes += sign * decoded_bytes(executor.info)
 
     def will_restart(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorId) -> bool:
@@ -506,9 +570,12 @@ class ClusterState:
 
     def forget_executor(self, agent: AgentEntry, framework: FrameworkId, executor: ExecutorId) -> ExecutorEntry | None:
         """Remove an ended executor and free its resources."""
-        mine = agent.executors.get(framework)
-        entry = None if mine is None else mine.pop(executor, None)
-        if mine is not None and not mine:
+        executors = agent.executors.get(framework)
+        if executors is None:
+            return None
+
+        entry = executors.pop(executor, None)
+        if not executors:
             del agent.executors[framework]
             _discard(self._executor_agents, framework, agent.agent_id)
         if entry is not None:
@@ -519,7 +586,7 @@ class ClusterState:
 
 
 def _refusal_bytes(refusal: Refusal) -> int:
-    return ENTRY_BYTES + text_bytes(refusal[2]) + text_bytes(refusal[3])
+    return ENTRY_BYTES + text_bytes(refusal.task_id) + text_bytes(refusal.text)
 
 
 def _past_bytes(framework: FrameworkEntry) -> int:
@@ -528,8 +595,8 @@ def _past_bytes(framework: FrameworkEntry) -> int:
 
 
 def _discard(index: dict[K, dict[V, None]], key: K, value: V) -> None:
-    mine = index.get(key)
-    if mine is not None:
-        mine.pop(value, None)
-        if not mine:
+    members = index.get(key)
+    if members is not None:
+        members.pop(value, None)
+        if not members:
             del index[key]

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -52,7 +53,7 @@ from ...protocol.task_state import TERMINAL, TaskState
 from ...protocol.validation.network import MAX_PORT
 from ..actor import Context
 from ..reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
-from ..task_history import Change, brief, with_killer
+from ..task_history import Change, NamedChange, brief, with_killer
 from .key_table import KeyTable
 
 MAX_REFUSALS = 100
@@ -64,7 +65,14 @@ MAX_WHY = 200
 MAX_SMALL_BYTES = 4_096
 """A task with more `size_bytes` loses its labels and texts when the leader forgets it."""
 
-Refusal = tuple[int, AgentId, TaskId, str]
+
+class Refusal(NamedTuple):
+    """A launch that the master has refused."""
+
+    time_us: int
+    agent_id: AgentId
+    task_id: TaskId
+    text: str
 
 
 class PrincipalUsage(msgspec.Struct, eq=False):
@@ -87,7 +95,7 @@ class PrincipalUsage(msgspec.Struct, eq=False):
         size_bytes += sum(
             [2 * OBJECT_BYTES * (len(entry.ranges) + len(entry.items)) for entry in task.resources.entries]
         )
-        size_bytes += sum([text_bytes(change[3]) for change in task.history])
+        size_bytes += sum([text_bytes(message) for _, _, _, message in task.history])
         self.task_bytes += size_bytes - task.size_bytes
         task.size_bytes = size_bytes
 
@@ -156,6 +164,23 @@ class TaskEntry(msgspec.Struct, eq=False):
         """Return the entry of a queued task that is like this one, which has just been launched."""
         changes = {"resources": Resources(), "held": False, "history": self.history[:], "waiting": [], "size_bytes": 0}
         return replace(self, number=number, task_id=task_id, **changes)
+
+    @property
+    def launched_us(self) -> int:
+        """The time of the first change in its history."""
+        time_us, _, _, _ = self.history[0]
+        return time_us
+
+    @property
+    def updated_us(self) -> int:
+        """The time of the newest one."""
+        time_us, _, _, _ = self.history[-1]
+        return time_us
+
+    @property
+    def last_change(self) -> NamedChange:
+        """The newest change in its history."""
+        return NamedChange(*self.history[-1])
 
     @property
     def is_live(self) -> bool:

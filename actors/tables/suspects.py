@@ -83,7 +83,7 @@ class Suspect:
 def quick_failure_us(task: TaskEntry) -> int | None:
     """How long after its launch the task failed; None if it did not, or failed late or by exceeding its own limits."""
     ended_us, state, reason, _ = task.history[-1]
-    duration_us = ended_us - task.history[0][0]
+    duration_us = ended_us - task.launched_us
     return duration_us if state == TaskState.FAILED and reason not in _OWN_FAULTS and duration_us <= QUICK_US else None
 
 

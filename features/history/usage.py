@@ -68,7 +68,7 @@ def task_row(
         origin.submitted_us,
         origin.offered_us,
         origin.accepted_us,
-        stream.history[0][0],
+        stream.launched_us,
         stream.running_since_us,
         next((at_us for at_us, state, _, _ in stream.history if state == TaskState.KILLING), 0),
         now_us if stream.terminal else 0,
@@ -86,7 +86,7 @@ def instance_row(other: TaskHistory, run: TaskRun, status: Status) -> TaskHistor
         task_id=status.task_id,
         cpu_time_ms=None if statistics is None else statistics.cpu_time_ms,
         memory_peak_bytes=None if statistics is None else statistics.memory_peak_bytes or None,
-        launched_us=run.stream.history[0][0],
+        launched_us=run.stream.launched_us,
         started_us=run.stream.running_since_us,
         ended_us=status.timestamp_us,
     )

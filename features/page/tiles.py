@@ -275,9 +275,9 @@ def _reconstructed(state: MirroredState, now_us: int) -> list[Sample]:
 
     for task in state.tasks.values():
         load = load_of(task.resources)
-        add(step_at(task.history[0][0]), task.role, load)
+        add(step_at(task.launched_us), task.role, load)
         if task.place:
-            add(step_at(task.history[-1][0]), task.role, load, -1)
+            add(step_at(task.updated_us), task.role, load, -1)
     samples: list[Sample] = []
     roles: dict[str, Load] = {}
     for index, step in enumerate(steps[:-1]):

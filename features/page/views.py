@@ -100,7 +100,7 @@ def task_list(scene: Scene, tasks: list[TaskRow], limit: int) -> JsonObject:
     scene.scanned += len(tasks) // 2
 
     def newest(count: int, some: Iterable[TaskRow]) -> list[TaskRow]:
-        return nlargest(count, some, key=lambda task: task.history[-1][0])
+        return nlargest(count, some, key=lambda task: task.updated_us)
 
     live = [task for task in tasks if not task.place]
     ended = [task for task in tasks if task.place]

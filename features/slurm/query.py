@@ -108,6 +108,6 @@ def _task(view: View, task: TaskEntry) -> tuple[object, ...]:
     """The fields of `listing.Run`."""
     agent = view.cluster.agents.get(task.agent_id) or view.cluster.inactive_agents.get(task.agent_id)
     host = agent.info.hostname if agent else ""
-    ended_us = 0 if task.is_live else task.history[-1][0]
-    started_us = next((change[0] for change in task.history if change[1] == "RUNNING"), task.history[0][0])
+    ended_us = 0 if task.is_live else task.updated_us
+    started_us = next((time_us for time_us, state, _, _ in task.history if state == "RUNNING"), task.launched_us)
     return task.task_id, host, task.resources.scalar("cpus"), started_us, ended_us

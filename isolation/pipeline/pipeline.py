@@ -89,7 +89,7 @@ class ProcessContainerizer:
         isolator cannot work on this host."""
         self._outlet = outlet
         self._reporter = ExitReporter(outlet, self._table.exits, self._exit_repeat_us)
-        self._reporter.hold_back(True)
+        self._reporter.hold_back(held_back=True)
         self._threads = Threads(PREPARE_THREADS, "containerizer")
         self._measurements = Measurements(self._threads, self._reporter.send, self._isolation.usage)
         self._cleaner = Cleaner(self._isolation, outlet, self._exit_repeat_us)
@@ -112,6 +112,7 @@ class ProcessContainerizer:
         for container in self._containers.values():
             if container.preparing:
                 container.preparing.set()
+
         self._threads.close()
         self._cleaner.close()
         self._isolation.close()
@@ -131,6 +132,8 @@ class ProcessContainerizer:
 
     def _on_launch(self, message: LaunchContainer) -> None:
         container_id = message.container_id
+
+        # The agent may repeat a launch. It then gets the earlier answers again, and nothing starts twice.
         failed = self._reporter.failed(container_id)
         known = self._containers.get(container_id)
         if failed is not None:
@@ -160,19 +163,22 @@ class ProcessContainerizer:
         except IsolatorError as error:
             self._table.fail(message.container_id, error.reason, error.text)
 
-    def _launch(self, message: LaunchContainer, sandbox: Sandbox, added: Contribution) -> None:
+    def _launch(self, message: LaunchContainer, sandbox: Sandbox, contribution: Contribution) -> None:
         try:
-            self._client.launch(message.container_id, self._preparation.fields(message, sandbox, added))
-        except (IsolatorError, ValueError) as error:
-            reason = error.reason if isinstance(error, IsolatorError) else "spawn"
-            self._table.fail(message.container_id, reason, str(error))
+            self._client.launch(message.container_id, self._preparation.fields(message, sandbox, contribution))
+        except IsolatorError as error:
+            self._table.fail(message.container_id, error.reason, str(error))
+        except ValueError as error:
+            self._table.fail(message.container_id, "spawn", str(error))
 
     def _prepare_slowly(self, message: LaunchContainer, sandbox: Sandbox) -> None:
         container = self._containers[message.container_id]
         if is_full_for(message.team, len(self._preparing), MAX_PREPARING, self._preparing.values()):
             raise IsolatorError("fetch", f"{len(self._preparing)} containers wait for their files already")
+
         self._preparing[container] = message.team
-        container.preparing = cancelled = threading.Event()
+        cancelled = threading.Event()
+        container.preparing = cancelled
 
         def work() -> Contribution | IsolatorError:
             try:
@@ -180,20 +186,22 @@ class ProcessContainerizer:
             except IsolatorError as error:
                 return IsolatorError(error.reason, error.text)  # its traceback would keep all data that was read
 
-        self._threads.run(work, lambda done: self._on_prepared(message, sandbox, container, done), queue_of(message))
+        self._threads.run(
+            work, lambda result: self._on_prepared(message, sandbox, container, result), queue_of(message)
+        )
 
     def _on_prepared(
-        self, message: LaunchContainer, sandbox: Sandbox, container: Container, done: Contribution | IsolatorError
+        self, message: LaunchContainer, sandbox: Sandbox, container: Container, result: Contribution | IsolatorError
     ) -> None:
         self._preparing.pop(container, None)
         container.preparing = None
         container_id = message.container_id
         if self._containers.get(container_id) is not container or container.exit is not None:
             self._cleaner.add(container_id)  # killed or forgotten meanwhile
-        elif isinstance(done, IsolatorError):
-            self._table.fail(container_id, done.reason, done.text)
+        elif isinstance(result, IsolatorError):
+            self._table.fail(container_id, result.reason, result.text)
         else:
-            self._launch(container.launch or message, sandbox, done)
+            self._launch(container.launch or message, sandbox, result)
             if container.launch is not None and container.launch != message:
                 self._apply_update(message, container.launch)  # its limits were changed while it was prepared
 
@@ -201,26 +209,32 @@ class ProcessContainerizer:
 
     def _on_kill(self, message: KillContainer) -> None:
         container = self._containers.get(message.container_id)
-        if container is not None and container.exit is None:
-            if not message.limitation:
-                container.asked = True
-            elif container.limitation is None:
-                container.limitation = Limitation(message.limitation, message.text)
         if container is None:
-            failed = self._reporter.failed(message.container_id)
-            if failed is not None:
-                self._reporter.send(failed)
-            elif self._table.listed:
-                self._reporter.send(ContainerExited(message.container_id, killed=True, text=NOT_KNOWN))
-            else:
-                self._client.kill(message.container_id, message.grace_ms)
-        elif container.exit is not None:
+            self._kill_unknown(message)
+            return
+        if container.exit is not None:
             self._reporter.send(container.exit)
-        elif container.preparing:
-            container.preparing.set()
+            return
+
+        if not message.limitation:
+            container.asked = True
+        elif container.limitation is None:
+            container.limitation = Limitation(message.limitation, message.text)
+
+        if container.preparing:
+            container.preparing.set()  # cancels the preparation
             self._table.ended(container, ContainerExited(message.container_id, killed=True, text=NEVER_RAN))
         else:
             self._client.kill(message.container_id, max(0, message.grace_ms))
+
+    def _kill_unknown(self, message: KillContainer) -> None:
+        failed = self._reporter.failed(message.container_id)
+        if failed is not None:
+            self._reporter.send(failed)
+        elif self._table.listed:
+            self._reporter.send(ContainerExited(message.container_id, killed=True, text=NOT_KNOWN))
+        else:  # the launcher has not listed its containers yet, and may have this one
+            self._client.kill(message.container_id, message.grace_ms)
 
     def _on_forget(self, message: ForgetContainer) -> None:
         self._reporter.forget(message.container_id)
@@ -251,16 +265,16 @@ class ProcessContainerizer:
             return
         # The launch is unknown after an agent restart, but isolators need only its resources and limits.
         before = container.launch or LaunchContainer(message.container_id, NO_FRAMEWORK, NO_COMMAND, message.resources)
-        now = replace(before, **asdict(message))
-        if container.preparing or (now != container.launch and self._apply_update(before, now)):
-            container.launch = now
+        updated = replace(before, **asdict(message))
+        if container.preparing or (updated != container.launch and self._apply_update(before, updated)):
+            container.launch = updated
 
-    def _apply_update(self, before: LaunchContainer, now: LaunchContainer) -> bool:
+    def _apply_update(self, before: LaunchContainer, updated: LaunchContainer) -> bool:
         try:
-            self._isolation.update(before, now)
+            self._isolation.update(before, updated)
         except IsolatorError as error:
-            self._outlet.log("update_refused", level="warning", container=now.container_id, text=error.text)
-            self.limit(now.container_id, Limitation("update", error.text))
+            self._outlet.log("update_refused", level="warning", container=updated.container_id, text=error.text)
+            self.limit(updated.container_id, Limitation("update", error.text))
             return False
         return True
 
@@ -282,7 +296,9 @@ class ProcessContainerizer:
 
     def _pid_of(self, container_id: ContainerId) -> int:
         container = self._containers.get(container_id)
-        return 0 if container is None or container.exit else container.pid
+        if container is None or container.exit:
+            return 0
+        return container.pid
 
     _HANDLERS: dict[type[Message], Callable[[Any, Any], None]] = {
         LaunchContainer: _on_launch,

@@ -71,8 +71,16 @@ class Discovery(Value, frozen=True):
 
 # -- checks ------------------------------------------------------------------------------------------------------------
 
-COMMAND, HTTP, HTTPS, TCP = KINDS = ("command", "http", "https", "tcp")
-HEALTH, READINESS, GENERAL = PURPOSES = ("health_check", "readiness_check", "check")
+COMMAND = "command"
+HTTP = "http"
+HTTPS = "https"
+TCP = "tcp"
+KINDS = (COMMAND, HTTP, HTTPS, TCP)
+
+HEALTH = "health_check"
+READINESS = "readiness_check"
+GENERAL = "check"
+PURPOSES = (HEALTH, READINESS, GENERAL)
 """The purposes of a check, each named after its field of Task."""
 
 
@@ -374,17 +382,23 @@ class Command(Value, frozen=True):
     @property
     def image(self) -> str:
         """The container's image; empty if there is none."""
-        return "" if self.container is None else self.container.image
+        if self.container is None:
+            return ""
+        return self.container.image
 
     @property
     def pull_secret(self) -> str:
         """The name of the secret with the login for the image; empty if there is none."""
-        return "" if self.container is None else self.container.pull_secret
+        if self.container is None:
+            return ""
+        return self.container.pull_secret
 
     @property
     def needed_secrets(self) -> tuple[str, ...]:
         """The names of all secrets that its launch needs."""
-        return (*self.secrets, self.pull_secret) if self.pull_secret else self.secrets
+        if self.pull_secret:
+            return (*self.secrets, self.pull_secret)
+        return self.secrets
 
     @property
     def is_on_host_network(self) -> bool:
@@ -547,7 +561,9 @@ class Task(Value, frozen=True):
     @property
     def mounts(self) -> tuple[VolumeMount, ...]:
         """The mounts of a command task."""
-        return () if self.command is None else self.command.mounts
+        if self.command is None:
+            return ()
+        return self.command.mounts
 
     @property
     def unlisted_ports(self) -> tuple[int, ...]:
@@ -559,12 +575,15 @@ class Task(Value, frozen=True):
 
     def checks(self) -> dict[str, Check]:
         """Return the task's checks by their purpose."""
-        return {purpose: check for purpose in PURPOSES if (check := getattr(self, purpose)) is not None}
+        checks = {HEALTH: self.health_check, READINESS: self.readiness_check, GENERAL: self.check}
+        return {purpose: check for purpose, check in checks.items() if check is not None}
 
     @property
     def executor_id(self) -> ExecutorId:
         """The id of the task's custom executor; empty for a command task."""
-        return ExecutorId("") if self.executor is None else self.executor.executor_id
+        if self.executor is None:
+            return ExecutorId("")
+        return self.executor.executor_id
 
 
 class Filters(Value, frozen=True):

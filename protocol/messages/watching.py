@@ -163,6 +163,18 @@ class TaskRow(Value, frozen=True):
     """The result of the last health check. None: no health check, or no result reported to this leader."""
     discovery: Discovery | None = None
 
+    @property
+    def launched_us(self) -> int:
+        """The time of the launch."""
+        time_us, _, _, _ = self.history[0]
+        return time_us
+
+    @property
+    def updated_us(self) -> int:
+        """The time of the newest change."""
+        time_us, _, _, _ = self.history[-1]
+        return time_us
+
 
 class OfferRow(Value, frozen=True):
     """An offer that its framework has not answered yet."""

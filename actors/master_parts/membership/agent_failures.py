@@ -68,7 +68,7 @@ def unconfirmed_tasks(agent: AgentEntry, now_us: int) -> list[tuple[FrameworkId,
     found = [
         task
         for task in agent.tasks
-        if task.state is TaskState.STAGING and max(task.history[-1][0], task.asked_us) <= since_us
+        if task.state is TaskState.STAGING and max(task.updated_us, task.asked_us) <= since_us
     ]
     found.sort(key=lambda task: task.asked_us)
     for task in found[:MAX_DOUBTS]:

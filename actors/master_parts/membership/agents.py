@@ -183,7 +183,7 @@ def _news(task: TaskEntry, report: TaskReport, now_us: int, by_us: int) -> list[
     told = [*missed(task.history, shifted(report.history, by_us))]
     if not told or told[-1][1] != report.state:
         told.append((now_us, report.state, "", ""))
-    since_us = task.history[-1][0]
+    since_us = task.updated_us
     return [(min(now_us, max(since_us, at_us)), state, reason, text) for at_us, state, reason, text in told]
 
 

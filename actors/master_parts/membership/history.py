@@ -87,7 +87,7 @@ def _enter(
     # The cost must not grow with the framework's running tasks, and most pages are older than a full history.
     ring = framework.completed
     if ring and len(ring) == ring.maxlen:
-        oldest_us = ring[0].history[-1][0] - by_us
+        oldest_us = ring[0].updated_us - by_us
         reports = [
             report for report in reports if report.history[-1][0] >= oldest_us or report.task_id in framework.tasks
         ]
@@ -106,17 +106,18 @@ def _enter(
             cluster.changes.note(silent)
             continue
         history = shifted(report.history, by_us)
-        if len(ring) == ring.maxlen and history[0][0] > agent.registered_us > 0:
+        launched_us, _, _, _ = history[0]
+        if len(ring) == ring.maxlen and launched_us > agent.registered_us > 0:
             continue  # this leader launched it and has evicted it; watchers would take it for a new task
         entry = TaskEntry.of(
-            cluster.next_number(), framework.framework_id, agent.agent_id, report.role, report, history[0][0]
+            cluster.next_number(), framework.framework_id, agent.agent_id, report.role, report, launched_us
         )
         entry.container_id = report.container_id
         entry.history = history
         entries.append(entry)
     if not entries:
         return
-    by_end = sorted((*framework.completed, *entries), key=lambda task: task.history[-1][0])
+    by_end = sorted((*framework.completed, *entries), key=lambda task: task.updated_us)
     framework.completed = deque(by_end, framework.completed.maxlen)
     kept = set(framework.completed)
     for task in by_end:

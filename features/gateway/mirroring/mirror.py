@@ -250,7 +250,7 @@ def _task(state: MirroredState, row: TaskRow, events: list[Event]) -> None:
     agent = state.agents.get(row.agent_id)
     since_us = 0 if agent is None else max(agent.row.registered_us, agent.row.reregistered_us)
     past = 1
-    if row.history[0][0] < since_us:  # the task was reported by a reregistering agent
+    if row.launched_us < since_us:  # the task was reported by a reregistering agent
         while past < len(row.history) and row.history[past][0] <= since_us:
             past += 1
     events.append(TaskAdded(row, row.history[:past]))

@@ -91,7 +91,7 @@ class Counts:
         self.unreachable = sum(row.state == "unreachable" and row.since_us >= since_us for row in rows)
         self.gone = sum(row.state == "gone" and row.since_us >= since_us for row in rows)
         for row in state.tasks.values():
-            if row.state in TERMINAL and row.history[-1][0] >= since_us:
+            if row.state in TERMINAL and row.updated_us >= since_us:
                 self._end(row.framework_id, row.state)
 
 
@@ -294,7 +294,7 @@ class ClusterSeries:
                 if state in TERMINAL:
                     self._ends_of(event.task.role)[state] += 1
                 elif state == TaskState.RUNNING and time_us == _started_us(event.task):
-                    self._starts.add(max(0, time_us - event.task.history[0][0]) / SECOND_US)
+                    self._starts.add(max(0, time_us - event.task.launched_us) / SECOND_US)
 
     def _ends_of(self, role: str) -> Counter[str]:
         if role not in self._ended:

@@ -240,10 +240,13 @@ class Job:
             return entry._replace(state=CANCELLED)
 
         # The record has no end. If the whole job has one, the instance was cancelled with it.
-        if record.awaits_retry:
-            return entry._replace(state=PENDING if self._row.outcome is None else CANCELLED, has_started=False)
         if self._row.outcome is not None:
-            return entry._replace(state=COMPLETING if self._row.is_stopping else CANCELLED)
+            if self._row.is_stopping and not record.awaits_retry:
+                return entry._replace(state=COMPLETING)
+            return entry._replace(state=CANCELLED, has_started=not record.awaits_retry)
+
+        if record.awaits_retry:
+            return entry._replace(state=PENDING, has_started=False)
         if record.state == "requeueing":
             return entry._replace(state=PENDING, restarts=record.restarts + 1, has_started=False)
         if record.state == "cancelling":

@@ -14,7 +14,7 @@ from typing import Protocol, runtime_checkable
 import msgspec
 from msgspec.structs import replace
 
-from ....actors.actor import SECOND_US, Actor, Context, Persist, Send, Stop, handles
+from ....actors.actor import SECOND_US, Actor, Context, Effect, Persist, Send, Stop, handles
 from ....actors.framework import Framework
 from ....actors.framework_parts.driver import USER_KEY, FrameworkActor
 from ....actors.framework_parts.subscription import SUBSCRIPTION
@@ -54,7 +54,7 @@ from .submission import Submission, read_state
 
 MAX_PENDING = 5
 """Lines of a batch whose waiting instances are described."""
-REPEATED = 2
+MIN_REPEATED_FAILURES = 2
 """Consecutive failures from which a copy counts as failing."""
 
 
@@ -68,28 +68,37 @@ class ReportsProgress(Protocol):
 def progress_of(scheduler: Framework, now_us: int) -> Progress:
     """Return the progress of a built-in scheduler; of any other, an empty one."""
     if isinstance(scheduler, Service):
-        return _of_service(scheduler.state, now_us)
+        return _service_progress(scheduler.state, now_us)
     if isinstance(scheduler, ReportsProgress):
         return scheduler.progress(now_us / 1e6)
     if isinstance(scheduler, Batch):
-        return _of_batch(scheduler)
-    return _of_cron(scheduler, now_us) if isinstance(scheduler, Cron) else Progress()
+        return _batch_progress(scheduler)
+    if isinstance(scheduler, Cron):
+        return _cron_progress(scheduler, now_us)
+    return Progress()
 
 
-def _of_service(state: MovableService, now_us: int) -> Progress:
+def _service_progress(state: MovableService, now_us: int) -> Progress:
     update = state.progress(now_us)
     pending = tuple(
         Pending("", len(copies), version.resources, _texts(version.constraints))
         for version, copies, _ in state.missing(now_us)[:MAX_PENDING]
     )
-    faults = [Fault("update-stopped", update["behind"], text=_cut(update["stopped"]))] if update["stopped"] else []
+
+    faults = []
+    if update["stopped"]:
+        faults.append(Fault("update-stopped", update["behind"], text=_cut(update["stopped"])))
     if update["failure"]:
         text = f"version {update['failed_version']} failed: {update['failure']}"
         faults.append(Fault("rolled-back", text=_cut(text)))
-    if stranded := state.stranded():
+
+    stranded = state.stranded()
+    if stranded:
         faults.append(Fault("stranded", len(stranded), stranded[0].task_id))
-    faults += [Fault("unplaced", sum(one.count for one in pending))] if pending else []
-    faults += _of_copies(state, now_us)
+    if pending:
+        faults.append(Fault("unplaced", sum(group.count for group in pending)))
+    faults += _copy_faults(state, now_us)
+
     return Progress(
         wanted=state.spec.instances,
         running=state.running,
@@ -102,21 +111,30 @@ def _of_service(state: MovableService, now_us: int) -> Progress:
     )
 
 
-def _of_copies(state: ServiceState, now_us: int) -> Iterator[Fault]:
-    places = state.watched()
-    if given_up := [copy for copy in places if copy.given_up]:
+def _copy_faults(state: ServiceState, now_us: int) -> Iterator[Fault]:
+    slots = state.watched()
+    given_up = [copy for copy in slots if copy.given_up]
+    if given_up:
         yield Fault("given-up", len(given_up), text=_cut(given_up[0].given_up))
-    down = [copy for copy in places if not copy.given_up and not state.is_healthy(copy.running_since_us, now_us)]
-    if failing := [copy for copy in down if state.failures(copy, now_us) >= REPEATED]:
+
+    down = [copy for copy in slots if not copy.given_up and not state.is_healthy(copy.running_since_us, now_us)]
+    failing = [copy for copy in down if state.failures(copy, now_us) >= MIN_REPEATED_FAILURES]
+    if failing:
         yield Fault("failing", len(failing), state.last_task_id(failing[0]))
-    if unready := [copy.task_id for copy in down if copy.task_id in state.unready]:
+
+    unready = [copy.task_id for copy in down if copy.task_id in state.unready]
+    if unready:
         yield Fault("unready", len(unready), unready[0], _cut(state.unready[unready[0]]))
 
 
-def _of_batch(batch: Batch) -> Progress:
+def _batch_progress(batch: Batch) -> Progress:
     state = batch.state
     waiting = state.waiting()
     running = state.started().total()
+    faults = []
+    if waiting and not running:
+        faults.append(Fault("starved", sum(queue.count for queue in waiting)))
+
     return Progress(
         wanted=state.size,
         running=running,
@@ -124,29 +142,36 @@ def _of_batch(batch: Batch) -> Progress:
         failed=state.ended["failed"],
         skipped=state.ended["skipped"] + state.ended["cancelled"],
         pending=tuple(
-            Pending(one.head.spec.name, one.count, one.head.resources, _texts(one.head.constraints))
-            for one in waiting[:MAX_PENDING]
+            Pending(queue.head.spec.name, queue.count, queue.head.resources, _texts(queue.head.constraints))
+            for queue in waiting[:MAX_PENDING]
         ),
-        faults=(Fault("starved", sum(one.count for one in waiting)),) if waiting and not running else (),
+        faults=tuple(faults),
         next_run_us=batch.spec.start_at * 1_000_000,
         paused=_cut(batch.pause_reason()),
     )
 
 
-def _of_cron(cron: Cron, now_us: int) -> Progress:
+def _cron_progress(cron: Cron, now_us: int) -> Progress:
     ended = [run for run in cron.runs.values() if run.outcome and not run.outcome.startswith("skipped")]
     done = sum(run.outcome == "finished" for run in ended)
     text = cron.problem
     if not text and ended and ended[-1].outcome != "finished" and not ended[-1].replaced_by:
         text = f"run {ended[-1].number} {ended[-1].outcome}"
-    next_s = 0 if cron.cursor.suspended else cron.schedule.next_s(max(cron.cursor.handled_s, now_us // 1_000_000))
+
+    next_s = 0
+    faults = []
+    if not cron.cursor.suspended:
+        next_s = cron.schedule.next_s(max(cron.cursor.handled_s, now_us // 1_000_000))
+        if text:
+            faults.append(Fault("run-failed", text=_cut(text)))
+
     return Progress(
         running=len(cron.active()),
         done=done,
         failed=len(ended) - done,
         schedule=_cut(f"{cron.spec.schedule} {cron.spec.time_zone}"),
         next_run_us=next_s * 1_000_000,
-        faults=(Fault("run-failed", text=_cut(text)),) if text and not cron.cursor.suspended else (),
+        faults=tuple(faults),
     )
 
 
@@ -155,7 +180,7 @@ def _cut(text: str) -> str:
 
 
 def _texts(constraints: tuple[object, ...]) -> tuple[str, ...]:
-    return tuple(_cut(str(one)) for one in constraints)
+    return tuple(_cut(str(constraint)) for constraint in constraints)
 
 
 RETRY_US = SECOND_US
@@ -215,7 +240,7 @@ class HostedScheduler(Actor):
             super().on_message(ctx, sender, message)
         elif isinstance(message, OperationResult | Refused) and message.operation_id.startswith(_REQUEST):
             if self._requests and message.operation_id == self._requests[0].operation_id:
-                self._answered(ctx, message)
+                self._on_answer(ctx, message)
         elif isinstance(message, Instruction):
             self._drive(ctx, lambda driver: self._instruct(ctx, driver, message))
             ctx.set_timer(_REPORT, 0)  # so that the journal has a change before the kills that it causes
@@ -224,7 +249,7 @@ class HostedScheduler(Actor):
 
     def on_timer(self, ctx: Context, name: str) -> None:
         if name == _RETRY:
-            self._ask(ctx)
+            self._send_request(ctx)
         elif name == _FLUSH:
             self._flush(ctx)
         elif name == _REPORT:
@@ -250,13 +275,15 @@ class HostedScheduler(Actor):
         self._instructions = msgspec.json.decode(self._log.state.get(INSTRUCTIONS, b"[]"), type=list[str])
         self.driver = FrameworkActor(self._make(self._submission), (self._master,))
         records = {USER_KEY + key: UserRecord(data) for key, data in kept.items()}
+
+        # The driver finds its records where a restart from a state directory would have put them.
         ctx.recovered = {SUBSCRIPTION: SubscriptionRecord(self.framework_id), **records}
         self._drive(ctx, lambda driver: driver.on_start(ctx))
         ctx.recovered = {}
 
     def _instruct(self, ctx: Context, driver: FrameworkActor, message: Instruction) -> None:
         if message.operation_id in self._instructions:
-            message = replace(message, data=SHOW)
+            message = replace(message, data=SHOW)  # a repetition is answered, but not carried out again
         driver.on_message(ctx, self._master, message)
         # The instructions of a batch are idempotent, and those for actors have tokens of their own.
         if self._submission.kind in ("service", "cron") and any(isinstance(effect, Persist) for effect in ctx.effects):
@@ -267,37 +294,58 @@ class HostedScheduler(Actor):
         """Call a handler of the driver, collect its records, and hold back the messages that depend on them."""
         if self.driver is None:
             return
-        start = len(ctx.effects)
+
         had_changes = bool(self._changes)
         was_urgent = self._is_next_urgent
-        try:
-            if len(self._held) + len(self._held_next) > MAX_HELD:
-                raise Unavailable(f"more than {MAX_HELD} messages waited for the registry")
-            handler(self.driver)
-        except MesosActorError as error:
-            ctx.effects[start:] = [Stop(str(error))]
-        effects, ctx.effects[start:] = ctx.effects[start:], []
-        for effect in effects:
+        for effect in self._capture_effects(ctx, self.driver, handler):
             if isinstance(effect, Send):
                 self._send(ctx, effect)
             elif isinstance(effect, Stop):
                 self._end(ctx, str(self.driver.failure or effect.reason))
                 return
-            elif not isinstance(effect, Persist):
+            elif isinstance(effect, Persist):
+                self._add_change(effect)
+            else:
                 ctx.effects.append(effect)
-            elif effect.key != SUBSCRIPTION:  # the id is known, and a scheduler derives its end from its own records
-                self._changes[effect.key] = effect.record.data if isinstance(effect.record, UserRecord) else None
+
+        # Setting the timer at every event would keep putting the write off.
         if self._changes and (not had_changes or self._is_next_urgent != was_urgent):
             ctx.set_timer(_FLUSH, 0 if self._is_next_urgent else LINGER_US)
         if not self._will_report:
             self._will_report = True
             ctx.set_timer(_REPORT, REPORT_DELAY_US)
 
+    def _capture_effects(
+        self, ctx: Context, driver: FrameworkActor, handler: Callable[[FrameworkActor], None]
+    ) -> list[Effect]:
+        """Call the handler, and take the effects that it requests out of `ctx`. After an error there is only a Stop."""
+        start = len(ctx.effects)
+        try:
+            if len(self._held) + len(self._held_next) > MAX_HELD:
+                raise Unavailable(f"more than {MAX_HELD} messages waited for the registry")
+            handler(driver)
+            effects = ctx.effects[start:]
+        except MesosActorError as error:
+            effects = [Stop(str(error))]
+
+        del ctx.effects[start:]
+        return effects
+
+    def _add_change(self, persist: Persist) -> None:
+        if persist.key == SUBSCRIPTION:
+            return  # the id is known, and a scheduler derives its end from its own records
+
+        if isinstance(persist.record, UserRecord):
+            self._changes[persist.key] = persist.record.data
+        else:
+            self._changes[persist.key] = None
+
     def _report(self, ctx: Context) -> None:
         """Send the job's progress to the master if it has changed."""
         self._will_report = False
         if self.driver is None or not self.driver.author.connected:
             return
+
         progress = progress_of(self.driver.author, ctx.now_us)
         if progress != self._reported:
             self._reported = progress
@@ -306,9 +354,11 @@ class HostedScheduler(Actor):
             ctx.set_timer(_REPORT, REPORT_AGAIN_US)
 
     def _send(self, ctx: Context, send: Send) -> None:
+        """Send a message of the driver, or hold it until the records before it are committed."""
         if isinstance(send.message, Subscribe):  # epochs take the place of incarnations
             self._reported = None
             send = Send(send.to, replace(send.message, info=self._submission.info(send.message.info), force=True))
+
         is_urgent = not isinstance(send.message, Acknowledge)
         if isinstance(send.message, RequestDemand | Revive) and not (self._is_urgent or self._is_next_urgent):
             ctx.effects.append(send)
@@ -326,38 +376,47 @@ class HostedScheduler(Actor):
     def _read(self, ctx: Context) -> None:
         index = self._next_index
         self._requests.append(ReadJob(OperationId(f"{_REQUEST}read-{index}"), self.framework_id, index))
-        self._ask(ctx)
+        self._send_request(ctx)
 
     def _flush(self, ctx: Context) -> None:
         """Start writing the next transaction, unless one is in flight."""
         if self._requests or not self._changes:
             return
+
         chunks, compacts = self._log.write(self._changes)
         self._changes = {}
         self._held = self._held_next
         self._held_next = []
-        self._is_urgent, self._is_next_urgent = self._is_next_urgent, False
-        start, self._next_index = self._next_index, self._next_index + len(chunks)
+        self._is_urgent = self._is_next_urgent
+        self._is_next_urgent = False
+
+        start = self._next_index
+        self._next_index += len(chunks)
         for index, chunk in enumerate(chunks, start):
-            first_index = start if compacts and index == self._next_index - 1 else 0
+            # The chunks that a compaction replaces are deleted only with its last one, in case we fail before that.
+            first_index = 0
+            if compacts and index == self._next_index - 1:
+                first_index = start
             operation_id = OperationId(f"{_REQUEST}write-{index}")
             self._requests.append(WriteJob(operation_id, self.framework_id, index, chunk, first_index))
-        self._ask(ctx)
+        self._send_request(ctx)
 
-    def _ask(self, ctx: Context) -> None:
+    def _send_request(self, ctx: Context) -> None:
         ctx.send(self._master, self._requests[0])
         ctx.set_timer(_RETRY, RETRY_US)
 
-    def _answered(self, ctx: Context, answer: OperationResult | Refused) -> None:
+    def _on_answer(self, ctx: Context, answer: OperationResult | Refused) -> None:
         if isinstance(answer, Refused):
             if answer.reason != "unavailable":
                 self._end(ctx, answer.text)
             return
+
         ctx.cancel_timer(_RETRY)
-        if isinstance(self._requests.popleft(), ReadJob):
+        request = self._requests.popleft()
+        if isinstance(request, ReadJob):
             self._replay(ctx, msgspec.msgpack.decode(answer.data, type=JobPage))
         elif self._requests:
-            self._ask(ctx)
+            self._send_request(ctx)
         else:
             ctx.effects += self._held
             self._held = []

@@ -33,13 +33,16 @@ def make_scheduler(
 ) -> Framework:
     """Return the built-in scheduler for a submission. Raises InvalidInput for an invalid spec."""
     if submission.scheduler or submission.kind == "actors":
-        if (make := (other_kinds or {}).get(submission.scheduler or submission.kind)) is None:
+        make = (other_kinds or {}).get(submission.scheduler or submission.kind)
+        if make is None:
             raise InvalidInput("this master lacks the job's scheduler; upgrade all masters")
         return make(submission.spec)
+
     if submission.kind == "service":
         return Service(service_spec(submission.spec))
     if submission.kind == "cron":
         return Cron(cron_spec(submission.spec), make_schedule)
+
     spec = batch_spec(submission.spec)
     if spec.saves_output and not spec.output_marker:
         raise InvalidInput("task.stdout, task.stderr: need the directories that `mesos-actor submit` prepares; use it")
@@ -70,19 +73,28 @@ class SchedulerRunner(Actor):
     def on_assign(self, ctx: Context, sender: Address, message: AssignJobs) -> None:
         if sender != self._master or message.sequence <= self._sequence:
             return
+
         self._sequence = message.sequence
-        before, self._assigned = self._assigned, {}
+        before = self._assigned
+        self._assigned = {}
         for epoch, framework_id in message.jobs:
             mailbox = scheduler_mailbox(epoch)
             self._assigned[mailbox] = epoch
             if before.pop(mailbox, None) is None:
                 ctx.spawn(mailbox, partial(HostedScheduler, framework_id, self._master, local(ctx.name), self._make))
+
+        # Those that are left are no longer assigned.
         for mailbox, epoch in before.items():
             if self._ended.pop(epoch, None) is None:
                 ctx.send(local(mailbox), StopScheduler())
 
     @handles(SchedulerEnded, ActorFailed, sender=Sender.PORT)
     def on_ended(self, ctx: Context, sender: Address, message: SchedulerEnded | ActorFailed) -> None:
-        if epoch := self._assigned.get(actor_of(sender)):
-            crashed = "the scheduler crashed; see actor_failed in the leading master's log"
-            self._ended[epoch] = message.text if isinstance(message, SchedulerEnded) else crashed
+        epoch = self._assigned.get(actor_of(sender))
+        if not epoch:
+            return
+
+        if isinstance(message, SchedulerEnded):
+            self._ended[epoch] = message.text
+        else:
+            self._ended[epoch] = "the scheduler crashed; see actor_failed in the leading master's log"

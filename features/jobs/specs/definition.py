@@ -24,7 +24,10 @@ def secrets_of(kind: str, spec: Any) -> set[str]:
     """Return the secrets that a job of this kind and spec names. Raises InvalidInput."""
     if kind == "service":
         return set(service_spec(spec).secret_names())
-    batch = batch_spec(cron_spec(spec).batch({}) if kind == "cron" else spec)
+    if kind == "cron":
+        spec = cron_spec(spec).batch({})
+
+    batch = batch_spec(spec)
     return {name for group in batch.task for name in group.secret_names()}
 
 

@@ -14,7 +14,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.messages.history import QueryHistory
 from ....runtime.client import Client, new_id
 from ..allocation import CLUSTER_NAME
-from ..listing import CANCELLED, LIVE, Entry, Job, JobId, Run, parse_ids
+from ..listing import CANCELLED, COMPLETING, LIVE, Entry, Job, JobId, Run, parse_ids
 from ..options import Options, read_choice
 from . import cluster, formats
 from .formats import date, duration, elapsed_s, ended_s, started_s
@@ -74,6 +74,18 @@ def _cpu_time(entry: Entry) -> str:
     return duration(seconds)
 
 
+def _start(entry: Entry) -> str:
+    if entry.state in LIVE:
+        return date(started_s(entry), otherwise="Unknown")
+    return date(started_s(entry), otherwise="None")
+
+
+def _state(entry: Entry) -> str:
+    if entry.state == COMPLETING:  # only the tasks of a cancelled job are still stopping
+        return CANCELLED
+    return entry.state
+
+
 JOB_FIELDS = {
     "User": Field(9, lambda entry: entry.job.request.user),
     "Partition": Field(10, lambda entry: entry.job.request.partition),
@@ -89,7 +101,7 @@ JOB_FIELDS = {
 """These are empty in the line of a step."""
 RUN_FIELDS = {
     "NodeList": Field(15, lambda entry: formats.nodes(entry) or "None assigned"),
-    "Start": Field(19, lambda entry: date(started_s(entry), "Unknown" if entry.state in LIVE else "None")),
+    "Start": Field(19, _start),
     "End": Field(19, lambda entry: date(ended_s(entry))),
     "Elapsed": Field(10, lambda entry: duration(elapsed_s(entry))),
     "ElapsedRaw": Field(10, elapsed_s),
@@ -107,7 +119,7 @@ FIELDS = {
     "JobName": Field(10, lambda entry: entry.job.request.name),
     "Account": Field(10, lambda entry: entry.job.request.account),
     "Cluster": Field(10, lambda _: CLUSTER_NAME),
-    "State": Field(10, lambda entry: CANCELLED if entry.state == "COMPLETING" else entry.state),
+    "State": Field(10, _state),
     "ExitCode": Field(8, lambda entry: entry.exit_code),
     "DerivedExitCode": Field(15, lambda entry: entry.exit_code),
     "Submit": Field(19, lambda entry: date(entry.job.request.submitted_s)),

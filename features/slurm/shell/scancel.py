@@ -113,7 +113,10 @@ async def _cancel_or_signal(
 
 async def _scancel(client: Client, options: Options, ids: Sequence[JobId]) -> int:
     order = _signal_order(options)
-    jobs = await cluster.read_jobs(client, ids, age_s=cluster.MIN_JOB_AGE_S if ids else 0)
+    age_s = 0
+    if ids:
+        age_s = cluster.MIN_JOB_AGE_S
+    jobs = await cluster.read_jobs(client, ids, age_s)
     live = [entry for entry in cluster.entries_of(jobs, ids) if entry.state in LIVE]
     entries = formats.filter_entries(live, options, options.get("state", "PD,R"))
 

@@ -81,6 +81,7 @@ async def _run_on_nodes(client: Client, job: Allocation, step: Step) -> int:
         os.close(source)  # or the other nodes would wait for this one to read its input
         for descriptor, rest in lines.items():
             write_all(descriptor, rest.feed(b""))
+
         if status and "kill-on-bad-exit" in step.flags:
             signals.put_nowait(signal.SIGTERM)
         return status
@@ -132,6 +133,7 @@ async def _enter(client: Client, task: TaskRow, options: Options, argv: list[str
     used = ["chdir", "export"]
     if ends_job:
         used += _OF_THE_JOB
+
     plan = [{name: options[name] for name in options if name not in used}, argv, inherited.passed(options), ends_job]
     has_terminal = "pty" in options and os.isatty(0)
     session = ExecSession(client, agent_of(task), lambda _, data: data)
@@ -165,6 +167,7 @@ async def _run_job(client: Client, options: Options, argv: list[str]) -> int:
         with contextlib.suppress(MesosActorError):  # it has ended already, or will for lack of us
             await client.order(Teardown(framework_id, new_id(), CANCELLED))
         raise
+
     client.failover_timeout_s = 0
     with contextlib.suppress(MesosActorError):  # only so that sacct has the end, and to explain it
         job = await client.wait_for(framework_id, "over", END_S)

@@ -142,6 +142,7 @@ def run_step(options: Options, argv: list[str]) -> int:
     env = dict(os.environ)
     if "pty" in options:
         options = options | {"ntasks": "1", "nodes": "1", "overcommit": "", "overlap": ""}
+
     shape = step_shape(job, options, env)
     if "pty" in options:
         if job.node not in shape.candidates:
@@ -195,6 +196,7 @@ def main(options: Options, argv: list[str]) -> int:
     """Run a command as a step."""
     if not argv:
         raise InvalidInput("No command given to execute.")
+
     read_choice(options, "distribution", "block", "block:block")
     read_choice(options, "open-mode", "truncate", "append")
     if options.get("mpi", "none") != "none":

@@ -134,6 +134,7 @@ class _Tasks:
         if "pty" not in step.flags:  # a shell's own steps go by the job
             values |= {"NTASKS": total, "NPROCS": total, "NNODES": len(step.nodes)}
             values |= {"TASKS_PER_NODE": counts_text(step.tasks)}
+
         env = step.env | {f"SLURM_{name}": str(value) for name, value in values.items()}
         gpus = step.gpus[self.position][local_rank * step.gpus_per_task :][: step.gpus_per_task or None]
         for name in (name for name in VISIBLE_GPUS if gpus and name in env):
@@ -145,11 +146,13 @@ class _Tasks:
         step = self.step
         target = stream
         total = sum(self.step.tasks)
-        if pattern := step.files[stream]:
+        pattern = step.files[stream]
+        if pattern:
             name = self.job.file_name(pattern, step.number, rank)
             target = self._files[name] = self._files.get(name) or sandbox.open_output(name, step.appends)
         if "label" not in step.flags and (pattern or total == 1 or "unbuffered" in step.flags):
             return target
+
         reader, writer = os.pipe()
         to_close.callback(os.close, writer)
         label = ""
@@ -197,6 +200,7 @@ class _Tasks:
         """Signal the tasks with their children. The node and `srun` both pass the job's SIGTERM on; it goes once."""
         if number == signal.SIGTERM and self.is_terminated:
             return
+
         self.is_terminated |= number == signal.SIGTERM
         for process in self.running.values():
             with contextlib.suppress(ProcessLookupError, PermissionError):

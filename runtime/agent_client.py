@@ -46,7 +46,11 @@ class SandboxClient:
 
     async def _refresh(self) -> None:
         task = await read_task(self.client, self.task_id, self.framework_id)
-        self._task = task or self._task | {"state": TaskState.GONE}
+        if task is None:
+            self._task = self._task.copy()  # the row is the caller's
+            self._task["state"] = TaskState.GONE
+        else:
+            self._task = task
 
     async def _ask(self, request: ReadFile | ListFiles, kind: type[Answer]) -> Answer:
         agent = self._task["agent_address"]

@@ -95,33 +95,43 @@ def _kind(parameter: Parameter) -> Any:
     return kind.__args__[0] if isinstance(kind, UnionType) else kind
 
 
+def _read_option(options: dict[str, Parameter], word: str, rest: list[str], texts: dict[str, list[str]]) -> None:
+    """Add the option `word` to `texts`, taking its value from `rest` if need be. Raises LookupError, ValueError."""
+    if word.startswith("--") and "=" in word:
+        name, _, text = word.partition("=")
+        if _kind(options[name]) is bool:
+            raise ValueError(word)
+        texts.setdefault(options[name].name, []).append(text)
+    elif word in options and _kind(options[word]) is not bool:
+        texts.setdefault(options[word].name, []).append(rest.pop(0))
+    else:
+        switches = [options[word]] if word in options else [options[f"-{letter}"] for letter in word[1:]]
+        if any(_kind(switch) is not bool for switch in switches):
+            raise ValueError(word)
+        texts.update({switch.name: ["1"] for switch in switches})
+
+
 def _texts(parameters: Sequence[Parameter], words: list[str], options_first: bool) -> dict[str, list[str]]:
     """Return the words of each parameter that has any. Raises LookupError, ValueError."""
     options: dict[str, Parameter] = {}
     for parameter in parameters:
         if isinstance(how := parameter.annotation.__metadata__[-1], Option):
             options |= dict.fromkeys(how.names or [f"--{parameter.name.replace('_', '-')}"], parameter)
+
     texts: dict[str, list[str]] = {}
     arguments: list[str] = []
     while words:
         word = words.pop(0)
-        if word == "--" or word == "-" or not word.startswith("-"):
-            arguments += [word] * (word != "--")
-            if word == "--" or options_first:
-                break
-        elif word.startswith("--") and "=" in word:
-            name, _, text = word.partition("=")
-            if _kind(options[name]) is bool:
-                raise ValueError(word)
-            texts.setdefault(options[name].name, []).append(text)
-        elif word in options and _kind(options[word]) is not bool:
-            texts.setdefault(options[word].name, []).append(words.pop(0))
-        else:
-            switches = [options[word]] if word in options else [options[f"-{letter}"] for letter in word[1:]]
-            if any(_kind(switch) is not bool for switch in switches):
-                raise ValueError(word)
-            texts |= {switch.name: ["1"] for switch in switches}
+        if word == "--":
+            break
+        if word.startswith("-") and word != "-":
+            _read_option(options, word, words, texts)
+            continue
+        arguments.append(word)
+        if options_first:
+            break
     arguments += words
+
     for parameter in parameters:
         if arguments and not isinstance(parameter.annotation.__metadata__[-1], Option):
             count = len(arguments) if _kind(parameter) == list[str] else 1

@@ -113,7 +113,7 @@ def describe(cluster: Connection, frameworks: Sequence[JobRow]) -> list[JsonObje
 async def _describe(opened: client.Client, framework: JobRow) -> JsonObject:
     known = {field: framework[field] for field in ("name", "framework_id", "state")}
     name = framework["framework_id"]
-    if framework["state"] != "active" and (not is_starting(framework) or framework["job"]["problem"]):
+    if framework["state"] != "active" and (not is_starting(framework) or framework.get("job", {}).get("problem")):
         return known | {"away": away_text(framework)}
     try:
         return await _instruct(opened, name, {"do": "show"})

@@ -111,7 +111,8 @@ async def with_history(client: Client, jobs: Sequence[JobRow]) -> list[ListedJob
     listed: list[ListedJob] = []
     for job in jobs:
         accounting: JobAccounting = past.get(job["framework_id"]) or {}
-        listed.append({**accounting, **job, "job_state": state_of(job)})
+        # pyright fears undeclared keys in the two rows.
+        listed.append({**accounting, **job, "job_state": state_of(job)})  # pyright: ignore[reportArgumentType]
     return listed
 
 

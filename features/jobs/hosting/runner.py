@@ -31,19 +31,24 @@ OtherKinds = Mapping[str, Callable[[Any], Framework]]
 def make_scheduler(
     make_schedule: MakeSchedule, submission: Submission, other_kinds: OtherKinds | None = None
 ) -> Framework:
-    """Return the built-in scheduler for a submission. Raises InvalidInput for an invalid spec."""
-    if submission.scheduler or submission.kind == "actors":
-        make = (other_kinds or {}).get(submission.scheduler or submission.kind)
-        if make is None:
-            raise InvalidInput("this master lacks the job's scheduler; upgrade all masters")
-        return make(submission.spec)
+    """Return the scheduler for a submission. Raises InvalidInput for an invalid spec."""
+    makers: OtherKinds = other_kinds or {}
+    if not submission.scheduler:
+        makers = {
+            "batch": _make_batch,
+            "service": lambda spec: Service(service_spec(spec)),
+            "cron": lambda spec: Cron(cron_spec(spec), make_schedule),
+            **makers,
+        }
 
-    if submission.kind == "service":
-        return Service(service_spec(submission.spec))
-    if submission.kind == "cron":
-        return Cron(cron_spec(submission.spec), make_schedule)
+    make = makers.get(submission.scheduler or submission.kind)
+    if make is None:
+        raise InvalidInput("this master lacks the job's scheduler; upgrade all masters")
+    return make(submission.spec)
 
-    spec = batch_spec(submission.spec)
+
+def _make_batch(data: Any) -> Batch:
+    spec = batch_spec(data)
     if spec.saves_output and not spec.output_marker:
         raise InvalidInput("task.stdout, task.stderr: need the directories that `mesos-actor submit` prepares; use it")
     return Batch(spec)

@@ -133,7 +133,7 @@ async def running_tasks(client: Client, framework_id: str, instances: Sequence[s
         if job is None:
             raise NotFound("Job allocation has been revoked: it is not known")
         if has_ended(job):
-            raise NotFound(f"Job allocation has been revoked: {job['outcome']}")
+            raise NotFound(f"Job allocation has been revoked: {job.get('outcome')}")
 
         pause_s = min(1.0, pause_s * 1.2)
         await client.sleep(pause_s)

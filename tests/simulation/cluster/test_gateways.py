@@ -112,8 +112,13 @@ def test_changes_are_batched_unless_they_are_streamed(monkeypatch: pytest.Monkey
         client.operate("SUBSCRIBE")
     client.subscribe().launch()
 
-    assert ("TASK_RUNNING" in client.operate("GET_TASKS").seen[0]["text"]) == is_streamed
-    assert "TASK_RUNNING" in client.wait(4).operate("GET_TASKS").seen[0]["text"]
+    def is_mirrored() -> bool:
+        """A request would make the gateway catch up."""
+        return any(task.state == "RUNNING" for task in client.gateway.actor.feed.mirror.state.tasks.values())
+
+    assert is_mirrored() == is_streamed
+    client.wait(4)
+    assert is_mirrored()
 
 
 def test_the_gateways_own_reconciliation_does_not_repeat_an_update() -> None:

@@ -72,7 +72,8 @@ class LocalCluster:
         master_count: How many masters to start. One is named `master`, and several `master0`, `master1` and so on.
             With 0, you call `start_master` yourself.
         master_options: More options of `mesos-actor start` for each master, such as `["--http", "on"]`.
-        isolation: The agents' `--isolation`. The default works on every host, and enforces no limits.
+        isolation: The agents' `--isolation`. The default works on every host, and enforces no limits. None leaves the
+            choice to `mesos-actor start`.
         key_dir: A directory with keys to use. By default, a new cluster gets new keys, and an existing one yours.
         env: More environment variables for its processes. By default, settings that shorten the agents' retries.
 
@@ -99,7 +100,7 @@ class LocalCluster:
         resources: str = RESOURCES,
         master_count: int = 1,
         master_options: Sequence[str] = (),
-        isolation: str = "process",
+        isolation: str | None = "process",
         key_dir: Path | None = None,
         env: Mapping[str, str] | None = None,
     ) -> None:
@@ -120,7 +121,9 @@ class LocalCluster:
         self._resources = resources
         self._master_count = master_count
         self._master_options = master_options
-        self._env = {"MESOS_ACTOR_ISOLATION": isolation, **(QUICK if env is None else env)}
+        self._env = dict(QUICK if env is None else env)
+        if isolation is not None:
+            self._env["MESOS_ACTOR_ISOLATION"] = isolation
 
         self._master_ports: dict[str, int] = {}
         self._agent_names: set[str] = set()

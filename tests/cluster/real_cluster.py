@@ -78,7 +78,7 @@ class Cluster(LocalCluster):
             agents=0,
             master_count=0,
             resources=RESOURCES,
-            isolation=ISOLATION.name,
+            isolation="process" if ISOLATION.name == "process" else None,  # cgroups must be chosen without being asked
             key_dir=keys,
             env={"PYTHONDEVMODE": ""},
         )

@@ -8,7 +8,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from ...protocol.messages.containers import ProbeResult
-from ...protocol.messages.values import GENERAL, HEALTH, Check, CheckState, CheckStatus, Status, Task
+from ...protocol.messages.records import CheckState
+from ...protocol.messages.values import GENERAL, HEALTH, Check, CheckStatus, Status, Task
 from ...protocol.task_state import TERMINAL, TaskState
 
 

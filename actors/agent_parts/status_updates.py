@@ -17,8 +17,9 @@ from ...protocol.ids import Address, ContainerId, ExecutorId, FrameworkId, TaskI
 from ...protocol.messages.agents import AcknowledgeUpdate, RecalledTasks
 from ...protocol.messages.bounds import MAX_REASON_CHARS
 from ...protocol.messages.containers import ForgetContainer, StopChecks
+from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import AcknowledgeArray, ArrayFinished, ExecutorLost, Update
-from ...protocol.messages.values import CheckState, InstanceEnd, Status, TaskReport
+from ...protocol.messages.values import InstanceEnd, Status, TaskReport
 from ...protocol.senders import Sender
 from ...protocol.task_state import Reason, Source, TaskState
 from ...protocol.validation.task_queue import indexes_error

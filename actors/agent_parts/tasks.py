@@ -22,8 +22,9 @@ from ...protocol.messages.containers import (
     LaunchContainer,
 )
 from ...protocol.messages.executors import KillExecutorTask
+from ...protocol.messages.records import CheckState
 from ...protocol.messages.scheduler import SetTimeLimits
-from ...protocol.messages.values import NO_LIMITS, CheckState, Command, Task
+from ...protocol.messages.values import NO_LIMITS, Command, Task
 from ...protocol.ownership import TRUSTED
 from ...protocol.resources.ranges import contains
 from ...protocol.senders import Sender

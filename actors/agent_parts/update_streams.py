@@ -32,9 +32,9 @@ from msgspec.structs import replace
 
 from ...protocol.backoff import Backoff
 from ...protocol.ids import ContainerId, FrameworkId, TaskId, UpdateId
-from ...protocol.messages.records import StreamRecord, stream_key
+from ...protocol.messages.records import CheckState, StreamRecord, stream_key
 from ...protocol.messages.scheduler import Update
-from ...protocol.messages.values import CheckState, Status, TaskReport
+from ...protocol.messages.values import Status, TaskReport
 from ...protocol.task_state import TERMINAL, TRANSITIONS, TaskState
 from ..task_history import Change, note
 

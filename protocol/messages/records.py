@@ -7,7 +7,6 @@ from .base import Record, Value
 from .history import LaunchOrigin
 from .values import (
     ArrayName,
-    CheckState,
     ExecutorInfo,
     FrameworkInfo,
     InstanceEnd,
@@ -138,6 +137,22 @@ class ExecutorRecord(Record, frozen=True):
     """The access table kept it off the host's network at its launch, so its tasks' ports are forwarded to it."""
     gpus: tuple[str, ...] = ()
     """The names of its container's GPUs."""
+
+
+class CheckState(Value, frozen=True):
+    """The results of one task's checks, as its agent persists them."""
+
+    has_passed: bool = False
+    """The health check has passed once, which ends the grace period."""
+    health_failures: int = 0
+    is_ready: bool = False
+    readiness_failures: int = 0
+    code: int | None = None
+    """The result of the general check."""
+    fatal_failure: str = ""
+    """Why the health check has killed the task; empty if it has not."""
+    unreported: tuple[str, str] | None = None
+    """The purpose and the message of the newest result that still needs a status update."""
 
 
 class StreamRecord(Record, frozen=True):

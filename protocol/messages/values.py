@@ -128,22 +128,6 @@ class CheckStatus(Value, frozen=True):
     """The exit status, the HTTP status, or for TCP 0 (connected) or 1. None: no result yet, a timeout or an error."""
 
 
-class CheckState(Value, frozen=True):
-    """The results of one task's checks, as its agent persists them."""
-
-    has_passed: bool = False
-    """The health check has passed once, which ends the grace period."""
-    health_failures: int = 0
-    is_ready: bool = False
-    readiness_failures: int = 0
-    code: int | None = None
-    """The result of the general check."""
-    fatal_failure: str = ""
-    """Why the health check has killed the task; empty if it has not."""
-    unreported: tuple[str, str] | None = None
-    """The purpose and the message of the newest result that still needs a status update."""
-
-
 # -- containers --------------------------------------------------------------------------------------------------------
 
 

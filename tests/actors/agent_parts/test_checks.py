@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from mesos_actor.actors.agent_parts import check_results
 from mesos_actor.actors.agent_parts.status_updates import StatusUpdates
 from mesos_actor.actors.agent_parts.update_streams import WINDOW
-from mesos_actor.protocol.messages.values import Check, CheckState
+from mesos_actor.protocol.messages.records import CheckState
+from mesos_actor.protocol.messages.values import Check
 from mesos_actor.simulation.build import cluster
 from mesos_actor.simulation.world.world import InvariantViolation
 from tests.features.mesos_api.agent.http_scene import Owner, sleeper

@@ -57,11 +57,9 @@ class LocalCluster:
     own keys and home directory, so it neither reads nor changes yours.
 
     Example:
-        ```python
         with LocalCluster(tmp_path, agents=1) as cluster:
             cluster.start_agent("large", resources="cpus:8;mem:4096")
             subprocess.run(["mesos-actor", "run", "--", "true"], env=cluster.environment(), check=True)
-        ```
 
     Args:
         directory: Where to create the folder `cluster`, for keys, logs and work directories. It is not deleted.

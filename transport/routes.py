@@ -166,7 +166,7 @@ class Bridge:
         self._is_closing = False
         self._ended = threading.Event()
         self._loop = _bridges_loop(os.getpid())
-        listening.setblocking(False)
+        listening.settimeout(0)
         self._loop.call_soon_threadsafe(self._start)
 
     def _start(self) -> None:
@@ -243,7 +243,7 @@ async def open_connection(address: str, request: socks.Request | None = None) ->
     (host, port) = split(address)
     with contextlib.ExitStack() as on_error:
         connection = on_error.enter_context(socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET))
-        connection.setblocking(False)
+        connection.settimeout(0)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         async with asyncio.timeout(PROBE_S):
             await loop.sock_connect(connection, (host.strip("[]"), port))

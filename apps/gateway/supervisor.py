@@ -75,7 +75,7 @@ class GatewaySupervisor:
             with theirs:
                 process = subprocess.Popen(self._command, stdin=theirs.fileno(), env=self._environment)
             try:
-                ours.setblocking(False)
+                ours.settimeout(0)
                 await asyncio.get_running_loop().sock_recv(ours, 1)
             finally:
                 ours.shutdown(socket.SHUT_WR)

@@ -315,7 +315,7 @@ class Launcher:
             connection, _ = self._listener.accept()
         except OSError:
             return  # the peer has already disconnected
-        connection.setblocking(False)
+        connection.settimeout(0)
         credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, struct.calcsize("3i"))
         pid, uid, _ = struct.unpack("3i", credentials)
         refusal = ""

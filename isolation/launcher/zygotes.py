@@ -91,7 +91,7 @@ class Zygotes:
             reset = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
             zygote.pid = spawn_in_session(python, [python, "-c", _PROGRAM, module], dict(variables), actions, reset)
             on_error.pop_all()
-        ours.setblocking(False)
+        ours.settimeout(0)
         self._zygotes[key] = zygote
         self.pids.add(zygote.pid)
 
@@ -106,7 +106,7 @@ class Zygotes:
                 # The child runs nothing until it has all of this, so after an error the exec is the only run.
                 fields = {"argv": program.argv, "env": program.env, "cwd": program.cwd, "cgroup": program.cgroup}
                 connection.sendall(pack(fields | {"out": program.out, "err": program.err}))
-                connection.setblocking(True)
+                connection.settimeout(None)
                 zygote.workers.add(pid)
                 return pid, connection.detach()
         except (OSError, ValueError):

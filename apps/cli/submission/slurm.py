@@ -33,7 +33,8 @@ def install(directory: Annotated[Path, Argument(metavar="DIR", help="Such as ~/.
         fail(f"{error.filename or directory}: {error.strerror}; choose a directory of your own, such as ~/.local/bin")
     print(f"installed in {directory}: {' '.join(COMMANDS)}")
     if not (found := shutil.which("sbatch")) or not is_ours(found):
-        note(f'to use them{f" in place of {found}" * bool(found)}: export PATH={shlex.quote(str(directory))}:"$PATH"')
+        hidden = f" in place of {found}" if found else ""
+        note(f'to use them{hidden}: export PATH={shlex.quote(str(directory))}:"$PATH"')
 
 
 slurm = Group("Install sbatch, srun, squeue and Slurm's other commands.", install)

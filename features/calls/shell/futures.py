@@ -125,9 +125,9 @@ class LocalChannel:
         try:
             with contextlib.ExitStack() as on_error, result_file(address, channel_name(task_id), os.O_PATH) as file:
                 made = on_error.enter_context(socket.socket(socket.AF_UNIX))
-                made.setblocking(False)
+                made.settimeout(0)
                 made.connect(f"/proc/self/fd/{file}")  # the socket's own path may be too long
-                made.setblocking(True)
+                made.settimeout(None)
                 thread = threading.Thread(target=self._read, args=(made,), name=task_id)
                 thread.start()
                 on_error.pop_all()

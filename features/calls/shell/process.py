@@ -122,7 +122,7 @@ def _after_call(own_pid: int) -> None:
 def _descriptor(connection: Connection) -> int:
     """Receive a file descriptor from the worker."""
     with socket.socket(fileno=os.dup(connection.fileno())) as source:
-        source.setblocking(True)  # an earlier call may have set a default timeout for sockets
+        source.settimeout(None)  # an earlier call may have set a default timeout for sockets
         _, (number,), _, _ = socket.recv_fds(source, 1, 1)
     os.set_inheritable(number, False)
     return number
@@ -190,7 +190,7 @@ class _LocalServer:
             listener.bind(f"/proc/self/fd/{directory}/{name}")  # the full path may be too long
             os.chmod(name, 0o600, dir_fd=directory)
             listener.listen(1)
-            listener.setblocking(False)
+            listener.settimeout(0)
             self._poll.register(listener, select.POLLIN)
             self._listener = listener
             on_error.pop_all()
@@ -205,7 +205,7 @@ class _LocalServer:
                 elif self._listener is not None:
                     self._hang_up()
                     self._connection = self._listener.accept()[0]
-                    self._connection.setblocking(True)  # an earlier call may have set a default timeout for sockets
+                    self._connection.settimeout(None)  # an earlier call may have set a default timeout for sockets
                     self._poll.register(self._connection, select.POLLIN)
             except OSError:  # the submitter has gone, or no descriptor is left; it sees the end of the connection
                 self.close()

@@ -212,7 +212,7 @@ class LeaseRunner:
             opened.callback(os.close, self._new_permits)
             self._opened = opened.pop_all()
         self.descriptors = (theirs.fileno(), self._permits, self._journal)
-        self._channel.setblocking(False)
+        self._channel.settimeout(0)
         self._loop.add_reader(self._channel, self._on_idle)
 
     def run(self, calls: list[Payload]) -> None:

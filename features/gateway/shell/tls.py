@@ -94,7 +94,7 @@ class FirstBytes:
         self._silent: dict[socket.socket, asyncio.TimerHandle] = {}
         self._listening = listening
         self._pause: asyncio.TimerHandle | None = None
-        listening.setblocking(False)
+        listening.settimeout(0)
         self._resume()
 
     def _resume(self) -> None:
@@ -114,7 +114,7 @@ class FirstBytes:
             self._loop.remove_reader(self._listening)
             self._pause = self._loop.call_later(ACCEPT_PAUSE_S, self._resume)
             return False
-        accepted.setblocking(False)
+        accepted.settimeout(0)
         self._silent[accepted] = self._loop.call_later(SILENT_S, self._drop, accepted)
         self._loop.add_reader(accepted, self._pass_on, accepted)
         if displaced := self._by_origin.add(accepted, origin_of(accepted)):

@@ -104,7 +104,7 @@ async def _connect(address: str, port: int, mark: int) -> socket.socket:
     """Connect to an IP address. Only the first packet has the DSCP `mark`. Raises OSError."""
     connection = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, proto=socket.IPPROTO_TCP)
     try:
-        connection.setblocking(False)
+        connection.settimeout(0)
         connection.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, mark << 2)
         await asyncio.get_running_loop().sock_connect(connection, (address, port))
         connection.setsockopt(socket.IPPROTO_IP, socket.IP_TOS, 0)

@@ -42,7 +42,7 @@ async def accepted_sockets(directory: Path) -> AsyncGenerator[socket.socket, Non
                     break
                 for _, _, found in ancillary:  # empty if this process is out of file descriptors
                     connection = socket.socket(fileno=array.array("i", found)[0])
-                    connection.setblocking(False)
+                    connection.settimeout(0)
                     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, STALLED_MS)
                     yield connection
         try:

@@ -95,7 +95,7 @@ class SharingProcess:
         self._closed: Counter[str] = Counter()
         self._report_s = 0.0
         for channel in (public, gateways, control):
-            channel.setblocking(False)
+            channel.settimeout(0)
             self._epoll.register(channel, select.EPOLLIN)
 
     def run(self) -> None:
@@ -134,7 +134,7 @@ class SharingProcess:
                 if error.errno in _NO_ROOM:
                     return
                 continue  # the client has already disconnected
-            connection.setblocking(False)
+            connection.settimeout(0)
             descriptor = connection.fileno()
             try:
                 self._epoll.register(descriptor, select.EPOLLIN)
@@ -253,7 +253,7 @@ class SharingProcess:
     def _accept_gateway(self) -> None:
         with contextlib.suppress(OSError):  # the gateway has gone, or stays queued until a descriptor is free
             gateway, _ = self._gateways_in.accept()
-            gateway.setblocking(False)
+            gateway.settimeout(0)
             self._gateways[gateway.fileno()] = gateway
             self._epoll.register(gateway, select.EPOLLIN)
             self._retry_s = 0.0

@@ -114,7 +114,7 @@ class SharedPort:
         assert self._gateways is not None
         self._started_s = time.monotonic()
         self._control, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-        self._control.setblocking(False)
+        self._control.settimeout(0)
         if self._pass:
             self._control.send(f"pass {self._pass}".encode())
         descriptors = [inherited.fileno() for inherited in (self._public, self._gateways, theirs, self._counters)]

@@ -1,0 +1,73 @@
+"""Idioms that save a line at the reader's cost stay out of the product. ruff.toml has those that ruff knows."""
+
+from __future__ import annotations
+
+import ast
+from collections.abc import Callable
+
+import pytest
+
+from tests.structure.sources import PRODUCT, ROOT, modules, nodes
+
+Rule = Callable[[ast.AST], bool]
+CONDITION_PREFIXES = ("is_", "has_", "was_", "may_", "with_")
+PUBLIC_PARAMETERS = ("simulation/cluster/fault_builder.py", "simulation/world/faults.py", "simulation/world/world.py")
+"""`cut(one, other)` and its like are public, so their parameters keep their names."""
+
+
+def _is_condition(node: ast.expr) -> bool:
+    match node:
+        case ast.Compare() | ast.BoolOp() | ast.UnaryOp(op=ast.Not()):
+            return True
+        case ast.Call(func=function):
+            return _is_condition(function)
+        case ast.Name(id=name) | ast.Attribute(attr=name):
+            return name in ("bool", "any", "all", "isinstance") or name.lstrip("_").startswith(CONDITION_PREFIXES)
+    return False
+
+
+def multiplies_by_a_condition(node: ast.AST) -> bool:
+    match node:
+        case ast.BinOp(ast.List() | ast.Tuple() | ast.JoinedStr() | ast.Constant(str() | bytes()), ast.Mult(), factor):
+            return _is_condition(factor)
+    return False
+
+
+def assigns_unrelated_values(node: ast.AST) -> bool:
+    match node:
+        case ast.Assign(targets=[ast.Tuple(targets)], value=ast.Tuple(values)):
+            is_exchange = len(targets) == 2 and ast.unparse(targets[1]) == ast.unparse(values[0])
+            return not is_exchange
+    return False
+
+
+def nests_conditional_expressions(node: ast.AST) -> bool:
+    return isinstance(node, ast.IfExp) and sum(isinstance(inner, ast.IfExp) for inner in ast.walk(node)) > 1
+
+
+def names_a_variable_one(node: ast.AST) -> bool:
+    match node:
+        case ast.Name("one", ast.Store()) | ast.arg("one"):
+            return True
+    return False
+
+
+EXAMPLES: dict[Rule, str] = {
+    multiplies_by_a_condition: "hosts += [host] * (host not in hosts)",
+    assigns_unrelated_values: "room, team = 1, access.team",
+    nests_conditional_expressions: "a if x else b if y else c",
+    names_a_variable_one: "[one.name for one in hosts]",
+}
+
+
+@pytest.mark.parametrize("rule", EXAMPLES)
+def test_no_statement(rule: Rule) -> None:
+    assert any(map(rule, ast.walk(ast.parse(EXAMPLES[rule]))))
+
+    found = []
+    for path in modules(*PRODUCT):
+        name = str(path.relative_to(ROOT))
+        if rule is not names_a_variable_one or name not in PUBLIC_PARAMETERS:
+            found += [f"{name}: {ast.unparse(node)}" for node in nodes(path) if rule(node)]
+
+    assert found == []

@@ -29,7 +29,7 @@ def obstacles(listening: Listening, framework: JobRow, agents: Sequence[HostRow]
             f"the workers of {name} must connect to this host, which seems to be behind NAT (the cluster sees it as "
             f"{origin}); use a VPN, or start this program in the cluster with: mesos-actor run --credential"
         )
-    hidden = [one["hostname"] for one in agents if one.get("origin") and is_ip(host_of(one["address"]))]
+    hidden = [agent["hostname"] for agent in agents if agent.get("origin") and is_ip(host_of(agent["address"]))]
     if listening != "program" and hidden:
         yield (
             f"the tasks of {name} must accept connections, but these hosts seem to be behind NAT: "

@@ -67,8 +67,8 @@ class SchedulerThread(ClientThread):
             try:
                 self.post(run)
             except LocalError:
-                for one in runs:
-                    del self._jobs[one]
+                for member in runs:
+                    del self._jobs[member]
                 raise
 
     def forget(self, run: CommandRun) -> None:

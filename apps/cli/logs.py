@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated
 from ...features.jobs.summary import has_ended, instance_of, kind_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import MesosActorError, Unavailable
+from ...protocol.messages.history import REQUEUED
 from ...protocol.task_state import TERMINAL
 from ...runtime.agent_client import SandboxClient, check_path
 from ...runtime.client import Client
@@ -96,7 +97,10 @@ class _Printer:
         self.is_complete = True
 
     def _wanted(self, tasks: Sequence[TaskRow]) -> list[TaskRow]:
-        return [task for task in tasks if task["container_id"] and (task["state"] in FAILURES or not self._only_failed)]
+        started = [task for task in tasks if task["container_id"]]
+        if not self._only_failed:
+            return started
+        return [task for task in started if task["state"] in FAILURES and task["reason"] != REQUEUED]
 
     async def print_once(self, tail: int | None) -> None:
         """Print what there is, task after task. Raises NotFound if no task has started."""

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple, overload
 from ...features.jobs.summary import CRON_LABEL, has_ended, instance_of, kind_of, state_of
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
 from ...protocol.ids import Address, AgentId, ContainerId, Role, id_number, is_sidecar, qualified_name
-from ...protocol.messages.history import QueryHistory
+from ...protocol.messages.history import REQUEUED, QueryHistory
 from ...protocol.task_state import TERMINAL
 from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
@@ -269,6 +269,8 @@ async def tasks_of(client: Client, target: Target, most: int | None = 0) -> list
         known = tasks.get(task["task_id"], task)
         task["container_id"] = task["container_id"] or known["container_id"]
         task["agent_address"] = task["agent_address"] or known["agent_address"]
+        if known["reason"] == REQUEUED:  # only the history tells a requeue from a failure
+            task["reason"] = REQUEUED
         tasks[task["task_id"]] = known | task
     return sorted(filter(target.has, tasks.values()), key=lambda task: task["launched_us"])
 

@@ -157,6 +157,14 @@ def test_long_work_is_held_warned_through_its_shell_and_requeued(shared: Cluster
     assert shared.ok("wait", job) == f"{job} finished\n"
 
 
+def test_only_the_attempt_after_the_last_requeue_has_failed(shared: Cluster) -> None:
+    line = 'echo "run$MESOS_ACTOR_RESTART_COUNT"; exit 75'
+    job = shared.ok("submit", "--cpus", "0.1", "--requeues", "1", "--shell", "--", line).strip()
+    assert shared.cli("wait", job).status != 0
+
+    until(lambda: shared.ok("logs", "--failed", job).split()[1:] == ["run1"], "the history knows of the requeue")
+
+
 def test_own_variables_are_passed_on_unseen(shared: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     odd = {"BASH_FUNC_greet%%": "() {  echo hello\n}", "a b": "=", "BYTES": "\udcff", "CUDA_VISIBLE_DEVICES": "77"}
     for name, value in (odd | {"TOKEN": "hunter2", "MODE": "mine"}).items():

@@ -37,8 +37,6 @@ class Cursor:
     path: str
     follow: bool
     position: FileCursor = field(default_factory=FileCursor)
-    is_live: bool = True
-    """False: an attempt is read only after its end."""
     attempt: Attempt | None = None
     unreadable: Attempt | None = None
     """The attempt of the last error. A further read continues after it."""
@@ -102,7 +100,7 @@ class Reads:
             read = self._queued.popleft()
             cursor = read.cursor
             attempt = cursor.attempt = cursor.attempt or cursor.run.attempt
-            if attempt and attempt.started and attempt is not cursor.unreadable and (cursor.is_live or attempt.end):
+            if attempt and attempt.started and attempt is not cursor.unreadable:
                 self._requests += 1
                 read.is_final = attempt.end is not None
                 self._in_flight[str(self._requests)] = read

@@ -197,4 +197,4 @@ def __dir__() -> list[str]:
 
 
 if not TYPE_CHECKING:
-    __all__ = list(__dir__())
+    __all__ = [*__dir__(), *_RENAMED]  # noqa: PLE0604 - a program of 0.2.0 may get the old names by `import *`

@@ -76,7 +76,7 @@ def use_the_client() -> None:
 
     for name in COMMANDS.keys() - FOR_HOSTS:
         command(name, "--help")
-    for name in mesos_actor.__all__:
+    for name in dir(mesos_actor):
         getattr(mesos_actor, name)
     command("run", "--name", "portable", "--cpus", "0.1", "--", "echo", "hello")
     for line in ("logs -f portable", "wait portable", "files ls portable", "show portable", "status", "jobs", "hosts"):

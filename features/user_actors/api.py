@@ -477,7 +477,7 @@ class Actor:
             type: The type to decode the value as.
 
         Raises:
-            InvalidInput: The value has another type.
+            InvalidInput: The value has another type, or no value could return as that type.
         """
         return self._services.persisted(key, default, type)
 

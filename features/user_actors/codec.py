@@ -134,6 +134,7 @@ class Codec:
         self._sender = sender
         self._decoder = lru_cache(MAX_CACHED)(self._new_decoder)
         self._plan = lru_cache(MAX_CACHED)(self._new_plan)
+        self._check_type = lru_cache(MAX_CACHED)(self._check_new_type)
 
     def decode(self, what: str, data: bytes, kind: Any) -> Any:
         """Return the value in `data` as `kind`."""
@@ -142,12 +143,18 @@ class Codec:
         except _DECODING_ERRORS as error:
             raise InvalidInput(f"{what}: {error}") from None
 
-    def decode_stored(self, what: str, stored: StoredValue, default: Any, kind: Any) -> Any:
+    def decode_stored(self, what: str, stored: StoredValue | None, default: Any, kind: Any) -> Any:
         """Return a persisted value, as `Actor.persisted` describes it."""
+        if kind is Any and _is_user_defined(default):
+            kind = type(default)
+        if stored is None:
+            try:
+                self._check_type(kind)  # or else only a restart would show that the state cannot be read
+            except (TypeError, NameError) as error:
+                raise InvalidInput(f"{what}: {error}") from None
+            return default
         if kind is not Any:
             return self.decode(what, stored.data, kind)
-        if _is_user_defined(default):
-            return self.decode(what, stored.data, type(default))
 
         flat = self.decode(what, stored.data, Any)
         layout = _layout_of(stored)
@@ -188,11 +195,15 @@ class Codec:
         for function in handlers_of(kind).values():
             for name, annotation in annotations_of(function).items():
                 try:
-                    self._decoder(annotation)
-                    _check_arrival(msgspec.inspect.type_info(annotation), set())
+                    self._check_type(annotation)
                 except (TypeError, NameError) as error:
-                    raise InvalidInput(f"{function.__qualname__}, {name}: {error}") from None
+                    fix = "If this is no handler, begin its name with _"
+                    raise InvalidInput(f"{function.__qualname__}, {name}: {error}. {fix}") from None
         self.arguments(constructor_of(kind), arguments)
+
+    def _check_new_type(self, kind: Any) -> None:
+        self._decoder(kind)
+        _check_arrival(msgspec.inspect.type_info(kind), set())
 
     def _new_plan(self, function: Callable[..., Any], count: int, keywords: tuple[str, ...]) -> _Plan:
         signature = inspect.signature(function)
@@ -268,18 +279,24 @@ def _is_user_defined(value: Any) -> bool:
 
 def _check_arrival(node: object, seen: set[int]) -> None:
     """Raise TypeError if a part of an annotation, as `msgspec.inspect` describes it, can match no decoded value."""
+    if isinstance(node, msgspec.inspect.UnionType) and node.includes_none and any(map(_is_opaque, node.types)):
+        return  # None matches `Callable | None`, and a function is refused when it is sent
+
     if isinstance(node, msgspec.inspect.CustomType):
         is_numpy = node.cls.__module__ == "numpy"
         if not is_numpy and not any(issubclass(arriving, node.cls) for arriving in _ARRIVING):
-            raise TypeError(
-                f"{node.cls.__name__} cannot be sent; {_SUPPORTED}. If this is no handler, begin its name with _"
-            )
+            raise TypeError(f"{node.cls.__name__} cannot be sent; {_SUPPORTED}")
     elif isinstance(node, tuple):
         for part in node:
             _check_arrival(part, seen)
     elif isinstance(node, msgspec.inspect.Type | msgspec.inspect.Field) and id(node) not in seen:
         seen.add(id(node))  # a dataclass may contain itself
         _check_arrival(msgspec.structs.astuple(node), seen)
+
+
+def _is_opaque(node: msgspec.inspect.Type) -> bool:
+    """Whether msgspec knows neither this class nor, as with a defaultdict, a container that it derives from."""
+    return isinstance(node, msgspec.inspect.CustomType) and not issubclass(node.cls, dict | list | set | tuple)
 
 
 def _as_numpy_scalar(kind: type, value: Any) -> Any:

@@ -566,8 +566,6 @@ class Turns:
     def persisted(self, key: str, default: Any, kind: Any) -> Any:
         self._check_turn()
         stored = self._state.read(key)
-        if stored is None:
-            return default
         return self._codec.decode_stored(f"persisted {key!r}", stored, default, kind)
 
     def persisted_keys(self, prefix: str) -> list[str]:

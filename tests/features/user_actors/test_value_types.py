@@ -151,3 +151,28 @@ def test_state_moves_between_this_release_and_the_previous_one(cluster: BaseClus
 
     assert ours.data == encoded("key", {DAY})
     assert codec.decode_stored("key", overwritten, set(), Any) == {2}
+
+
+@dataclass
+class Index:
+    words: defaultdict[str, int]
+
+
+@pytest.mark.parametrize(
+    ("default", "kind"),
+    [(Index(defaultdict(int)), Any), ({}, defaultdict[str, list[Span]]), (None, OrderedDict[str, int] | None)],
+)
+def test_a_type_that_cannot_return_is_refused_by_the_first_read(cluster: BaseCluster, default: Any, kind: Any) -> None:
+    class Reader(Actor):
+        def read(self) -> None:
+            self.persisted("key", default, type=kind)
+
+    with pytest.raises(ActorCrashed, match=r"persisted 'key': \w+ cannot be sent"):
+        cluster.spawn(Reader).ask(Reader.read).result()
+
+
+@pytest.mark.parametrize("annotation", [Callable[[], int] | None, io.BytesIO | None])
+def test_none_matches_an_optional_argument_of_any_class(cluster: BaseCluster, annotation: Any) -> None:
+    kind = echo_class(annotation)
+
+    assert cluster.spawn(kind).ask(kind.echo, None).result() is None

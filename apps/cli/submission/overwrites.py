@@ -13,6 +13,7 @@ import re
 import stat
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from string import Template
 from typing import Any, NamedTuple
 
 from ....features.jobs.specs.dependencies import Dependency
@@ -153,8 +154,11 @@ def _command_words(group: TaskSpec) -> list[str]:
     words = list(group.command)
     if words and "/" not in words[0]:
         del words[0]  # it is looked up in PATH
+
+    variables = {"PWD": group.cwd or ".", "MESOS_ACTOR_ITEM": "{}", **group.env}
     for text in (group.shell, *words):
-        words += _script_words(text, group.cwd)
+        expanded = Template(text).safe_substitute(variables)
+        words += _script_words(expanded, group.cwd)
 
     option_values = [word.partition("=")[2] for word in words if "=" in word]
     return words + option_values
@@ -171,7 +175,7 @@ def _script_words(text: str, cwd: str) -> Iterator[str]:
         yield unquoted
 
         path = os.path.join(cwd, word)  # noqa: PTH118 - once for each item
-        if unquoted == word and path.startswith("/") and re.search(r"[*?]", word):
+        if unquoted == word and path.startswith("/") and re.search(r"[*?[]", word):
             yield from glob.iglob(path)  # noqa: PTH207 - Path takes no absolute pattern
 
 

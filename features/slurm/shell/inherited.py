@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 
 from ....protocol.errors import InvalidInput
 from ..allocation import IS_OF_THE_NODE
-from ..options import Options
+from ..options import BadOption, Options
 from . import sandbox
 
 
@@ -50,3 +50,17 @@ def passed(options: Options, arguments: Sequence[str] = ()) -> str:
     own = {name: value for name, value in os.environ.items() if not name.startswith(("SLURM_", "SLURMD_"))}
     env = {name: value for name, value in exported(options, own).items() if not IS_OF_THE_NODE(name)}
     return sandbox.pack({"env": env, "arguments": arguments, "umask": umask(), "directory": working_directory(options)})
+
+
+def refuse_overwritten_input(options: Options) -> None:
+    """Raise BadOption if an output has the name of `--input`, which opening it would empty."""
+    name = options.get("input", "none")
+    if name.lower() in ("none", "all", os.devnull):
+        return
+
+    def path_of(key: str) -> str:
+        return os.path.realpath(os.path.join(working_directory(options), options[key]))  # noqa: PTH118 - a slow import
+
+    for key in ("output", "error"):
+        if key in options and path_of(key) == path_of("input"):
+            raise BadOption(f"--{key} would overwrite the input {name!r}; choose another name")

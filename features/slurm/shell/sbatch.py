@@ -24,7 +24,7 @@ from ..planning import Origin, Plan, batch_of, parse_dependencies, plan
 from ..request import LABEL
 from ..scheduler import SlurmJob
 from . import cluster, sandbox
-from .inherited import passed, working_directory
+from .inherited import passed, refuse_overwritten_input, working_directory
 
 OPTIONS = SBATCH
 
@@ -70,6 +70,7 @@ async def _plan_job(client: Client, options: Options, command: str) -> Plan:
         command=command,
     )
     options = options | {"chdir": working_directory(options)}
+    refuse_overwritten_input(options)
 
     signal = 0
     if "signal" in options:

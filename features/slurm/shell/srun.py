@@ -197,6 +197,7 @@ def main(options: Options, argv: list[str]) -> int:
     if not argv:
         raise InvalidInput("No command given to execute.")
 
+    inherited.refuse_overwritten_input(options)
     read_choice(options, "distribution", "block", "block:block")
     read_choice(options, "open-mode", "truncate", "append")
     if options.get("mpi", "none") != "none":

@@ -59,6 +59,10 @@ def check(*groups: dict[str, Any]) -> None:
         "--cwd HERE --stdout log -- dd if=log",
         "--cwd HERE --stdout a.txt -- sh -c 'sort <\"a.txt\"'",
         "--cwd HERE --stdout a.txt --shell -- 'cat *.txt'",
+        "--cwd HERE --stdout a.txt --shell -- 'cat [ab].txt'",
+        "--cwd HERE --stdout a.txt --shell -- 'sort $PWD/a.txt'",
+        "--env IN=HERE/a --stdout a.txt -- sh -c 'sort ${IN}.txt'",
+        "--each --cwd HERE --stdout {}.txt --shell -- 'sort $MESOS_ACTOR_ITEM.txt' ::: a b",
         "--cwd HERE --instances 2 --stdout %a.txt --shell -- 'sort $MESOS_ACTOR_INDEX.txt'",
     ],
 )

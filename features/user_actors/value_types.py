@@ -81,6 +81,8 @@ def flatten(value: Any) -> tuple[Any, Layout | None]:
         items, item_layouts = _flatten_all(value.values())
         if kind is dict and not key_layouts and not item_layouts:
             return value, None
+        if len(key_layouts) > 1 and len(msgspec.to_builtins(dict.fromkeys(keys), enc_hook=repr)) < len(keys):
+            raise TypeError("two keys of a dict would be stored alike, as a date and its text; use keys of one type")
         # A new dict, because msgspec would write an OrderedDict in the order of insertion, despite `move_to_end`.
         return dict(zip(keys, items, strict=True)), Layout(name, item_layouts, key_layouts, _factory_name(value))
 

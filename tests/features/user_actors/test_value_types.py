@@ -138,7 +138,7 @@ def test_a_value_does_not_inherit_the_type_of_the_one_before(cluster: BaseCluste
     assert after_a_restart(cluster, {1}, [1]) == "[1]"
 
 
-@pytest.mark.parametrize("value", [defaultdict(lambda: 1), [re.compile("a")], 1 << 70])
+@pytest.mark.parametrize("value", [defaultdict(lambda: 1), [re.compile("a")], 1 << 70, {DAY: 1, str(DAY): 2}])
 def test_what_cannot_return_is_refused_by_persist(cluster: BaseCluster, value: Any) -> None:
     with pytest.raises(ActorCrashed, match="InvalidInput: persist 'key'"):
         after_a_restart(cluster, value)

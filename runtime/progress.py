@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 SHOW_AFTER_S = 1.0
 TICK_S = 0.2
-WITH_BAR = "{elapsed}<{remaining} |{bar:16}| {desc}"
+WITH_BAR = "{elapsed} |{bar:16}| {desc}"
 WITHOUT_BAR = "{elapsed} {desc}"
 ERASE = b"\r\x1b[K"
 

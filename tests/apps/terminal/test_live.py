@@ -70,9 +70,9 @@ def test_the_progress_line_gives_way_to_other_output() -> None:
 
 
 @pytest.mark.parametrize(
-    ("fraction", "expected"), [(None, "00:10 copying {a} to the other h"), (0.25, "00:10<00:30 |####............| c")]
+    ("fraction", "expected"), [(None, "00:10 copying {a} to the other h"), (0.25, "00:10 |####............| copying")]
 )
-def test_the_progress_line_estimates_the_rest_and_fits_the_terminal(fraction: float | None, expected: str) -> None:
+def test_the_progress_line_fits_the_terminal(fraction: float | None, expected: str) -> None:
     shown = Activity("copying {a} to the other host")
     shown.began_s = 0
     shown.fraction = fraction

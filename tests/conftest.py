@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import gc
 import os
+import signal
 from pathlib import Path
 
 import hypothesis
@@ -29,11 +30,19 @@ if hypothesis.settings().derandomize:
 
 
 def pytest_configure() -> None:
-    """Run the garbage collector rarely, and print tables at their full width."""
-    gc.set_threshold(50_000)
+    """Run the garbage collector rarely, print tables at their full width, and let signals reach programs."""
+    gc.set_threshold(50_000, 10, 1_000_000)  # full collections are left to `pytest_runtest_setup`
     # GNU readline, which pytest imports, exports COLUMNS without telling Python.
     os.environ.pop("COLUMNS", None)
     os.unsetenv("COLUMNS")
+
+    # `&` in a script and `nohup` leave signals ignored, and every program that a test starts would inherit that.
+    # A handler, in contrast, ends with the exec.
+    if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
+        signal.signal(signal.SIGINT, signal.default_int_handler)
+    for number in (signal.SIGHUP, signal.SIGQUIT):
+        if signal.getsignal(number) is signal.SIG_IGN:
+            signal.signal(number, lambda *_: None)
 
 
 def pytest_report_header() -> str:
@@ -52,6 +61,13 @@ def pytest_collection_finish() -> None:
     """Keep the garbage collector from scanning all modules and collected tests again."""
     gc.collect()
     gc.freeze()
+
+
+def pytest_runtest_setup() -> None:
+    """Make a full collection between tests. On a busy host it takes seconds, which a test's timeouts would count."""
+    _, _, partial_collections = gc.get_count()
+    if partial_collections >= 10:
+        gc.collect()
 
 
 @pytest.fixture(autouse=True)

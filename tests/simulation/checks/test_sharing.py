@@ -457,7 +457,7 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
         "gangs-are-whole: .* is offered",
         run._Run,
         "_parts",
-        lambda s, c, pool, offer: [(pool, offer, [])],
+        lambda s, c, pool, offer: [run.Part(pool, offer, [])],
     ),
     (one_invalid_task_refuses_the_gang, "gangs-are-whole: .* only", GangLaunches, "_refusal", lambda *_: None),
     (a_gang_is_told_its_ranks, "gangs-know-their-peers", GangLaunches, "_host_of", lambda *_: "elsewhere"),

@@ -227,6 +227,8 @@ async def resolve(client: Client, word: str, job_word: str = "", exact: bool = F
         return target
 
     tasks = live or tasks
+    if not tasks and first_id != word:  # the history hears of a task later than the leader does
+        tasks = await client.query("tasks", {"task_id": first_id})
     if not tasks and "," not in word:
         tasks = [_task_from_history(past, {}) for past in await read_history(client, "tasks", {"task_id": first_id}, 1)]
     if not tasks:

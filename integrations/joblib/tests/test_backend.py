@@ -98,7 +98,7 @@ def test_calls_run_on_both_agents() -> None:
 
 def test_capacity_leaves_out_other_roles_and_agents_that_take_no_tasks() -> None:
     resources = {"cpus": 2, "cpus(ml)": 1.5, "cpus(web)": 8, "mem": 4096, "ports": "[1-2, 5-9]"}
-    agent = {"state": "active", "mode": "", "resources": resources}
+    agent: Any = {"state": "active", "mode": "", "resources": resources}
     agents = [agent, agent | {"mode": "cordoned"}, agent | {"state": "unreachable"}]
 
     assert [capacity(agents, Resources.of(cpus=0.5, mem=1), role) for role in ("*", "ml/a")] == [4, 7]

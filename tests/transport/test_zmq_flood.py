@@ -237,7 +237,7 @@ def test_a_client_that_reads_no_answers_is_cut_off_by_its_key(
 
 @pytest.mark.slow
 def test_a_connection_that_we_made_is_held_back_and_nothing_of_it_is_lost(world: ZmqWorld, keys: Keys) -> None:
-    settings = TransportSettings(high_water_frames=2, max_waiting_bytes=1)
+    settings = replace(QUICK, high_water_frames=2, max_waiting_bytes=1)
     agent, master = world.listening(keys), world.end(keys, settings=settings)
     connected(world, master, agent)
     busy = Busy(master)

@@ -13,7 +13,7 @@ from mesos_actor.protocol.messages.agents import Ping
 from mesos_actor.transport import codec
 from mesos_actor.transport.codec import Batch
 from mesos_actor.transport.settings import TransportSettings
-from tests.transport.zmq_world import ZmqEnd, ZmqWorld, cluster_keys
+from tests.transport.zmq_world import QUICK, ZmqEnd, ZmqWorld, cluster_keys
 
 HOUR_MS = 3_600_000
 MANUAL = TransportSettings(sweep_ms=HOUR_MS, heartbeat_interval_ms=2 * HOUR_MS, heartbeat_timeout_ms=6 * HOUR_MS)
@@ -92,4 +92,4 @@ def test_tcp_watches_both_sides_and_the_heartbeats_of_zeromq_are_off(tmp_path: P
     found = [[end.socket.getsockopt(option) for option in options] for end in ends if end is not None]
 
     world.close()
-    assert found == [[0, 1, 6_000]] * 2
+    assert found == [[0, 1, QUICK.heartbeat_timeout_ms]] * 2

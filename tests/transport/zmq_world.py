@@ -18,8 +18,11 @@ from mesos_actor.transport.zmq import ZmqTransport
 from tests.patience import PATIENCE_S
 from tests.transport.conformance import End, Pair
 
-QUICK = TransportSettings(connect_timeout_ms=600, sweep_ms=50, linger_ms=300, reconnect_ms=20)
-"""Short enough for tests, else as in production."""
+QUICK = TransportSettings(
+    connect_timeout_ms=600, sweep_ms=50, linger_ms=300, reconnect_ms=20, heartbeat_timeout_ms=600_000
+)
+"""Short enough for tests. The heartbeat's timeout is long, because it is also TCP's: on a busy host, the kernel would
+end a connection that a test leaves unread on purpose."""
 
 
 def cluster_keys(directory: Path) -> Keys:

@@ -247,6 +247,7 @@ def test_container_that_nobody_asks_for_is_killed(bench: Bench, make_launch: Lau
 
 def test_forgotten_container_is_not_recovered(bench: Bench, make_launch: Launch) -> None:
     bench.send(make_launch(A, TRUE), make_launch(B, SLEEP))
+    bench.expect(ContainerStarted, B)  # a kill before its start would leave nothing to recover
     bench.expect(ContainerExited, A)
     bench.send(ForgetContainer(A))
     bench.send(KillContainer(B, grace_ms=0))

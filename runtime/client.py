@@ -309,7 +309,7 @@ class Client:
         return search.current, None
 
     def _on_report(self, event: str, fields: Mapping[str, object]) -> None:
-        if event != "link_ended":  # which follows every refusal
+        if event in ("handshakes_failed", "refused.by-peer"):  # what follows from them must not hide them
             self._reported = event
 
     def hint(self) -> str:

@@ -89,3 +89,15 @@ def test_a_large_job_is_uploaded_once_and_only_to_the_leader(monkeypatch: pytest
     asyncio.run(Client((A, B, C), None).order(job))
 
     assert uploads == [C]
+
+
+@pytest.mark.parametrize("cause", ["handshakes_failed", "refused.by-peer"])
+@pytest.mark.parametrize("consequence", ["link_ended", "dropped.not-a-master", "dropped.full"])
+def test_a_later_warning_does_not_hide_that_the_key_is_wrong(cause: str, consequence: str) -> None:
+    async def hint() -> str:
+        async with Client([Address("tcp://127.0.0.1:1/master")], None) as client:
+            client._on_report(cause, {})
+            client._on_report(consequence, {})
+            return client.hint()
+
+    assert "key" in asyncio.run(hint())

@@ -54,13 +54,16 @@ def test_its_end_waits_until_all_is_in(pipe: InputPipe) -> None:
 
 def test_a_guarded_pipe_that_is_locked_keeps_nobody_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     pipe, unlocked, write = InputPipe(is_guarded=True), threading.Event(), os.write
+    is_writing = threading.Event()
 
     def after_the_lock(descriptor: int, data: bytes) -> int:
+        is_writing.set()
         unlocked.wait(PATIENCE_S)
         return write(descriptor, data)
 
     monkeypatch.setattr(os, "write", after_the_lock)
     pipe.write(0, b"once", end=False)
+    assert is_writing.wait(PATIENCE_S)  # a write that has not begun would be cancelled by the close
     pipe.write(0, b"once", end=False)
     pipe.close()
     assert pipe.taken_bytes == 0

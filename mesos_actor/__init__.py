@@ -119,6 +119,7 @@ if TYPE_CHECKING:
     from mesos_actor.protocol.task_state import Reason as Reason
     from mesos_actor.protocol.task_state import Source as Source
     from mesos_actor.protocol.task_state import TaskState as TaskState
+    from mesos_actor.protocol.task_state import is_lost as is_lost
     from mesos_actor.protocol.task_state import is_terminal as is_terminal
     from mesos_actor.protocol.validation.mounts import mount_of as mount_of
     from mesos_actor.runtime.session import Session as Session
@@ -161,7 +162,7 @@ _NAMES = {
     ),
     "protocol.resources.bundle": "Attributes Resource Resources",
     "protocol.resources.operations": "ResourceOperation create_volume destroy_volume reserve resize_volume unreserve",
-    "protocol.task_state": "Reason Source TaskState is_terminal",
+    "protocol.task_state": "Reason Source TaskState is_lost is_terminal",
     "protocol.validation.mounts": "mount_of",
     "runtime.session": "Session run run_executor running",
 }

@@ -169,6 +169,25 @@ def is_terminal(state: TaskState) -> bool:
     return state in TERMINAL
 
 
+def is_lost(state: TaskState) -> bool:
+    """Return whether the cluster has lost a task, so that its work must be started again under a new id.
+
+    That holds for DROPPED, GONE and GONE_BY_OPERATOR, and for UNKNOWN, with which `reconcile` answers for a launch that
+    never arrived. It is False for UNREACHABLE, because such a task may still run: you decide how long to wait.
+
+    Example:
+        if is_lost(status.state):
+            self.waiting.append(status.task_id)
+
+    Args:
+        state: The state of an update.
+
+    Raises:
+        ValueError: The argument is no state, for example the whole update.
+    """
+    return TaskState(state) in _LOSSES or state == TaskState.UNKNOWN
+
+
 def must_be_killed(state: TaskState) -> bool:
     """Whether an unwanted task in this state should be killed now: it may be alive, and a kill can reach it. (Killing
     an unreachable task only returns UNREACHABLE, which would cause an endless retry loop. Such a task is killed when it

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from ..actors.allocator.drf_allocator import DrfAllocator
@@ -17,7 +19,10 @@ from .checks import registry as replicas
 from .checks.base import ClusterInvariant, Watch
 from .cluster.agents import Runs
 from .cluster.cluster import SimCluster
+from .cluster.fault_builder import host_name
+from .cluster.nemesis import Nemesis
 from .world.containers import run_of
+from .world.faults import RandomFaults
 from .world.kernel import WorldSettings
 from .world.plan import Plan
 from .world.world import World
@@ -86,12 +91,20 @@ def cluster(
     if recorded is not None:
         seed = recorded.seed if seed is None or recorded.replays else seed
         plan = recorded.plan() or plan
+    if plan is not None:
+        plan.rename_hosts(partial(host_name, has_one_master=masters == 1))
+
     world = World(plan, seed=seed or 0, settings=settings, tolerate_failures=tolerate_failures)
     fields: dict[str, Any] = {"event_write_delay_ms": 0, "history_max_age_ms": 0, **(master or {})}
     sim = SimCluster(world, MasterSettings(**fields), allocator, runs, masters, registry)
+    world.on_random = partial(_draw_faults, sim)
     if recorded is not None:
         recorded.sims.append(sim)
         sim.faults.fixed = recorded.replays
+    if "hypothesis" in sys.modules:  # it is optional, and only a program that has loaded it can be in one of its tests
+        from .cluster.coverage import report_coverage
+
+        report_coverage(sim)
     if masters == 1:
         world.run(ALONE_US)
     sim.agent_settings = agent or {}
@@ -106,3 +119,7 @@ def cluster(
         sim.final_checks += [invariant.finish for invariant in watched]
         world.invariants.append(Watch(watched))
     return sim
+
+
+def _draw_faults(sim: SimCluster, order: RandomFaults) -> None:
+    Nemesis(sim, order).start()

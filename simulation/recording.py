@@ -6,6 +6,7 @@ Set by the pytest plugin, and unused without it. A process runs one test at a ti
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 
 import msgspec
 
@@ -35,12 +36,18 @@ class Recording:
         """The clusters it made, newest last."""
         self.work: tuple[AnyStep, ...] = ()
         """What `workloads()` drew last."""
+        self.last_call: Callable[[], object] | None = None
+        """Under hypothesis: calls the test again with the arguments of its latest example."""
         self.drawn_steps = False
         """Whether a state machine drives the clusters. Its steps, which hypothesis prints, replace the replay file."""
 
     def plan(self) -> Plan | None:
         """The faults of the file that is replayed."""
-        return None if self._faults is None else Plan.of(self._faults)
+        if self._faults is None:
+            return None
+        plan = Plan.of(self._faults)
+        plan.must_strike = False  # without one fault, the host of another may never start
+        return plan
 
     def replayed_work(self) -> tuple[AnyStep, ...] | None:
         """The workload of the file that is replayed."""

@@ -8,7 +8,7 @@ from typing import NamedTuple, Protocol
 from ...protocol.messages.values import Status
 from ...protocol.ownership import EVICTORS
 from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.attempts import End, is_lost
+from ..jobs.batch.attempts import End, counts_as_loss
 from ..jobs.batch.records import Instance
 from ..jobs.specs.jobs import TaskSpec
 from .results import CommandLocation, CommandResult, CommandState
@@ -136,7 +136,7 @@ def result_of(status: Status, hostname: str) -> CommandResult:
     if status.state is TaskState.FINISHED:
         state = CommandState.FINISHED
         exit_status = 0
-    elif is_lost(status):
+    elif counts_as_loss(status):
         state = CommandState.LOST
         if reason is not Reason.FRAMEWORK_REMOVED:
             message = f"{status.state} on {hostname}: {message}"

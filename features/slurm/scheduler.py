@@ -17,7 +17,7 @@ from ...protocol.ids import FrameworkId, id_number
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.values import Launch, Offer, Status, Task
 from ...protocol.task_state import Reason, TaskState
-from ..jobs.batch.attempts import End, InstanceRecord, is_lost
+from ..jobs.batch.attempts import End, InstanceRecord, counts_as_loss
 from ..jobs.batch.group import Group
 from ..jobs.batch.records import Instance
 from ..jobs.batch.scheduler import Batch
@@ -35,7 +35,7 @@ _LIMITS = {Reason.MAX_COMPLETION_TIME_REACHED: "TIMEOUT 0:0", Reason.CONTAINER_L
 
 def ending_of(status: Status) -> str:
     """Return Slurm's state and exit code for a task that did not finish, such as `FAILED 3:0`."""
-    if is_lost(status):
+    if counts_as_loss(status):
         return "NODE_FAIL 0:0"
     if status.state is TaskState.KILLED:
         return "PREEMPTED 0:0"

@@ -32,7 +32,7 @@ SUBJECTS = {
         "Writing executors": "Executor run_executor executor_task ExecutorInfo ExecutorActor",
         "Describing tasks": "Task Command Uri ContainerSpec Volume GroupVolume PortMapping Check Discovery "
         "NamedPort TaskLimits HugePages RLimit OutputLimit UNLIMITED",
-        "States of tasks": "Status TaskState is_terminal Reason Source CheckStatus Statistics",
+        "States of tasks": "Status TaskState is_terminal is_lost Reason Source CheckStatus Statistics",
         "Resources and volumes": "Resources Resource Attributes ResourceOperation reserve unreserve create_volume "
         "resize_volume destroy_volume VolumeMount mount_of",
         "Errors": "MesosActorError InvalidInput ConfigError Unavailable LocalError PeerError",

@@ -65,6 +65,7 @@ class SimExecutors:
         def driver() -> ExecutorActor:
             executor = equipped or self.makers[env[environment.EXECUTOR_ID]]()
             _record_launches(executor, framework_id, self.launched)
+            self._world.callbacks.watch(name, executor, ("on_registered", "on_disconnected", "on_kill", "on_shutdown"))
             return ExecutorActor(
                 executor,
                 Address(env[environment.AGENT_ADDRESS]),

@@ -30,8 +30,9 @@ from ...features.extensions import MASTER_EXTENSIONS
 from ...features.history.shell.port import Retention
 from ...features.optional import has_feature
 from ...protocol.errors import ConfigError
-from ...protocol.ids import ContainerId, FrameworkId, TaskId
+from ...protocol.ids import AgentId, ContainerId, FrameworkId, TaskId
 from ...protocol.resources.bundle import Attributes, Resources
+from ...protocol.task_state import TaskState
 from ...raft.node_settings import NodeSettings
 from ..world.host import Host
 from ..world.machine import Disk
@@ -82,6 +83,8 @@ class SimCluster:
             raise ConfigError(f"masters: {masters} must be an odd number from 1 to {MAX_MASTERS}")
         self.world = world
         self.runs = runs
+        self.master_settings = master_settings
+        self.when_calm: list[Callable[[], None]] = []
         self.agent_settings: Mapping[str, Any] = {}
         """Fields of AgentSettings that agents have by default."""
         self.agents: list[SimAgent] = []
@@ -105,6 +108,7 @@ class SimCluster:
             return made
 
         registry = (registry_settings or NodeSettings()).with_master(master_settings)
+        self.registry_settings = registry
         history = Retention(master_settings.history_max_age_ms * 1_000, master_settings.history_max_bytes)
 
         def new_master(number: int) -> SimMaster:
@@ -280,6 +284,8 @@ class SimCluster:
             for master in self.masters:
                 master.host.gone = False
         self.world.calm()
+        for listener in self.when_calm:
+            listener()
         for agent in self.agents:
             agent.recover()
         for played in self.plays:
@@ -378,7 +384,15 @@ class SimCluster:
                 yield from ((f"{agent.name}'s launcher", container) for container in agent.running())
         for mine in self.frameworks:
             if not mine.ended and mine.up:
-                yield from ((mine.name, task_id) for task_id in mine.driver.known.tasks)
+                for task_id, task in mine.driver.known.tasks.items():
+                    if task.state is not TaskState.UNREACHABLE or not self._is_lost_for_good(task.agent_id):
+                        yield mine.name, task_id
+
+    def _is_lost_for_good(self, agent_id: AgentId) -> bool:
+        """A stopped agent tells no id, so this holds once all that can return have done so under other ids."""
+        returning = [agent for agent in self.agents if not agent.host.gone]
+        has_loss = len(returning) < len(self.agents)
+        return has_loss and all(agent.agent_id not in ("", agent_id) for agent in returning)
 
     def in_use(self) -> Resources:
         """What the master counts as used by tasks and executors, on all agents."""
@@ -424,10 +438,12 @@ class SimCluster:
         return found
 
     def check(self) -> None:
-        """Check all invariants and all tables of the master once. Raises InvariantViolation."""
+        """Check all invariants and all tables of the master once. Raises InvariantViolation, and ConfigError for a
+        fault that cannot strike."""
         if self.world.violation is None:
             for judge in self.final_checks:
                 judge()
+            self.faults.check()
 
 
 def _only_once(framework: Framework, name: str) -> Callable[[], Framework]:

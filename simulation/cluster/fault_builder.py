@@ -11,6 +11,7 @@ from ...protocol.errors import ConfigError
 from ..world import faults
 from ..world.faults import LAUNCH_FATES, AnyFault, LaunchFate
 from ..world.host import Host
+from ..world.plan import with_hosts
 from ..world.world import World
 from .agents import SimAgent
 from .frameworks import SimFramework
@@ -22,6 +23,15 @@ Who = str | Host | SimMaster | SimAgent | SimFramework | Framework
 _TO_COME = re.compile(r"agent\d+|framework\d+|agent\d+-executor\d+")
 """Hosts that may start later."""
 _AGENT = re.compile(r"agent\d+")
+_ENDING = (faults.Crash, faults.Stop, faults.FullDisk, faults.DieAtSync, faults.FailSync)
+
+
+def host_name(spelling: str, *, has_one_master: bool) -> str:
+    """Return the world's name for a host: `agent-1` is `agent1`, and `master`, `master0` and `master-0` are one."""
+    name = re.sub(r"\b(master|agent|framework|executor|program)-(?=\d)", r"\1", spelling)
+    if name in ("master", "master0"):
+        return "master" if has_one_master else "master0"
+    return name
 
 
 class Faults:
@@ -43,7 +53,7 @@ class Faults:
         self._frameworks = frameworks
         self.fixed = False
         """True during a replay: the test's faults are already in the file, or were found not to matter."""
-        self._awaited: set[str] = set()
+        world.on_miss = self._refuse_if_impossible
 
     def add(self, *added: AnyFault) -> None:
         """Add faults given as values from `mesos_actor.testing.faults`.
@@ -52,7 +62,7 @@ class Faults:
             added: The faults.
         """
         for fault in added if not self.fixed else ():
-            self._world.add_fault(fault)
+            self._world.add_fault(with_hosts(fault, self._spelled))
 
     def unmet(self) -> tuple[AnyFault, ...]:
         """Return the faults that have not occurred yet."""
@@ -60,7 +70,40 @@ class Faults:
 
     def never_came(self) -> list[str]:
         """Return the hosts that faults name and that were expected to start later, but have not."""
-        return sorted(self._awaited - set(self._world.hosts))
+        named = {name for fault in self.unmet() for name in faults.hosts_of(fault)}
+        return sorted(named - set(self._world.hosts))
+
+    def check(self) -> None:
+        """Raise ConfigError if a fault could never have struck, so that the test has proved less than it says.
+
+        `sim.check`, `sim.settle` and the end of a pytest test call this. A fault that the run was merely too short for
+        is no error; `unmet` lists those.
+        """
+        for fault in self.unmet():
+            self._refuse_if_impossible(fault)
+
+    def _refuse_if_impossible(self, fault: AnyFault) -> None:
+        if not self._world.plan.must_strike:
+            return
+        obstacle = self._obstacle(fault)
+        if obstacle:
+            raise ConfigError(f"the fault '{fault.text()}' cannot strike: {obstacle}")
+
+    def _obstacle(self, fault: AnyFault) -> str:
+        hosts = self._world.hosts
+        for name in faults.hosts_of(fault):
+            if name not in hosts:
+                return f"there is no host {name}; there are {', '.join(sorted(hosts))}"
+
+        if isinstance(fault, faults.LinkFault) and not self._world.plan.asked(fault):
+            return "no message has gone that way; choose a link that is in use"
+        if isinstance(fault, faults.Launch | faults.Copy | faults.Stuck) and hosts[fault.host].when_stuck is None:
+            return f"{fault.host} is no agent"
+        if isinstance(fault, faults.BitRot) and not hosts[fault.host].files.names():
+            return f"{fault.host} has no registry; choose a master"
+        if isinstance(fault, _ENDING) and not hosts[fault.host].restartable:
+            return f"{fault.host} runs one object, which cannot restart; give `sim.spawn` a class or a function"
+        return ""
 
     # -- messages ----------------------------------------------------------------------------------------------------
 
@@ -322,16 +365,17 @@ class Faults:
         if not isinstance(who, str):
             return who.name
         hosts = self._world.hosts
-        plain = re.sub(r"-(?=\d)", "", who).replace("-executor-", "-executor")
-        if plain == "master0" and "master" in hosts:
-            plain = "master"
+        plain = host_name(who, has_one_master="master" in hosts)
         for name in (who, plain):
             if name in hosts:
                 return name
         if _TO_COME.fullmatch(plain):
-            self._awaited.add(plain)
             return plain
         raise ConfigError(f"host {who!r}: there is none; there are {', '.join(sorted(hosts))}")
+
+    def _spelled(self, name: str) -> str:
+        hosts = self._world.hosts
+        return name if name in hosts else host_name(name, has_one_master="master" in hosts)
 
     def _can_end(self, who: Who) -> None:
         host = self._world.hosts.get(self.host(who))

@@ -10,7 +10,19 @@ from ...actors.framework_parts.driver import FrameworkActor
 from ...protocol.ids import Address, FrameworkId
 from ...protocol.messages.values import Status
 from ...protocol.task_state import TaskState
+from ..world.callbacks import Callback
 from ..world.world import World
+
+RECORDED = (
+    "on_start",
+    "on_registered",
+    "on_disconnected",
+    "on_update",
+    "on_rescinded",
+    "on_agent_lost",
+    "on_executor_lost",
+    "on_error",
+)
 
 
 class SimFramework:
@@ -23,6 +35,8 @@ class SimFramework:
         self._masters = masters
         self.statuses: list[Status] = []
         """Every status that `on_update` was called with, in all of its processes."""
+        self._callbacks = world.callbacks
+        world.callbacks.listeners.append(self._note_status)
         self._make = make
         self._framework: Framework | None = None
         self._driver: FrameworkActor | None = None
@@ -97,20 +111,13 @@ class SimFramework:
     def _begin(self) -> FrameworkActor:
         framework = self._make()
         self._framework = framework
-        _record(framework, self.statuses)
+        self._callbacks.watch(self.name, framework, RECORDED)
         self._driver = FrameworkActor(framework, self._masters)
         return self._driver
 
     def _down(self, kind: str) -> None:
         self.host.retired = kind == "exit" and not self.host.told_to_stop
 
-
-def _record(framework: Framework, statuses: list[Status]) -> None:
-    """Record every status passed to `on_update`."""
-    told = framework.on_update
-
-    def on_update(status: Status) -> None:
-        statuses.append(status)
-        told(status)
-
-    framework.on_update = on_update  # type: ignore[method-assign]
+    def _note_status(self, callback: Callback) -> None:
+        if callback.host == self.name and callback.name == "on_update":
+            self.statuses.extend(callback.arguments)

@@ -10,11 +10,12 @@ from functools import partial
 from typing import Any
 
 from ...actors.actor import SECOND_US
-from ...features.user_actors.api import Actor, Ref
+from ...features.user_actors.api import Actor, Handler, Ref, error_of
 from ...features.user_actors.caller import Call
 from ...features.user_actors.client import Client, ClientActor, ClientCallbacks
-from ...features.user_actors.cluster import BaseCluster, ClassTable
-from ...features.user_actors.frames import LaneAddress
+from ...features.user_actors.cluster import BaseCluster, ClassTable, Settleable
+from ...features.user_actors.codec import name_of
+from ...features.user_actors.frames import LEASE_S, LaneAddress, Outcome
 from ...features.user_actors.shell.threads import make_array
 from ...features.user_actors.supervisor import WORKER, NamespaceSpec
 from ...features.user_actors.turns import Promise
@@ -143,6 +144,7 @@ class SimActors:
         self.classes = ClassTable()
         self.observer: Observer | None = None
         self.programs: list[SimProgram] = []
+        self.lease_us = round(LEASE_S * SECOND_US)
         #: Node -> the machine on which its process runs.
         self._machines: dict[str, str] = {}
         #: The workers that may still run.
@@ -152,6 +154,7 @@ class SimActors:
     def _equip(self, host: Host) -> ActorExecutor:
         platform = _Platform(self, host)
         host.add_port(LANE, lambda: platform)
+        self.world.callbacks.watch(host.name, platform.executor, ("on_launch",))
         self._machines[host.node] = host.name.rpartition("-executor")[0]
         self._workers = [*(worker for worker in self._workers if worker[1].up), (platform.executor, host)]
         return platform.executor
@@ -238,6 +241,11 @@ class SimProgram(BaseCluster):
     def _post_frame(self, _node: str, message: LaneFrame) -> None:
         if not self._callbacks.run_has_ended:
             self._callbacks.post(lambda client: client.on_reply(message.frame))
+
+    def _answered(self, answer: Settleable, handler: Handler, outcome: Outcome, data: bytes) -> None:
+        if outcome is not Outcome.OK:
+            self._world.callbacks.add(self.name, "ask", name_of(handler), type(error_of(outcome, data)).__name__)
+        super()._answered(answer, handler, outcome, data)
 
     def _new_answer(self) -> SimAnswer:
         return SimAnswer(self._world)

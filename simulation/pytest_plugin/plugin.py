@@ -6,6 +6,9 @@ from the package until a test needs it.
 
 from __future__ import annotations
 
+import contextlib
+import functools
+import inspect
 import sys
 from collections.abc import Callable, Generator, Iterator, Sequence
 from pathlib import Path
@@ -106,7 +109,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, Any, Any]:
     if _SIMULATOR not in sys.modules:
         return (yield)
     try:
-        result = yield
+        with _recording_examples(item):
+            result = yield
         _look_for_mistakes(item)
         return result
     except (Exception, pytest.fail.Exception) as error:
@@ -158,14 +162,33 @@ def _attempt(name: str, told: Callable[[], str]) -> list[tuple[str, str]]:
 
 
 def _look_for_mistakes(item: pytest.Item) -> None:
-    """Fail a test whose faults name hosts that never started, because it has tested nothing."""
+    """Fail a test whose faults could not strike, because it has tested nothing."""
     recording = item.stash.get(_RECORDING, None)
     for made in recording.sims if recording is not None else ():
-        if names := made.faults.never_came():
-            from ...protocol.errors import ConfigError
+        made.faults.check()
 
-            there = ", ".join(sorted(made.world.hosts))
-            raise ConfigError(f"faults for hosts that never were: {', '.join(names)}; there were {there}")
+
+@contextlib.contextmanager
+def _recording_examples(item: pytest.Item) -> Iterator[None]:
+    """Keep the latest call of a hypothesis test, so that its faults can be shrunk without another search."""
+    handle = getattr(getattr(item, "obj", None), "hypothesis", None)
+    recording = item.stash.get(_RECORDING, None)
+    if handle is None or recording is None or inspect.iscoroutinefunction(handle.inner_test):
+        yield
+        return
+    inner_test = handle.inner_test
+
+    @functools.wraps(inner_test)
+    def record_and_call(*args: Any, **kwargs: Any) -> object:
+        __tracebackhide__ = True
+        recording.last_call = functools.partial(inner_test, *args, **kwargs)
+        return recording.last_call()
+
+    handle.inner_test = record_and_call
+    try:
+        yield
+    finally:
+        handle.inner_test = inner_test
 
 
 @pytest.hookimpl(wrapper=True)

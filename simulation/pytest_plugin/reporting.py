@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import re
 import time
 from collections.abc import Sequence
@@ -12,6 +13,7 @@ import msgspec
 import pytest
 
 from ...protocol.errors import StorageError
+from .. import recording as recordings
 from ..build import cluster
 from ..cluster.cluster import SimCluster
 from ..recording import Recording
@@ -31,14 +33,12 @@ SHRINK_S = 20.0
 """Limits on the number and total CPU time of reruns that find the faults which a failure needs."""
 
 
-def make_sim(item: Any, seed: int, plan: Plan | None = None) -> SimCluster:
+def make_sim(item: Any, seed: int) -> SimCluster:
     """Build the cluster for a test's `sim` fixture from the test's marker."""
     marker = item.get_closest_marker("sim")
     arguments: dict[str, Any] = {"masters": 3, "agents": 3, "seed": seed, **(marker.kwargs if marker else {})}
     chances = arguments.pop("chances", None)
-    if plan is not None:
-        arguments["plan"] = plan
-    elif chances is not None:
+    if chances is not None:
         arguments["plan"] = SeededPlan(arguments["seed"], chances)
     return cluster(**arguments)
 
@@ -55,13 +55,21 @@ class Failure:
 
     def text(self, whole_trace: bool) -> str:
         """The report section. The replay file is written below the root of the tests."""
-        if self._may_be_repeated() and len(self._sim.world.plan.faults()) > 1:
-            self._shrink()
+        is_shrunk = self._may_be_repeated() and self._shrink()
         world = self._sim.world
         again, file = (STEPS, None) if self._recording.drawn_steps else self._write_down(world.plan)
-        lines = [tell(world, _words(self._error), met(world.plan), drawn=self._drawn, again=[again], file=file)]
+        lines = [
+            tell(
+                world,
+                _words(self._error),
+                met(world.plan),
+                drawn=self._drawn if is_shrunk else None,
+                again=[again],
+                file=file,
+            )
+        ]
         if unmet := world.plan.unmet():
-            lines.append(f"\n{len(unmet)} faults of the plan did not come about, as: {unmet[0].text()}")
+            lines.append(f"\n{len(unmet)} faults of the plan never occurred, such as: {unmet[0].text()}")
         if whole_trace:
             trace = world.trace()[-MAX_TRACE_LINES:]
             lines += ["", f"the last {len(trace)} events:", *trace]
@@ -79,37 +87,61 @@ class Failure:
         return concerning(self._sim.world, _words(self._error))
 
     def _may_be_repeated(self) -> bool:
-        """Whether the test can be rerun: it uses only the `sim` fixture, so all its effects were simulated."""
+        """Whether the test can be run again: hypothesis does so anyway, or it uses no fixture but `sim`."""
         item = self._item
-        names = set(getattr(item, "_fixtureinfo").argnames) if isinstance(item, pytest.Function) else set()  # noqa: B009
-        return names == {"sim"} and not self._recording.replays
+        if self._recording.replays or self._recording.drawn_steps or not isinstance(item, pytest.Function):
+            return False
+        if self._recording.last_call is not None:
+            return True
+        parameters = item.callspec.params if hasattr(item, "callspec") else {}
+        return set(inspect.signature(item.obj).parameters) <= {"sim", *parameters}
 
-    def _shrink(self) -> None:
-        """Remove faults as long as the test fails in the same way."""
-        began_s = time.process_time()
+    def _shrink(self) -> bool:
+        """Remove faults as long as the test fails in the same way. Returns whether each that is left is needed."""
+        deadline_s = time.process_time() + SHRINK_S
         runs = 0
-        wanted = _broken(self._error).what
+        is_cut_short = False
 
         def attempt(faults: Sequence[AnyFault]) -> bool:
-            nonlocal runs
+            nonlocal runs, is_cut_short
             runs += 1
-            if runs > SHRINK_RUNS or time.process_time() - began_s > SHRINK_S:
-                return False
-            sim = make_sim(self._item, self._sim.world.seed, Plan.of(faults))
-            sim.faults.fixed = True  # the test's own faults are already included, or were removed
-            try:
-                self._item.obj(sim=sim)  # type: ignore[attr-defined]
-            except (pytest.skip.Exception, pytest.xfail.Exception):
-                return False
-            except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 judged by what it says
-                found = _of_simulation(error)
-                if _broken(found).what == wanted:
-                    self._sim = sim
-                    self._error = found
-                    return True
-            return False
+            is_cut_short = runs > SHRINK_RUNS or time.process_time() > deadline_s
+            return not is_cut_short and self._fails_with(faults)
 
-        minimize(self._sim.world.plan.faults(), attempt)
+        occurred = met(self._sim.world.plan)
+        if not occurred or not attempt(occurred):  # a test that does not repeat would make every fault seem needed
+            return False
+        minimize(occurred, attempt)
+        return not is_cut_short
+
+    def _fails_with(self, faults: Sequence[AnyFault]) -> bool:
+        """Run the test as a replay of these faults. If it fails as before, that run becomes the one to report."""
+        replay = Recording(self._recording.test, self._sim.world.seed, tuple(faults))
+        recordings.current = replay
+        try:
+            self._call_test()
+        except (pytest.skip.Exception, pytest.xfail.Exception):
+            return False
+        except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 judged by what it says
+            found = _of_simulation(error)
+            if len(replay.sims) == 1 and _broken(found).what == _broken(self._error).what:
+                self._sim = replay.sims[0]
+                self._error = found
+                return True
+        finally:
+            recordings.current = self._recording
+        return False
+
+    def _call_test(self) -> None:
+        if self._recording.last_call is not None:
+            self._recording.last_call()
+            return
+        item = self._item
+        assert isinstance(item, pytest.Function)
+        arguments = {name: item.funcargs[name] for name in inspect.signature(item.obj).parameters}
+        if "sim" in arguments:
+            arguments["sim"] = make_sim(item, self._sim.world.seed)
+        item.obj(**arguments)
 
     def _write_down(self, plan: Plan) -> tuple[str, Path | None]:
         """Write the replay file. Returns the command that plays it, and the place for the whole report."""

@@ -14,7 +14,9 @@ import msgspec
 
 from ...protocol.ids import Address, node_of
 from ...protocol.messages.scheduler import Accept, Update
+from ...protocol.messages.values import Status
 from ...protocol.task_state import TaskState
+from ..world.callbacks import Callback
 from ..world.faults import COUNTED, AnyFault
 from ..world.schedule import START_US
 from ..world.trace import HUMBLE, OFTEN, Event
@@ -78,14 +80,37 @@ def concerning(world: World, text: str) -> list[Told]:
     if not about and not named:
         named = [host for host in world.hosts if not host.startswith(("master", "agent"))]
     told: list[Told] = []
+    authors = {callback.host for callback in world.callbacks.newest}
     for event in world.history():
+        if isinstance(event.message, Update) and event.host in authors:
+            continue  # its driver may have dropped it; the callbacks below tell
         if event.kind == "fault":
             told.append(Told(event.time_us, event.host, event.host, event.detail, fault=True, telling=True))
         elif event.message is not None:
             told += _message(world, event, about, named)
         elif event.host in named and event.kind in ("start", "exit", "failed", "crash", "stop"):
             told.append(Told(event.time_us, event.host, event.host, f"{event.kind} {event.detail}".strip()))
-    return told
+
+    for callback in world.callbacks.newest:
+        is_about_it = any(f"'{word}'" in repr(callback.arguments) for word in about)
+        if is_about_it or (not about and callback.host in named):
+            told.append(_callback(callback))
+    return sorted(told, key=lambda entry: entry.time_us)
+
+
+def _callback(callback: Callback) -> Told:
+    words = []
+    is_bad_news = callback.name in ("on_error", "ask")
+    for argument in callback.arguments:
+        if isinstance(argument, Status):
+            words += [argument.task_id, argument.state.value, argument.reason.value]
+            is_bad_news = argument.state not in _WELL
+        elif isinstance(argument, msgspec.Struct):
+            words.append(brief(argument))
+        else:
+            words.append(str(argument))
+    text = f"{callback.name}({', '.join(filter(None, words))})"
+    return Told(callback.time_us, callback.host, callback.host, text, telling=is_bad_news)
 
 
 def _message(world: World, event: Event, about: Sequence[str], named: Sequence[str]) -> list[Told]:
@@ -149,11 +174,13 @@ def last_bad_news(world: World) -> list[str]:
     """Return a sentence for each scheduler whose last news of some tasks was that they are lost or have failed."""
     heard: dict[str, dict[str, tuple[int, TaskState]]] = {}
     launched_us: dict[str, int] = {}
-    for event in world.history():
-        if isinstance(event.message, Update) and not event.host.startswith(("master", "agent")):
-            status = event.message.status
-            heard.setdefault(event.host, {})[status.task_id] = (event.time_us, status.state)
-        elif isinstance(event.message, Accept) and event.message.operations:
+    for callback in world.callbacks.newest:
+        if callback.name == "on_update":
+            (status,) = callback.arguments
+            heard.setdefault(callback.host, {})[status.task_id] = (callback.time_us, status.state)
+    history = world.history()
+    for event in history:
+        if isinstance(event.message, Accept) and event.message.operations:
             launched_us[world.nodes.get(node_of(Address(event.sender)), "")] = event.time_us
     sentences = []
     for host, tasks in heard.items():
@@ -163,7 +190,8 @@ def last_bad_news(world: World) -> list[str]:
                 names += f" and {len(bad) - MAX_TASKS} more"
             states = " or ".join(sorted({state.value for _, state in bad.values()}))
             last_us = max(time_us for time_us, _ in bad.values())
-            idle = " It launched nothing after that." if launched_us.get(host, 0) < last_us else ""
+            is_traced = history[0].time_us <= last_us  # else a later launch may have left the trace
+            idle = " It launched nothing after that." if is_traced and launched_us.get(host, 0) < last_us else ""
             sentences.append(f"{host} last heard of {names}: {states}, at {(last_us - START_US) / 1e6:.1f} s.{idle}")
     return sentences
 
@@ -178,16 +206,13 @@ def tell(
     file: Path | None = None,
 ) -> str:
     """Return a report that begins with the answer and fits one screen, and write it without omissions to `file`.
-    `drawn` is the number of faults before shrinking; `again` holds the replay commands."""
+    `drawn` is the number of faults before shrinking, or None unless each of `faults` was shown to be needed; `again`
+    holds the replay commands."""
     first = text.partition("\n")[0].removesuffix("; the last events:")
     about = subjects(world, first)
     told = concerning(world, text)
     news = [] if about else last_bad_news(world)
-    head = [first, *news[:MAX_FAULTS], "", "No fault was needed."]
-    if faults:
-        of = f" of {drawn}" if drawn is not None and drawn > len(faults) else ""
-        noun = "fault" if len(faults) == 1 and not of else "faults"
-        head[-1] = f"{len(faults)}{of} {noun} {'was' if len(faults) == 1 else 'were'} needed:"
+    head = [first, *news[:MAX_FAULTS], "", _verdict(len(faults), drawn)]
     # Timed faults have more effect.
     causes = [f"  {fault.text()}" for fault in sorted(faults, key=lambda fault: isinstance(fault, COUNTED))]
     title = []
@@ -208,6 +233,18 @@ def tell(
     return "\n".join([*head, *causes, *title, *excerpt, *end])
 
 
+def _verdict(count: int, drawn: int | None) -> str:
+    if not count:
+        return "No fault was needed."
+    noun = "fault" if max(count, drawn or 0) == 1 else "faults"
+    if drawn is None:
+        return f"{count} {noun} occurred; the failure may need fewer:"
+
+    verb = "was" if count == 1 else "were"
+    share = f"{count} of {drawn}" if drawn > count else str(count)
+    return f"{share} {noun} {verb} needed:"
+
+
 def _excerpt(told: Sequence[Told], max_telling: int) -> list[str]:
     """Return at most MAX_LINES events in their order: the latest faults, the latest bad news, and, unless these may
     take all lines, the last events."""
@@ -223,17 +260,17 @@ def _excerpt(told: Sequence[Told], max_telling: int) -> list[str]:
     return lines
 
 
-def first_difference(cells: Sequence[str], other: Sequence[str], around: int = 5) -> str:
+def first_difference(trace: Sequence[str], other: Sequence[str], around: int = 5) -> str:
     """Show where two traces diverge: the last common lines, then both versions. Empty if one is a prefix of the
     other."""
-    for place, (mine, theirs) in enumerate(zip(cells, other, strict=False)):
+    for place, (mine, theirs) in enumerate(zip(trace, other, strict=False)):
         if mine != theirs:
-            common = [f"  {line}" for line in cells[max(0, place - around) : place]]
+            common = [f"  {line}" for line in trace[max(0, place - around) : place]]
             return "\n".join([f"event {place + 1} differs:", *common, f"- {mine}", f"+ {theirs}"])
-    if len(cells) == len(other):
+    if len(trace) == len(other):
         return ""
-    longer, mark = (cells, "-") if len(cells) > len(other) else (other, "+")
-    place = min(len(cells), len(other))
+    longer, mark = (trace, "-") if len(trace) > len(other) else (other, "+")
+    place = min(len(trace), len(other))
     return f"the shorter ends after {place} events; the other goes on:\n{mark} {longer[place]}"
 
 

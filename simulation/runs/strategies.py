@@ -1,16 +1,18 @@
 """Hypothesis strategies for faults and workloads, and a state machine that drives a simulated cluster.
 
-Faults are drawn as a list, and the empty list means no faults, so a failing run shrinks to the few that matter. Under
+A plan is drawn as some kinds of fault and a seed, from which cluster/nemesis.py draws the faults during the run. Under
 `pytest --sim-replay FILE` both strategies return only the file's values.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import random
+from collections.abc import Sequence
 
 from hypothesis import Phase, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule
+from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
 from .. import recording
@@ -18,99 +20,80 @@ from ..build import cluster
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
 from ..cluster.workload import AddAgent, AnyStep, DoChores, KillTask, Serve, Submit, Transfer, Weigh
-from ..world import faults
-from ..world.faults import AnyFault, place_of
+from ..world.faults import KINDS, RandomFaults
 from ..world.plan import Plan
-from .trial import CALM_BOUND_S, Shape
+from .trial import CALM_BOUND_S
 
-MS = 1_000
-MAX_NTH = 60
-"""The highest number of a message or sync that a drawn fault strikes."""
 SIM_SETTINGS = settings(
     deadline=None, report_multiple_bugs=False, phases=[phase for phase in Phase if phase is not Phase.explain]
 )
 """Hypothesis settings for simulations: no deadline, and no explain phase, which costs more runs than the search."""
 
-KINDS = (
-    *("drop", "duplicate", "delay", "reorder", "sync", "launch"),
-    *("cut", "isolate", "stall", "break", "crash", "stop", "pause", "full", "clock", "copy", "stuck"),
-)
-
-
-def _fault(hosts: Sequence[str], kinds: Sequence[str], within_s: float) -> st.SearchStrategy[AnyFault]:
-    """Draw one fault for these hosts. Timed faults prefer small, round times."""
-    host = st.sampled_from(list(hosts))
-    nth = st.integers(0, MAX_NTH)
-    machine = st.sampled_from([name for name in hosts if name.startswith("agent")] or list(hosts))
-    late = st.sampled_from([10 * MS, 200 * MS, 2 * SECOND_US])
-    at = st.integers(0, round(within_s * 10)).map(lambda tenths: tenths * 100 * MS)
-    lasts = st.sampled_from([300 * MS, 1 * SECOND_US, 4 * SECOND_US, 15 * SECOND_US])
-    pair = st.tuples(host, host).filter(lambda two: two[0] != two[1])
-
-    def between(kind: Callable[..., AnyFault], *fields: st.SearchStrategy[object]) -> st.SearchStrategy[AnyFault]:
-        return st.builds(lambda two, rest: kind(*two, *rest), pair, st.tuples(*fields))
-
-    how: dict[str, st.SearchStrategy[AnyFault]] = {
-        "drop": between(faults.Drop, nth),
-        "duplicate": between(faults.Duplicate, nth),
-        "delay": between(faults.Delay, nth, late),
-        "reorder": between(faults.Reorder, nth, late),
-        "sync": st.one_of(
-            st.builds(faults.DieAtSync, host, nth),
-            st.builds(faults.SlowSync, host, nth, late),
-            st.builds(faults.FailSync, host, nth),
-        ),
-        "launch": st.builds(faults.Launch, machine, st.integers(0, 10), st.sampled_from(faults.LAUNCH_FATES)),
-        "cut": between(faults.Cut, at, lasts, st.booleans()),
-        "isolate": st.builds(faults.Isolate, host, at, lasts, st.booleans()),
-        "stall": between(faults.Stall, at, lasts),
-        "break": between(faults.Break, at),
-        "crash": st.builds(faults.Crash, host, at, lasts, st.booleans()),
-        "stop": st.builds(faults.Stop, host, at, lasts),
-        "pause": st.builds(faults.Pause, host, at, lasts),
-        "full": st.builds(faults.FullDisk, host, at, lasts),
-        "clock": st.builds(faults.Clock, host, at, st.sampled_from([-(10**9), 10**9])),
-        "copy": st.builds(faults.Copy, machine, at),
-        "stuck": st.builds(faults.Stuck, machine, at, lasts),
-    }
-    return st.one_of([how[kind] for kind in kinds])
+MAX_SEED = 1 << 20
+ENABLING_CHANCE = {"crash": 0.85, "lose": 0.7, "drop": 0.7}
+"""Of the kinds of fault that most mistakes need. Every other kind is enabled in half of the examples."""
 
 
 @st.composite
 def fault_plans(
     draw: st.DrawFn,
     *,
-    masters: int = 3,
-    agents: int = 3,
-    frameworks: int = 1,
+    masters: int | None = None,
+    agents: int | None = None,
+    frameworks: int | None = None,
     kinds: Sequence[str] = KINDS,
     max_faults: int = 12,
-    within_s: float = 30.0,
+    within_s: float = 60.0,
 ) -> Plan:
-    """A hypothesis strategy of plans for a cluster of this size. It shrinks towards the empty plan.
+    """A hypothesis strategy of plans, whose faults are drawn for the cluster that gets them.
+
+    They strike its real hosts and the links in use, often right after a message or a write. Outages end just before or
+    after one of its timeouts, or never. Each example enables only some of the kinds (swarm testing).
 
     Example:
         @given(plan=fault_plans())
         def test_the_cluster_recovers(plan):
-            sim = cluster(masters=3, plan=plan)
+            sim = cluster(plan=plan)
             sim.run(60)
             sim.settle()
 
     Args:
         draw: Given by hypothesis.
-        masters: The number of masters.
-        agents: The number of agents.
-        frameworks: The number of frameworks.
-        kinds: The kinds of fault to draw; a subset of KINDS.
-        max_faults: The most faults in a plan.
-        within_s: The virtual seconds within which timed faults start.
+        masters: Strike only the first so many masters. None: all that the cluster has.
+        agents: The same for agents, with their executors.
+        frameworks: The same for frameworks.
+        kinds: Some of drop, duplicate, delay, reorder, sync, launch, cut, isolate, stall, break, crash, lose, stop,
+            pause, full, clock, copy and stuck. `lose` takes up to half of the agents, or a minority of the masters, for
+            good.
+        max_faults: The most faults in one example.
+        within_s: The virtual seconds within which faults start, unless `calm` comes first. Outages aim at the
+            timeouts up to this length, and always at the one after which an agent is unreachable.
+
+    Raises:
+        ConfigError: A kind is unknown. The cluster raises it if it has fewer masters or agents than are named here.
     """
     current = recording.current
     if current is not None and (replayed := current.plan()) is not None:
         return replayed
-    hosts = Shape(masters=masters, agents=agents).hosts() + [f"framework{number}" for number in range(frameworks)]
-    drawn = draw(st.lists(_fault(hosts, kinds, within_s), max_size=max_faults, unique_by=place_of))
-    return Plan.of(drawn)
+    order = RandomFaults(
+        0,
+        tuple(kinds),
+        max_faults,
+        lasts_us=round(within_s * SECOND_US),
+        masters=masters,
+        agents=agents,
+        frameworks=frameworks,
+    )
+
+    # Two numbers, so that hypothesis can keep the kinds of an example with a high score, and vary the rest.
+    swarm = draw(st.integers(0, MAX_SEED))
+    seed = draw(st.integers(0, MAX_SEED))
+    if swarm == seed == 0:
+        return Plan.of([replace(order, max_faults=0)])
+
+    rng = random.Random(swarm)
+    enabled = tuple(kind for kind in kinds if rng.random() < ENABLING_CHANCE.get(kind, 0.5))
+    return Plan.of([replace(order, seed=seed ^ rng.randrange(MAX_SEED), kinds=enabled or order.kinds)])
 
 
 @st.composite

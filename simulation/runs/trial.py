@@ -216,6 +216,7 @@ class TrialRun:
         """`plan`, which draws faults at random, replaces the trial's own faults."""
         self.trial = trial
         self.plan = Plan.of(trial.faults) if plan is None else plan
+        self.plan.must_strike = False  # shrinking removes hosts and work
         self.error: AssertionError | None = None
         self.sim: SimCluster | None = None
         """None if the run failed before the agents were created."""

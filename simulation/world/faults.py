@@ -14,6 +14,8 @@ from typing import Literal
 
 import msgspec
 
+from ...protocol.errors import ConfigError
+
 Fate = tuple[int, ...]
 """What happens to one message: for each copy that arrives, its extra delay in microseconds. Empty: it is lost."""
 Key = tuple[str, str, int]
@@ -29,6 +31,9 @@ FAILS = "fail"
 """Marks a sync that fails."""
 TAKEN = "yes"
 """Marks a rare branch that is taken."""
+
+HOST_FIELDS = ("source", "destination", "host", "one", "other")
+"""The fields in which faults name hosts."""
 
 LaunchFate = Literal["fail", "oom", "lost_exit", "unknown_exit", "hang", "die"]
 LAUNCH_FATES: tuple[LaunchFate, ...] = ("fail", "oom", "lost_exit", "unknown_exit", "hang", "die")
@@ -454,11 +459,52 @@ class Stuck(Fault, frozen=True):
         return f"the launcher of {self.host} stands still from {_moment(self.at_us)} {_until(self.lasts_us)}"
 
 
+KINDS = (
+    *("drop", "duplicate", "delay", "reorder", "sync", "launch"),
+    *("cut", "isolate", "stall", "break", "crash", "lose", "stop", "pause", "full", "clock", "copy", "stuck"),
+)
+"""What `RandomFaults` can draw. `crash` includes power cuts; `lose` is a crash for good."""
+
+
+class RandomFaults(Fault, frozen=True):
+    """Faults that are drawn during the run, for the hosts, links and timeouts that the cluster really has.
+
+    `cluster` takes this value out of its plan, and adds each fault as it strikes. Afterwards `plan.faults()` repeats
+    the run without the seed.
+
+    Args:
+        seed: Determines every choice.
+        kinds: The kinds to draw from; see `fault_plans`.
+        max_faults: The most faults that are drawn.
+        at_us: When the first may strike, in microseconds since the start.
+        lasts_us: For how many microseconds from then on faults are drawn, unless `calm` comes first.
+        masters: Only the first so many masters are struck. None: all.
+        agents: The same for agents.
+        frameworks: The same for frameworks.
+    """
+
+    seed: int
+    kinds: tuple[str, ...] = KINDS
+    max_faults: int = 12
+    at_us: int = 0
+    lasts_us: int = 60_000_000
+    masters: int | None = None
+    agents: int | None = None
+    frameworks: int | None = None
+
+    def __post_init__(self) -> None:
+        if not self.kinds or not set(self.kinds) <= set(KINDS):
+            raise ConfigError(f"kinds {self.kinds!r}: give some of {', '.join(KINDS)}")
+
+    def text(self) -> str:
+        return f"faults are drawn from the seed {self.seed}, from {_moment(self.at_us)} {_until(self.lasts_us)}"
+
+
 Counted = Drop | Duplicate | Delay | Reorder | DieAtSync | SlowSync | FailSync | Launch | Sometimes
-Timed = Cut | Isolate | Stall | Break | Crash | Stop | Pause | FullDisk | BitRot | Clock | Copy | Stuck
+Timed = Cut | Isolate | Stall | Break | Crash | Stop | Pause | FullDisk | BitRot | Clock | Copy | Stuck | RandomFaults
 AnyFault = Counted | Timed
 COUNTED = (Drop, Duplicate, Delay, Reorder, DieAtSync, SlowSync, FailSync, Launch, Sometimes)
-TIMED = (Cut, Isolate, Stall, Break, Crash, Stop, Pause, FullDisk, BitRot, Clock, Copy, Stuck)
+TIMED = (Cut, Isolate, Stall, Break, Crash, Stop, Pause, FullDisk, BitRot, Clock, Copy, Stuck, RandomFaults)
 
 
 def key_of(fault: Counted) -> Key:
@@ -536,8 +582,7 @@ def hosts_of(fault: AnyFault) -> tuple[str, ...]:
     Args:
         fault: A value of `mesos_actor.testing.faults`.
     """
-    names = ("source", "destination", "host", "one", "other")
-    return tuple(getattr(fault, name) for name in names if hasattr(fault, name))
+    return tuple(getattr(fault, name) for name in HOST_FIELDS if hasattr(fault, name))
 
 
 def _nth(number: int, article: str = "the ") -> str:

@@ -355,7 +355,7 @@ class Network:
     # -- faults ---------------------------------------------------------------------------------------------------
 
     def cut(self, first: str, other: str, *, one_way: bool = False) -> None:
-        """Frames from host `one` to `other` vanish, and the other way round unless `one_way`."""
+        """Frames from host `first` to `other` vanish, and the other way round unless `one_way`."""
         self._cut_number += 1
         for pair in ((first, other),) if one_way else ((first, other), (other, first)):
             self._cuts[pair] = self._cut_number

@@ -24,7 +24,8 @@ from __future__ import annotations
 
 import random
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from typing import TypeVar
 
 import msgspec
 
@@ -33,6 +34,7 @@ from .faults import (
     COUNTED,
     DISK,
     FAILS,
+    HOST_FIELDS,
     ISOLATION,
     LAUNCH_FATES,
     OVERTAKEN,
@@ -50,6 +52,8 @@ from .faults import (
     key_of,
     place_of,
 )
+
+F = TypeVar("F", bound=AnyFault)
 
 NORMAL: Fate = (0,)
 """The fate of a message that arrives once, without extra delay."""
@@ -93,6 +97,10 @@ class Plan:
         """The faults that have occurred: keys of counted faults, and timed faults."""
         self.sites: dict[str, list[int]] = {}
         """Rare branch -> how often it was reached and taken."""
+        self.before_lookup: list[Callable[[Key], None]] = []
+        """Called with each key just before it is looked up, so that a fault which they add there is sure to strike."""
+        self.must_strike = True
+        """Whether a cluster raises ConfigError for a fault that cannot strike. Shrinking and replays switch it off."""
         #: (source, destination) -> number of lookups
         self._asked: dict[tuple[str, str], int] = {}
         for key, fate in self.fates.items():
@@ -135,6 +143,17 @@ class Plan:
             self.fates[key] = fate
         if word:
             self.words[key] = word
+
+    def rename_hosts(self, rename: Callable[[str], str]) -> None:
+        """Replace each host's name in the faults by `rename(name)`. Call this before the run."""
+
+        def renamed(key: Key) -> Key:
+            first, second, nth = key
+            return rename(first), rename(second), nth
+
+        self.fates = {renamed(key): fate for key, fate in self.fates.items()}
+        self.words = {renamed(key): word for key, word in self.words.items()}
+        self.timed = [with_hosts(fault, rename) for fault in self.timed]
 
     # -- as data --------------------------------------------------------------------------------------------------
 
@@ -194,6 +213,8 @@ class Plan:
         self._asked[link] = n + 1
         if self.calm:
             return NORMAL
+        for listener in self.before_lookup:
+            listener((source, destination, n))
         fate = self._fate((source, destination, n))
         if fate != NORMAL:
             self.met[source, destination, n] = None
@@ -232,6 +253,8 @@ class Plan:
         self._asked[kind, who] = n + 1
         if self.calm:
             return ""
+        for listener in self.before_lookup:
+            listener((kind, who, n))
         word = self._word((kind, who, n))
         if word:
             self.met[kind, who, n] = None
@@ -253,6 +276,12 @@ class Plan:
 
     def _word(self, key: Key) -> str:
         return self.words.get(key, "")
+
+
+def with_hosts(fault: F, rename: Callable[[str], str]) -> F:
+    """Return the fault with `rename(name)` for each host that it names."""
+    names = {field: rename(getattr(fault, field)) for field in HOST_FIELDS if hasattr(fault, field)}
+    return msgspec.structs.replace(fault, **names)
 
 
 def _check_fate(key: Key, fate: Fate) -> None:

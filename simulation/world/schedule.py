@@ -32,6 +32,12 @@ class Schedule:
         self._sequence += 1
         heappush(self.heap, (time_us, self._sequence, call, args))
 
+    def first_at(self, time_us: int, call: Callable[..., Any], *args: Any) -> None:
+        """Like `at`, but ahead of all ordinary calls of that time, whenever they were scheduled. So a fault that is
+        added during a run strikes exactly as it does in a replay, which knows it from the start."""
+        self._sequence += 1
+        heappush(self.heap, (time_us, self._sequence - (1 << 62), call, args))
+
     def hurry(self, from_us: int) -> None:
         """Move the calls due at exactly `from_us` to now, keeping their order."""
         late = [entry for entry in self.heap if entry[0] == from_us]

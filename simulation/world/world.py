@@ -19,6 +19,7 @@ from ...protocol.errors import ConfigError, StorageError
 from ...protocol.ids import Principal
 from ...protocol.messages.base import Message
 from . import faults
+from .callbacks import CallbackLog
 from .faults import TIMED, AnyFault, Timed, hosts_of
 from .guards import guarded
 from .host import Host
@@ -44,6 +45,10 @@ class InvariantViolation(AssertionError):
 
 class NotReached(AssertionError):
     """`until` timed out. The text ends with the last lines of the trace, without periodic events."""
+
+
+def _refuse_random(fault: faults.RandomFaults) -> None:
+    raise ConfigError("faults are drawn for a cluster; give this plan to `cluster`, not to a bare World")
 
 
 class World:
@@ -83,6 +88,12 @@ class World:
         self.hosts: dict[str, Host] = {}
         self.violation: Exception | None = None
         """The error that stopped the run, so that later phases can avoid reporting another."""
+        self.on_miss: Callable[[Timed], None] = lambda fault: None
+        """Called for a timed fault that was due and had no effect."""
+        self.on_random: Callable[[faults.RandomFaults], None] = _refuse_random
+        """Starts to draw faults. Only a cluster knows enough of its hosts for that."""
+        self.callbacks = CallbackLog(self.schedule)
+        """What the callbacks of frameworks and executors got."""
         self._arrange(self.plan.timed)
 
     # -- set-up ---------------------------------------------------------------------------------------------------
@@ -247,14 +258,20 @@ class World:
     def _arrange(self, timed: Iterable[Timed]) -> None:
         """Schedule timed faults. Those already due are injected next."""
         for fault in timed:
-            self.schedule.at(max(self.schedule.now_us, START_US + fault.at_us), self._begin, fault)
+            self.schedule.first_at(max(self.schedule.now_us, START_US + fault.at_us), self._begin, fault)
 
     def _begin(self, fault: Timed) -> None:
         """Inject the fault, unless faults have ended or its hosts do not exist yet."""
-        names = hosts_of(fault)
-        if self.plan.calm or any(name not in self.hosts for name in names):
+        if self.plan.calm:
             return
-        if not self._strike(fault, self.hosts[names[0]]):
+        if isinstance(fault, faults.RandomFaults):
+            self.plan.timed.remove(fault)
+            self.on_random(fault)
+            return
+
+        names = hosts_of(fault)
+        if any(name not in self.hosts for name in names) or not self._strike(fault, self.hosts[names[0]]):
+            self.on_miss(fault)
             return
         self.plan.met[fault] = None
         self.kernel.trace.happened("fault", names[0], detail=fault.text())

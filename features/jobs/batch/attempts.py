@@ -74,7 +74,7 @@ class InstanceRecord(msgspec.Struct, frozen=True, array_like=True, omit_defaults
     """Describes that end, if the rank was the first to end so."""
 
 
-def is_lost(status: Status) -> bool:
+def counts_as_loss(status: Status) -> bool:
     """Whether a task has ended or is unreachable, with no evidence that it was at fault."""
     return status.state in LOST or status.reason is Reason.EXIT_STATUS_UNKNOWN
 

@@ -28,7 +28,7 @@ from ....protocol.validation.task_queue import MAX_SLOTS, is_queue_drop
 from ..scoring import Placement, Sites, has_zone
 from ..specs.jobs import BatchSpec
 from ..specs.sidecars import launches
-from .attempts import End, InstanceRecord, after_end, end_of, end_of_gang, failure_text, is_lost
+from .attempts import End, InstanceRecord, after_end, counts_as_loss, end_of, end_of_gang, failure_text
 from .group import Group
 from .order import FAILURE, OVER, BatchOrder
 from .output_names import output_files
@@ -341,7 +341,7 @@ class BatchState(BatchOrder):
         if group.sizer is not None:
             group.sizer.apply_status(status)
 
-        if is_terminal(status.state) or is_lost(status):
+        if is_terminal(status.state) or counts_as_loss(status):
             end = self.observer.attempt_ended(instance, status, end_of(status, group.spec, was_queued))
             self.end_attempt(status, instance, end)
         if self.unsettled:

@@ -125,7 +125,7 @@ def test_faults_for_hosts_that_never_were_are_no_test(pytester: pytest.Pytester)
     result = pytester.runpytest()
 
     result.assert_outcomes(passed=1, failed=1)
-    result.stdout.fnmatch_lines(["*ConfigError: faults for hosts that never were: agent9; there were agent0, *"])
+    result.stdout.fnmatch_lines(["*ConfigError: * cannot strike: there is no host agent9; there are agent0, *"])
 
 
 @pytest.mark.slow
@@ -149,7 +149,7 @@ def test_nothing_ever_crashes(plan, work):
     result = pytester.runpytest()
 
     result.assert_outcomes(failed=1)
-    result.stdout.fnmatch_lines(["*Captured simulation call*", "1 fault was needed:", "again: pytest *"])
+    result.stdout.fnmatch_lines(["*Captured simulation call*", "1 *fault* was needed:", "again: pytest *"])
     (path,) = (pytester.path / ".sim-failures").glob("*.json")
     pytester.runpytest("--sim-replay", str(path)).assert_outcomes(failed=1)
 

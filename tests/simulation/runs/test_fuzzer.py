@@ -36,6 +36,7 @@ from mesos_actor.testing import (
 )
 from tests.repetitions import thorough
 from tests.simulation import bugs
+from tests.simulation.drawn import played_plans
 from tests.simulation.workloads import ONE_CPU, One
 
 
@@ -169,7 +170,7 @@ def test_shrinking_keeps_to_its_budget(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.slow
-@given(fault_plans(), st.randoms(use_true_random=False))
+@given(played_plans, st.randoms(use_true_random=False))
 def test_a_fault_that_is_moved_is_one_that_a_plan_can_hold(plan: Plan, rng: random.Random) -> None:
     for fault in plan.faults():
         again = moved(rng, fault, 30_000_000)
@@ -179,7 +180,7 @@ def test_a_fault_that_is_moved_is_one_that_a_plan_can_hold(plan: Plan, rng: rand
 
 
 @pytest.mark.slow
-@given(fault_plans(), st.randoms(use_true_random=False))
+@given(played_plans, st.randoms(use_true_random=False))
 def test_a_fault_that_is_likened_befalls_the_same_hosts_in_the_time_there_is(plan: Plan, rng: random.Random) -> None:
     for fault in plan.faults():
         again = likened(rng, fault, 30_000_000)

@@ -26,11 +26,11 @@ from mesos_actor.testing import (
     SimCluster,
     cluster,
     draw_trial,
-    fault_plans,
     play,
     workload,
 )
 from mesos_actor.testing import faults as F
+from tests.simulation.drawn import played_plans
 from tests.simulation.workloads import HALF_CPU, Jobs, One
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -52,7 +52,7 @@ def done(sim: SimCluster) -> None:
 
 @pytest.mark.slow
 @settings(max_examples=40)
-@given(fault_plans())
+@given(played_plans)
 def test_a_plan_is_written_and_read_again(plan: Plan) -> None:
     again = Plan.from_json(plan.to_json())
 

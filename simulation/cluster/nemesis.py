@@ -1,0 +1,328 @@
+"""The nemesis (Jepsen's word): watches a running cluster, and draws faults for what it sees.
+
+A list of faults that is drawn beforehand knows neither the hosts nor the moments that matter. So each fault here is
+drawn at an **occasion**, and strikes at once:
+
+    a message leaves, a disk syncs, a container starts    that very one is lost, late or fails
+    a host has handled a message                          the host fails, with or without what it has just written
+    a random time                                         any host fails
+
+Occasions are sorted by what happens to whom, such as "a framework gets an update FINISHED". A run arms a few sorts,
+each for its n-th occurrence, with n drawn on a logarithmic scale. Thus a rare message is struck as often as a frequent
+one, and a test of one second as hard as one of a minute. The messages of a recovery are sorts of their own, which is
+how a second fault comes to strike during the recovery from the first.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Hashable
+from typing import Literal
+
+from ...actors.actor import SECOND_US
+from ...protocol.errors import ConfigError
+from ...protocol.ids import Address, node_of
+from ..world import faults
+from ..world.faults import DISK, ISOLATION, SOMETIMES, Counted, Key, RandomFaults, Timed
+from ..world.host import Host
+from ..world.trace import HUMBLE, Event
+from ..world.world import World
+from .cluster import SimCluster
+
+HostKind = Literal["master", "agent", "framework", "executor", "program"]
+
+ARMING_CHANCE: dict[HostKind, float] = {
+    "master": 0.03,
+    "agent": 0.1,
+    "framework": 0.25,
+    "executor": 0.15,
+    "program": 0.2,
+}
+"""Of a sort of occasion on each kind of host. An author's code runs on the last three, and masters have many sorts."""
+LAUNCH_CHANCE = 0.4
+REARMING_CHANCE = 0.4
+MAX_NTH = 24
+MEAN_GAPS_S = (4, 12, 40)
+"""Each run takes one of these as the mean time between its random times."""
+SHORT_US = (50_000, 300_000, SECOND_US)
+"""Outages that no timeout notices."""
+LATE_US = (10_000, 200_000, 2 * SECOND_US)
+ALL_WRITES = 1_000
+
+_OF_MESSAGES = ("drop", "drop", "duplicate", "delay", "reorder")
+_OF_ANY_HOST = {"cut": 1, "isolate": 2, "stall": 1, "break": 1, "pause": 1, "clock": 0.3}
+_WEIGHTS: dict[HostKind, dict[str, float]] = {
+    "master": _OF_ANY_HOST | {"crash": 8, "lose": 1, "stop": 1, "full": 1},
+    "agent": _OF_ANY_HOST | {"crash": 12, "lose": 4, "stop": 1, "full": 1, "copy": 0.3, "stuck": 1},
+    "framework": _OF_ANY_HOST | {"crash": 14, "stop": 1, "full": 1},
+    "executor": {"crash": 6, "pause": 2, "break": 1},
+    "program": _OF_ANY_HOST,
+}
+"""What can befall each kind of host, and how often. Crashes lead, because they make programs forget."""
+
+
+class Nemesis:
+    """Carries out one `RandomFaults` on a cluster."""
+
+    def __init__(self, sim: SimCluster, order: RandomFaults) -> None:
+        self._sim = sim
+        self._world = sim.world
+        self._order = order
+        self._rng = random.Random(f"{order.seed} {order.kinds}")
+        self._faults_left = order.max_faults
+        self._mean_gap_us = self._rng.choice(MEAN_GAPS_S) * SECOND_US
+        #: Sort of occasion -> its occurrences until the next fault; not positive if it is not armed.
+        self._countdowns: dict[Hashable, int] = {}
+        #: Host -> the host that has last sent it a message.
+        self._peers: dict[str, str] = {}
+        self._last_fault_us = -1
+
+    def start(self) -> None:
+        """Begin to watch the cluster."""
+        self._world.plan.before_lookup.append(self._on_lookup)
+        self._world.invariants.append(self._on_event)
+        self._wait_for_a_random_time()
+        self._sim.when_calm.append(self._check_sizes)
+        self._sim.final_checks.append(self._check_sizes)
+
+    def _check_sizes(self) -> None:
+        for name in ("masters", "agents"):
+            wanted = getattr(self._order, name) or 0
+            present = len(getattr(self._sim, name))
+            if wanted > present:
+                raise ConfigError(f"fault_plans({name}={wanted}): the cluster has {present}; leave the argument out")
+
+    # -- occasions ----------------------------------------------------------------------------------------------------
+
+    @property
+    def _is_active(self) -> bool:
+        if self._faults_left <= 0 or self._world.plan.calm:
+            return False
+        return self._world.elapsed_us < self._order.at_us + self._order.lasts_us
+
+    def _is_due(self, sort: Hashable, arming_chance: float) -> bool:
+        """Count an occasion, and return whether a fault strikes at it."""
+        if sort not in self._countdowns:
+            self._arm(sort, arming_chance)
+        self._countdowns[sort] -= 1
+        if self._countdowns[sort] != 0:
+            return False
+        self._arm(sort, REARMING_CHANCE)
+        return True
+
+    def _arm(self, sort: Hashable, chance: float) -> None:
+        self._countdowns[sort] = 0
+        if self._rng.random() < chance:
+            self._countdowns[sort] = int(MAX_NTH ** self._rng.random())
+
+    def _on_event(self, _world: World, event: Event) -> None:
+        if event.kind != "message" or not self._is_active:
+            return
+        sender = self._world.nodes.get(node_of(Address(event.sender)), event.host)
+        if sender != event.host:
+            self._peers[event.host] = sender
+
+        host_kind = self._kind_of(event.host) if event.tells else None
+        if host_kind is None:
+            return
+        host = self._world.hosts[event.host]
+        is_writing = host.disk.written > host.disk.synced
+        chance = ARMING_CHANCE[host_kind] * (2 if is_writing else 0.5)
+        if self._is_due((host_kind, _subject_of(event), is_writing), chance):
+            self._strike_host(host, host_kind)
+
+    def _wait_for_a_random_time(self) -> None:
+        gap_us = round(self._rng.expovariate(1) * self._mean_gap_us)
+        self._world.schedule.after(gap_us, self._on_random_time)
+
+    def _on_random_time(self) -> None:
+        if not self._is_active:
+            return
+        targets = [
+            (host, kind) for host in self._world.hosts.values() if host.up and (kind := self._kind_of(host.name))
+        ]
+        leader = self._sim.leading_host()
+        if leader is not None and len(self._sim.masters) > 1 and self._kind_of(leader.name):
+            targets.append((leader.host, "master"))  # once more: few notice the loss of a follower
+        if targets:
+            self._strike_host(*self._rng.choice(targets))
+        self._wait_for_a_random_time()
+
+    def _on_lookup(self, key: Key) -> None:
+        first, second, nth = key
+        plan = self._world.plan
+        if first == SOMETIMES or not self._is_active or key in plan.fates or key in plan.words:
+            return
+
+        if first == ISOLATION:
+            fault = self._draw_for_launch(second, nth)
+        elif first == DISK:
+            fault = self._draw_for_sync(second, nth)
+        else:
+            fault = self._draw_for_message(first, second, nth)
+        if fault is not None:
+            self._faults_left -= 1
+            plan.add(fault)
+
+    # -- faults of one message, sync or launch ------------------------------------------------------------------------
+
+    def _draw_for_launch(self, agent: str, nth: int) -> Counted | None:
+        if "launch" in self._order.kinds and self._kind_of(agent) and self._is_due(ISOLATION, LAUNCH_CHANCE):
+            return faults.Launch(agent, nth, self._rng.choice(faults.LAUNCH_FATES))
+        return None
+
+    def _draw_for_sync(self, host: str, nth: int) -> Counted | None:
+        host_kind = self._kind_of(host)
+        if "sync" not in self._order.kinds or host_kind is None:
+            return None
+        if not self._is_due((DISK, host_kind), 2 * ARMING_CHANCE[host_kind]):
+            return None
+
+        choices: list[Counted] = [faults.SlowSync(host, nth, self._rng.choice(LATE_US))]
+        if self._world.hosts[host].restartable:
+            choices += [faults.DieAtSync(host, nth), faults.FailSync(host, nth)]
+        return self._rng.choice(choices)
+
+    def _draw_for_message(self, source: str, destination: str, nth: int) -> Counted | None:
+        # The frame is encoded already, so the message is known by the event that has caused it.
+        cause = self._world.kernel.trace.newest[-1]
+        if cause.kind == "port_timer" or type(cause.message).__name__ in HUMBLE:
+            return None
+        kinds = [kind for kind in _OF_MESSAGES if kind in self._order.kinds]
+        source_kind = self._kind_of(source)
+        destination_kind = self._kind_of(destination)
+        if not kinds or source_kind is None or destination_kind is None:
+            return None
+        chance = (ARMING_CHANCE[source_kind] + ARMING_CHANCE[destination_kind]) / 2
+        if not self._is_due((source_kind, destination_kind, _subject_of(cause)), chance):
+            return None
+
+        late_us = self._rng.choice(LATE_US)
+        by_kind: dict[str, Counted] = {
+            "drop": faults.Drop(source, destination, nth),
+            "duplicate": faults.Duplicate(source, destination, nth, (0, late_us)),
+            "delay": faults.Delay(source, destination, nth, late_us),
+            "reorder": faults.Reorder(source, destination, nth, late_us),
+        }
+        return by_kind[self._rng.choice(kinds)]
+
+    # -- faults of a host ---------------------------------------------------------------------------------------------
+
+    def _strike_host(self, host: Host, host_kind: HostKind) -> None:
+        """Add a fault for the next microsecond, which is before any sync that has begun is done."""
+        at_us = self._world.elapsed_us + 1
+        if not host.up or at_us == self._last_fault_us:
+            return
+        possible = self._possible_faults(host, host_kind, at_us)
+        weights = {
+            kind: weight
+            for kind, weight in _WEIGHTS[host_kind].items()
+            if kind in possible and kind in self._order.kinds
+        }
+        if not weights:
+            return
+
+        (kind,) = self._rng.choices(list(weights), list(weights.values()))
+        self._faults_left -= 1
+        self._last_fault_us = at_us
+        self._world.add_fault(possible[kind])
+
+    def _possible_faults(self, host: Host, host_kind: HostKind, at_us: int) -> dict[str, Timed]:
+        rng = self._rng
+        name = host.name
+        lasts_us = self._draw_outage_us(host_kind)
+        is_one_way = rng.random() < 0.3
+        possible: dict[str, Timed] = {
+            "isolate": faults.Isolate(name, at_us, lasts_us, is_one_way),
+            "pause": faults.Pause(name, at_us, lasts_us),
+            "clock": faults.Clock(name, at_us, rng.choice((-1_000, 1_000)) * SECOND_US),
+            "copy": faults.Copy(name, at_us),
+            "stuck": faults.Stuck(name, at_us, lasts_us),
+        }
+
+        peer = self._peers.get(name)
+        if peer is not None and self._kind_of(peer):
+            source, destination = rng.sample((name, peer), 2)
+            possible["cut"] = faults.Cut(source, destination, at_us, lasts_us, is_one_way)
+            possible["stall"] = faults.Stall(source, destination, at_us, lasts_us)
+            possible["break"] = faults.Break(source, destination, at_us)
+
+        if host.restartable:
+            is_power_cut = host_kind == "agent" and rng.random() < 0.6
+            possible["crash"] = faults.Crash(name, at_us, lasts_us, is_power_cut, rng.choice((0, ALL_WRITES)))
+            possible["stop"] = faults.Stop(name, at_us, lasts_us)
+            possible["full"] = faults.FullDisk(name, at_us, lasts_us)
+        if self._can_spare(host_kind):
+            possible["lose"] = faults.Crash(name, at_us, machine=True)
+        return possible
+
+    def _can_spare(self, host_kind: HostKind) -> bool:
+        """Whether half of the agents, or a majority of the masters, would remain after one more is lost for good."""
+        if host_kind == "agent":
+            originals = [agent for agent in self._sim.agents if "-copy" not in agent.name]
+            return sum(agent.host.gone for agent in originals) < len(originals) // 2
+        masters = self._sim.masters
+        # A group that is still forming needs every master.
+        is_formed = all(master.up and master.replica.state != "founding" for master in masters if not master.host.gone)
+        return is_formed and sum(master.host.gone for master in masters) < (len(masters) - 1) // 2
+
+    def _draw_outage_us(self, host_kind: HostKind) -> int:
+        """Return a short time, or one just below or above a timeout."""
+        settings = self._sim.master_settings
+        unreachable_us = (settings.max_missed_pings + 1) * settings.ping_interval_ms * 1_000
+        roll = self._rng.random()
+        if roll < 0.4:
+            return self._rng.choice(SHORT_US)
+
+        timeout_us = unreachable_us
+        if host_kind != "agent" or roll < 0.7:
+            # An outage far beyond the time of faults would only be ended by `calm`, or outlast the test's patience.
+            reachable_us = [time_us for time_us in self._timeouts_us() if 0 < time_us <= self._order.lasts_us]
+            timeout_us = self._rng.choice(sorted({unreachable_us, *reachable_us}))
+        return round(timeout_us * self._rng.choice((0.8, 0.97, 1.03, 1.2)))
+
+    def _timeouts_us(self) -> list[int]:
+        sim = self._sim
+        timeouts_ms = [
+            sim.registry_settings.timing.election_max_ms,
+            sim.master_settings.offer_timeout_ms,
+            sim.master_settings.reregister_window_ms,
+        ]
+        for agent in sim.agents:
+            settings = agent.settings
+            timeouts_ms += [
+                settings.update_retry_ms,
+                settings.executor_registration_timeout_ms,
+                settings.executor_reregistration_timeout_ms,
+            ]
+        timeouts_ms += [round(mine.framework.failover_timeout_s * 1_000) for mine in sim.frameworks if mine.up]
+
+        network = self._world.network.settings
+        timeouts_us = [network.silence_us, network.connect_timeout_us, *(time_ms * 1_000 for time_ms in timeouts_ms)]
+        if "program0" in self._world.hosts:
+            timeouts_us.append(sim.user_actors.lease_us)
+        return timeouts_us
+
+    def _kind_of(self, name: str) -> HostKind | None:
+        """Return what runs on a host; None for one that is spared, as are the clients that a workload starts."""
+        sim = self._sim
+        order = self._order
+        if any(master.name == name for master in sim.masters[: order.masters]):
+            return "master"
+        if any(agent.name == name for agent in sim.agents[: order.agents]):
+            return "agent"
+        if any(framework.name == name for framework in sim.frameworks[: order.frameworks]):
+            return "framework"
+
+        machine, _, _ = name.rpartition("-executor")
+        if machine and self._kind_of(machine):
+            return "executor"
+        return "program" if name.startswith("program") else None
+
+
+def _subject_of(event: Event) -> str:
+    """Return what an event is about, without its ids: `timer`, `Offers`, `Update FINISHED`."""
+    if event.message is None:
+        return event.kind
+    state = getattr(getattr(event.message, "status", None), "state", "")
+    return f"{type(event.message).__name__} {state}"

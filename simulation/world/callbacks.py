@@ -1,0 +1,50 @@
+"""A log of what the callbacks of frameworks and executors really got.
+
+The trace cannot tell that: a driver drops duplicates and stale updates, and makes some updates itself.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Any, NamedTuple
+
+from .schedule import Schedule
+
+MAX_CALLBACKS = 20_000
+"""The newest calls that are kept."""
+
+
+class Callback(NamedTuple):
+    """One call of an author's method."""
+
+    time_us: int
+    host: str
+    name: str
+    arguments: tuple[Any, ...]
+
+
+class CallbackLog:
+    """The calls on all hosts of a world."""
+
+    def __init__(self, schedule: Schedule) -> None:
+        self.newest: deque[Callback] = deque(maxlen=MAX_CALLBACKS)
+        self.listeners: list[Callable[[Callback], None]] = []
+        self._schedule = schedule
+
+    def watch(self, host: str, author: object, names: Iterable[str]) -> None:
+        """From now on, record each call of these methods of `author`."""
+        for name in names:
+            setattr(author, name, partial(self._call, host, name, getattr(author, name)))
+
+    def add(self, host: str, name: str, *arguments: Any) -> None:
+        """Record a call that happens now."""
+        callback = Callback(self._schedule.now_us, host, name, arguments)
+        self.newest.append(callback)
+        for listener in self.listeners:
+            listener(callback)
+
+    def _call(self, host: str, name: str, method: Callable[..., None], *arguments: Any) -> None:
+        self.add(host, name, *arguments)
+        method(*arguments)

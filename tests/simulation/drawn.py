@@ -1,0 +1,15 @@
+"""Plans with the faults that `fault_plans` draws during a run."""
+
+from __future__ import annotations
+
+from mesos_actor.testing import Plan, cluster, fault_plans, workload
+
+
+def _after_a_run(plan: Plan) -> Plan:
+    sim = cluster(plan=plan, invariants=False)
+    sim.play([workload.Submit(0, tasks=4, milliseconds=100)])
+    sim.run(for_s=10)
+    return plan.copy()
+
+
+played_plans = fault_plans().map(_after_a_run)

@@ -87,6 +87,7 @@ class Faults:
             return
         obstacle = self._obstacle(fault)
         if obstacle:
+            self._world.plan.must_strike = False  # once is enough, also for a test that expects the error
             raise ConfigError(f"the fault '{fault.text()}' cannot strike: {obstacle}")
 
     def _obstacle(self, fault: AnyFault) -> str:

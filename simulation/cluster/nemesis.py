@@ -39,6 +39,8 @@ ARMING_CHANCE: dict[HostKind, float] = {
     "program": 0.2,
 }
 """Of a sort of occasion on each kind of host. An author's code runs on the last three, and masters have many sorts."""
+INTENSITIES = (0.3, 0.6, 1.0)
+"""Each run scales those chances by one of these. A gentle run has faults left for its later part."""
 LAUNCH_CHANCE = 0.4
 REARMING_CHANCE = 0.4
 MAX_NTH = 24
@@ -53,7 +55,7 @@ _OF_MESSAGES = ("drop", "drop", "duplicate", "delay", "reorder")
 _OF_ANY_HOST = {"cut": 1, "isolate": 2, "stall": 1, "break": 1, "pause": 1, "clock": 0.3}
 _WEIGHTS: dict[HostKind, dict[str, float]] = {
     "master": _OF_ANY_HOST | {"crash": 8, "lose": 1, "stop": 1, "full": 1},
-    "agent": _OF_ANY_HOST | {"crash": 12, "lose": 4, "stop": 1, "full": 1, "copy": 0.3, "stuck": 1},
+    "agent": _OF_ANY_HOST | {"crash": 12, "lose": 4, "isolate": 5, "stop": 1, "full": 1, "copy": 0.3, "stuck": 1},
     "framework": _OF_ANY_HOST | {"crash": 14, "stop": 1, "full": 1},
     "executor": {"crash": 6, "pause": 2, "break": 1},
     "program": _OF_ANY_HOST,
@@ -71,6 +73,7 @@ class Nemesis:
         self._rng = random.Random(f"{order.seed} {order.kinds}")
         self._faults_left = order.max_faults
         self._mean_gap_us = self._rng.choice(MEAN_GAPS_S) * SECOND_US
+        self._intensity = self._rng.choice(INTENSITIES)
         #: Sort of occasion -> its occurrences until the next fault; not positive if it is not armed.
         self._countdowns: dict[Hashable, int] = {}
         #: Host -> the host that has last sent it a message.
@@ -103,7 +106,7 @@ class Nemesis:
     def _is_due(self, sort: Hashable, arming_chance: float) -> bool:
         """Count an occasion, and return whether a fault strikes at it."""
         if sort not in self._countdowns:
-            self._arm(sort, arming_chance)
+            self._arm(sort, arming_chance * self._intensity)
         self._countdowns[sort] -= 1
         if self._countdowns[sort] != 0:
             return False

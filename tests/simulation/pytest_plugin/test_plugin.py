@@ -288,3 +288,77 @@ def test_the_plugin_is_an_entry_point() -> None:
     found = [point.value for point in entry_points(group="pytest11") if point.name == "mesos_actor"]
 
     assert found == ["mesos_actor.simulation.pytest_plugin.plugin"]
+
+
+@pytest.mark.parametrize(
+    ("fixture", "verdict"),
+    [("", "No fault was needed."), ("tmp_path", "1 fault occurred; the failure may need fewer:")],
+)
+def test_no_fault_is_called_needed_untried(pytester: pytest.Pytester, fixture: str, verdict: str) -> None:
+    pytester.makepyfile(
+        f"""
+        from mesos_actor.testing import Plan, cluster, faults
+
+        def test_fails_anyway({fixture}):
+            cluster(plan=Plan.of([faults.Clock("agent0", 1_000_000, 5)])).until(lambda: False, within_s=2)
+        """
+    )
+
+    pytester.runpytest().stdout.fnmatch_lines([verdict])
+
+
+def test_the_report_shows_no_update_that_the_driver_has_dropped(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        from mesos_actor import Framework, is_lost
+
+        class Asks(Framework):
+            def on_registered(self, framework_id):
+                self.reconcile(["never"])
+                self.reconcile(["never"])
+
+        def test_fails(sim):
+            host = sim.spawn(Asks)
+            sim.run(5)
+            if is_lost(host.statuses[0].state):
+                raise ValueError("lost")
+        """
+    )
+
+    text = pytester.runpytest().stdout.str()
+
+    assert text.count("on_update(never, UNKNOWN, RECONCILIATION)") == 1
+    assert "Update(task" not in text
+
+
+@pytest.mark.slow
+def test_a_green_search_says_what_was_met_and_what_never(pytester: pytest.Pytester) -> None:
+    pytester.makepyfile(
+        """
+        from hypothesis import given, settings
+        from mesos_actor import Framework
+        from mesos_actor.testing import SIM_SETTINGS, cluster, fault_plans
+
+        class Idle(Framework):
+            failover_timeout_s = 3600
+
+        @settings(SIM_SETTINGS, max_examples=15, database=None, derandomize=True)
+        @given(plan=fault_plans(kinds=["crash"]))
+        def test_idle(plan):
+            sim = cluster(plan=plan)
+            sim.spawn(Idle)
+            sim.run(60)
+            sim.settle()
+        """
+    )
+
+    result = pytester.runpytest("--hypothesis-show-statistics")
+
+    result.assert_outcomes(passed=1)
+    expected = [
+        "its own restart: met",
+        "master failover: met",
+        "100.00%, scheduler, task GONE: not met",
+        "rare situations",
+    ]
+    result.stdout.fnmatch_lines_random([f"*{text}*" for text in expected])

@@ -9,7 +9,7 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 
 import msgspec
@@ -66,7 +66,7 @@ def play_seed(seed: int) -> TrialRun:
     return play(*draw_trial(seed))
 
 
-def play_seeds(seeds: range) -> Seen:
+def play_seeds(seeds: Iterable[int]) -> Seen:
     """Run the seeds until one fails."""
     seen = Seen()
     for seed in seeds:
@@ -123,6 +123,8 @@ class Found(msgspec.Struct):
     """Number of runs spent on shrinking."""
     story: str = ""
     file: str = ""
+    is_minimal: bool = False
+    """Whether shrinking has shown each of the trial's faults to be needed."""
 
 
 def as_drawn(seed: int) -> Found:
@@ -145,7 +147,7 @@ def shrink(
     """Shrink a failing run."""
     shrinker = Shrinker(found.trial, found.broken, max_runs=max_runs, told=told)
     trial = shrinker.shrink()
-    return Found(trial, shrinker.broken, found.drawn, shrinker.runs)
+    return Found(trial, shrinker.broken, found.drawn, shrinker.runs, is_minimal=shrinker.is_minimal)
 
 
 def shrink_seed(
@@ -164,7 +166,8 @@ def write_down(found: Found, directory: Path = Path(DIRECTORY)) -> Found:
         again = [f"mesos-actor replay {found.file}"]
         world = run.sim.world
         file = Path(found.file).with_suffix(".txt")
-        found.story = tell(world, found.broken.text, found.trial.faults, drawn=found.drawn, again=again, file=file)
+        drawn = found.drawn if found.is_minimal else None
+        found.story = tell(world, found.broken.text, found.trial.faults, drawn=drawn, again=again, file=file)
     return found
 
 

@@ -84,10 +84,17 @@ class Shrinker:
         self.events = 0
         #: when the best trial fails; later faults cannot be the cause
         self._end_us = trial.bad_us
+        #: the latest trial from which no single fault could be removed
+        self._minimized: Trial | None = None
         self._max_runs = max_runs
         self._max_events = max_events
         self._run = run
         self._told = told
+
+    @property
+    def is_minimal(self) -> bool:
+        """Whether each fault of `best` was shown to be needed, which the budget may have prevented."""
+        return self.best == self._minimized
 
     def shrink(self) -> Trial:
         """The smallest trial found."""
@@ -103,6 +110,7 @@ class Shrinker:
                 self._groups()
                 self._direct()
                 minimize(self.best.faults, self._with_faults)
+                self._minimized = self.best
                 self._values()
                 if before == self.best:
                     self._draw(DRAWS)

@@ -7,7 +7,7 @@ bounded virtual time (as in TigerBeetle's VOPR: safety, then liveness).
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -20,22 +20,7 @@ from ..build import cluster
 from ..cluster import workload
 from ..cluster.cluster import SimCluster
 from ..cluster.workload import AnyStep
-from ..world.faults import (
-    AnyFault,
-    BitRot,
-    Break,
-    Clock,
-    Copy,
-    Crash,
-    Cut,
-    FullDisk,
-    Isolate,
-    Pause,
-    Stall,
-    Stop,
-    Stuck,
-    Timed,
-)
+from ..world.faults import KINDS, AnyFault, BitRot, Clock, Copy, Crash, Pause, RandomFaults, Stall, Timed
 from ..world.kernel import ActorFailed, WorldSettings
 from ..world.network import NetworkSettings
 from ..world.plan import Chances, Plan, SeededPlan
@@ -53,10 +38,11 @@ HISTORY_MS = 400 * 24 * 3_600_000
 CALM_BOUND_S = 1_500.0
 """Virtual time after the last fault in which all work must complete: 15 minutes until a framework reconciles all tasks,
 10 minutes for an agent to return, and the work itself."""
-KINDS = (
-    *("crash", "power", "stop", "pause", "hang"),
-    *("cut", "one-way", "isolate", "deaf", "stall", "break", "full", "clock"),
-)
+OVERTIME_SHARES = {0: 0.69, 60 * SECOND_US: 0.3, 750 * SECOND_US: 0.01}
+"""How long faults go on after the time in which work arrives -> the share of runs. A minute outlasts the timeouts
+of pings and executors; the longest also outlasts the ten minutes in which agents and frameworks may return."""
+ENABLING_CHANCE = {"crash": 0.8, "lose": 0.2}
+"""Every other kind of fault is enabled in half of the runs. A host that is lost for good makes a run long."""
 
 
 # Scenarios: combinations of faults and workload steps that independent random draws rarely produce.
@@ -309,8 +295,8 @@ def play(trial: Trial, plan: Plan | None = None) -> TrialRun:
 
 
 def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
-    """The trial of a seed, and the plan that draws its counted faults. The enabled fault kinds are also random (swarm
-    testing), because enabling all of them hides bugs that a subset reveals.
+    """The trial of a seed, and the plan that draws its faults during the run. The enabled fault kinds are also random
+    (swarm testing), because enabling all of them hides bugs that a subset reveals.
 
     Example:
         trial, plan = draw_trial(seed=7)
@@ -330,13 +316,18 @@ def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
     )
     work = workload.draw(rng, shape.agents)
     trial = Trial(seed=seed, shape=shape, bad_us=rng.choice((15, 30, 45)) * SECOND_US, work=work)
-    timed = _draw_timed(rng, trial) + _draw_machines(random.Random(f"machines {seed}"), trial)
+    timed = _draw_machines(random.Random(f"machines {seed}"), trial)
     trial, timed = _with_situations(rng, trial, timed)
     timed = _with_rot(random.Random(f"rot {seed}"), trial, timed)
     trial = _with_extras(trial, timed)
-    timed = _with_actor_faults(random.Random(f"actor faults {seed}"), trial, timed)
+
+    (overtime_us,) = rng.choices(list(OVERTIME_SHARES), list(OVERTIME_SHARES.values()))
+    bad_us = trial.bad_us + overtime_us
+    timed += _draw_waves(rng, trial.work, bad_us)
+    timed.sort(key=lambda fault: fault.at_us)
+
     plan = SeededPlan(seed, _draw_chances(rng), timed)
-    return replace(trial, faults=tuple(timed)), plan
+    return replace(trial, bad_us=bad_us, faults=tuple(timed)), plan
 
 
 def _with_steps(trial: Trial, *steps: AnyStep) -> Trial:
@@ -351,21 +342,6 @@ def _with_rot(rng: random.Random, trial: Trial, timed: list[Timed]) -> list[Time
     restart_us = round(rng.choice((0.3, 1.0, 4.0)) * SECOND_US)
     rot = BitRot(master, rng.randrange(trial.bad_us), restart_us, rng.getrandbits(30))
     return sorted([*timed, rot], key=lambda fault: fault.at_us)
-
-
-def _with_actor_faults(rng: random.Random, trial: Trial, timed: list[Timed]) -> list[Timed]:
-    """Where users' actors run, also crash and pause workers, and cut the program from masters and agents."""
-    if not any(isinstance(step, workload.UseActors) for step in trial.work):
-        return timed
-    faults = list(timed)
-    for _ in range(rng.randrange(8)):
-        at_us = rng.randrange(trial.bad_us)
-        lasts_us = rng.choice((1, 5, 30)) * SECOND_US
-        worker = f"agent{rng.randrange(trial.shape.agents)}-executor{rng.randrange(4)}"
-        cut = Cut(rng.choice(trial.shape.hosts()), "program0", at_us, lasts_us, one_way=rng.random() < 0.5)
-        kinds: list[Timed] = [Crash(worker, at_us, lasts_us), Pause(worker, at_us, lasts_us), cut]
-        faults.append(rng.choice(kinds))
-    return sorted(faults, key=lambda fault: fault.at_us)
 
 
 def _draw_chances(rng: random.Random) -> Chances:
@@ -383,30 +359,41 @@ def _draw_chances(rng: random.Random) -> Chances:
     )
 
 
-def _draw_timed(rng: random.Random, trial: Trial) -> list[Timed]:
-    frameworks = list(workload.framework_begins(trial.work))
-    hosts = trial.shape.hosts() + frameworks
-    if any(isinstance(step, workload.DoChores) for step in trial.work):
-        hosts += [f"agent{number}-executor0" for number in range(trial.shape.agents)]
-    kinds = [kind for kind in KINDS if rng.random() < 0.6] or list(KINDS)
-    drawn = [_timed(rng, rng.choice(kinds), hosts, trial) for _ in range(rng.randrange(9))]
-    if rng.random() < 0.05 and trial.shape.agents > 1:
-        drawn.append(Crash(f"agent{rng.randrange(trial.shape.agents)}", rng.randrange(trial.bad_us)))
-    if rng.random() < 0.05 and trial.shape.masters > 1:
-        drawn.append(Crash(f"master{rng.randrange(trial.shape.masters)}", rng.randrange(trial.bad_us)))
-    return sorted(drawn, key=lambda fault: fault.at_us)
+def _draw_waves(rng: random.Random, work: Sequence[AnyStep], bad_us: int) -> list[Timed]:
+    """Let faults be drawn from the start, and from two steps of the work. A single wave would often be spent before
+    the later steps."""
+    kinds = tuple(kind for kind in KINDS if rng.random() < ENABLING_CHANCE.get(kind, 0.5))
+    steps_us = [step.at_us for step in work if step.at_us < bad_us]
+
+    waves: list[Timed] = []
+    for at_us in (0, *rng.choices(steps_us, k=2)):
+        max_faults = rng.choice((1, 3, 8))
+        waves.append(RandomFaults(rng.getrandbits(30), kinds or KINDS, max_faults, at_us, bad_us - at_us))
+    return waves
 
 
 def _draw_machines(rng: random.Random, trial: Trial) -> list[Timed]:
-    """Occasionally freeze an agent's launcher or clone its disk."""
+    """Occasionally add what `RandomFaults` does not draw: a clock that drifts, a power cut that keeps only some writes,
+    a process that hangs, and the clone of an agent that is away."""
+    hosts = trial.shape.hosts()
+    agents = hosts[trial.shape.masters :]
+    away_us = rng.choice((1, 5, 15)) * SECOND_US
+
     drawn: list[Timed] = []
-    agent = f"agent{rng.randrange(trial.shape.agents)}"
-    if rng.random() < 0.1:
-        drawn.append(Stuck(agent, rng.randrange(trial.bad_us), rng.choice((4, 10, 25)) * SECOND_US))
-    if rng.random() < 0.1:
+    if rng.random() < 0.2:
+        offset_us = rng.randrange(-5_000 * SECOND_US, 5_000 * SECOND_US)
+        at_us = rng.choice((0, rng.randrange(trial.bad_us)))
+        drawn.append(Clock(rng.choice(hosts), at_us, offset_us, rng.choice((200, -200, 50_000))))
+    if rng.random() < 0.2:
         at_us = rng.randrange(trial.bad_us)
-        away = Crash(agent, max(0, at_us - 1_000), rng.choice((1, 5, 15)) * SECOND_US)
-        drawn += [away, Copy(agent, at_us)] if rng.random() < 0.5 else [Copy(agent, at_us)]
+        drawn.append(Crash(rng.choice(hosts), at_us, away_us, machine=True, keep_unsynced=rng.choice((1, 2))))
+    if rng.random() < 0.2:
+        host = rng.choice([*agents, *workload.framework_begins(trial.work)])
+        drawn.append(Pause(host, rng.randrange(trial.bad_us), None))
+    if rng.random() < 0.05:
+        agent = rng.choice(agents)
+        at_us = rng.randrange(trial.bad_us)
+        drawn += [Crash(agent, at_us, away_us), Copy(agent, at_us + 1_000)]
     return drawn
 
 
@@ -480,38 +467,3 @@ def _with_extras(trial: Trial, timed: list[Timed]) -> Trial:
         calls = 3 * bad_us // SECOND_US
         trial = _with_steps(trial, workload.UseActors(rng.randrange(3 * SECOND_US), calls, rng.random() < 0.3))
     return replace(trial, shape=shape)
-
-
-def _timed(rng: random.Random, kind: str, hosts: list[str], trial: Trial) -> Timed:
-    who, other = rng.sample(hosts, 2)
-    at_us = rng.randrange(trial.bad_us)
-    lasts_us = round(rng.choice((0.05, 0.3, 1.0, 4.0, 15.0)) * SECOND_US)
-    match kind:
-        case "crash" | "power":
-            return Crash(who, at_us, lasts_us, machine=kind == "power", keep_unsynced=rng.randrange(3))
-        case "stop":
-            return Stop(who, at_us, lasts_us)
-        case "pause" if rng.random() < 0.5:
-            # Long enough for another master to take over, so that this one wakes with stale orders.
-            lasts_us = rng.choice((3, 5, 15)) * SECOND_US
-            return Pause(rng.choice(hosts[: trial.shape.masters]), at_us, lasts_us)
-        case "pause":
-            return Pause(who, at_us, lasts_us)
-        case "hang":
-            return Pause(rng.choice(hosts[trial.shape.masters :]), at_us, None)
-        case "cut" | "one-way":
-            return Cut(who, other, at_us, lasts_us, one_way=kind == "one-way")
-        case "isolate" | "deaf":
-            return Isolate(who, at_us, lasts_us, one_way=kind == "deaf")
-        case "stall":
-            master = rng.choice(hosts[: trial.shape.masters])
-            mate = rng.choice(hosts[trial.shape.masters :])
-            one_way = (master, mate) if rng.random() < 0.5 else (mate, master)
-            return Stall(*one_way, at_us, lasts_us)
-        case "break":
-            return Break(who, other, at_us)
-        case "full":
-            return FullDisk(who, at_us, lasts_us)
-        case _:
-            offset_us = rng.randrange(-5_000 * SECOND_US, 5_000 * SECOND_US)
-            return Clock(who, rng.choice((0, at_us)), offset_us, rng.choice((0, 0, 200, -200, 50_000)))

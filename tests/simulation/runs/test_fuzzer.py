@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import random
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -41,8 +42,8 @@ from tests.simulation.workloads import ONE_CPU, One
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seeds", [range(2, 6), *thorough([range(20), range(20, 40), range(40, 60)])], ids=str)
-def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: range) -> None:
+@pytest.mark.parametrize("seeds", [(0, 1, 9, 16), *thorough([range(20), range(20, 40), range(40, 60)])], ids=str)
+def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: Sequence[int]) -> None:
     seen = swarm.play_seeds(seeds)
 
     assert seen.failed is None
@@ -86,7 +87,7 @@ def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp
     trial = forgetful(monkeypatch)
     broken = play(trial).broken
     assert broken is not None
-    found = swarm.write_down(swarm.Found(trial, broken, drawn=40, runs=7), tmp_path)
+    found = swarm.write_down(swarm.Found(trial, broken, drawn=40, runs=7, is_minimal=True), tmp_path)
 
     assert json.loads(Path(found.file).read_text())["broken"]["what"] == "nothing-kept-is-forgotten"
     lines = found.story.splitlines()
@@ -95,6 +96,15 @@ def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp
     assert any("agent1 is killed" in line and line.startswith("!!") for line in lines)
     assert f"again: mesos-actor replay {found.file}" in lines
     assert len(lines) <= 24 and lines[-1] == f"the whole report: {Path(found.file).with_suffix('.txt')}"
+
+
+def test_no_fault_is_called_needed_if_shrinking_was_cut_short(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    trial = forgetful(monkeypatch)
+    drawn = swarm.Found(trial, Broken("nothing-kept-is-forgotten", "it is"), drawn=40, runs=1)
+
+    found = swarm.write_down(swarm.shrink(drawn, max_runs=0), tmp_path)
+
+    assert "1 fault occurred; the failure may need fewer:" in found.story.splitlines()
 
 
 def test_a_long_story_keeps_what_is_telling() -> None:
@@ -204,6 +214,7 @@ def test_many_small_faults_shrink_to_one_that_does_the_same() -> None:
     best = shrinker.shrink()
 
     assert len(best.faults) == 1
+    assert shrinker.is_minimal
     assert shrinker.broken.what == "late"
 
 

@@ -11,6 +11,7 @@ import executors
 import hypothesis
 import schedulers
 
+from mesos_actor import MesosActorError
 from mesos_actor.testing import SIM_SETTINGS, Plan, Run, SimCluster, SimFramework, cluster, fault_plans, run_of
 
 Story = Callable[[Any, Plan], None]
@@ -132,13 +133,13 @@ class Search(NamedTuple):
     """The plans that a search has played, and the failure of the last one if it has found any."""
 
     plans: list[Plan]
-    failure: AssertionError | None
+    failure: Exception | None
 
 
 def search(story: Story, program: type, seed: int, examples: int = 100) -> Search:
     """Search as a test with `@given(plan=fault_plans())` does, but stop at the first failure."""
     plans: list[Plan] = []
-    failures: list[AssertionError] = []
+    failures: list[Exception] = []
     phases = (hypothesis.Phase.generate, hypothesis.Phase.target)
 
     @hypothesis.seed(seed)
@@ -150,7 +151,7 @@ def search(story: Story, program: type, seed: int, examples: int = 100) -> Searc
         plans.append(plan)
         try:
             story(program, plan)
-        except AssertionError as error:
+        except (AssertionError, MesosActorError) as error:
             failures.append(error)
 
     attempt()

@@ -11,7 +11,7 @@ from ...protocol.errors import ConfigError
 from ..world import faults
 from ..world.faults import LAUNCH_FATES, AnyFault, LaunchFate
 from ..world.host import Host
-from ..world.plan import with_hosts
+from ..world.plan import SeededPlan, with_hosts
 from ..world.world import World
 from .agents import SimAgent
 from .frameworks import SimFramework
@@ -102,6 +102,8 @@ class Faults:
             return f"{fault.host} is no agent"
         if isinstance(fault, faults.BitRot) and not hosts[fault.host].files.names():
             return f"{fault.host} has no registry; choose a master"
+        if isinstance(fault, faults.COUNTED) and isinstance(self._world.plan, SeededPlan):
+            return ""  # chances apply to every disk, so this is no mistake of the test
         if isinstance(fault, _ENDING) and not hosts[fault.host].restartable:
             return f"{fault.host} runs one object, which cannot restart; give `sim.spawn` a class or a function"
         return ""

@@ -238,7 +238,8 @@ class Nemesis:
         possible: dict[str, Timed] = {
             "isolate": faults.Isolate(name, at_us, lasts_us, is_one_way),
             "pause": faults.Pause(name, at_us, lasts_us),
-            "clock": faults.Clock(name, at_us, rng.choice((-1_000, 1_000)) * SECOND_US),
+            # A real process counts on a monotonic clock, and sees a step only after its restart, as it does these.
+            "clock": faults.Clock(name, at_us, rng.choice((-1_000, -30)) * SECOND_US, drift_ppm=200),
             "copy": faults.Copy(name, at_us),
             "stuck": faults.Stuck(name, at_us, lasts_us),
         }

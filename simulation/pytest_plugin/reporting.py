@@ -69,7 +69,7 @@ class Failure:
             )
         ]
         if unmet := world.plan.unmet():
-            lines.append(f"\n{len(unmet)} faults of the plan never occurred, such as: {unmet[0].text()}")
+            lines.append(f"\n{len(unmet)} of the plan's faults never occurred, such as: {unmet[0].text()}")
         if whole_trace:
             trace = world.trace()[-MAX_TRACE_LINES:]
             lines += ["", f"the last {len(trace)} events:", *trace]

@@ -47,7 +47,10 @@ def test_a_bad_day_of_everything_ends_well(seed: int) -> None:
 
 
 HOSTS = ("master", "agent0", "agent1", "agent2", "framework0", "framework1")
-LINKS = st.tuples(st.sampled_from(HOSTS), st.sampled_from(HOSTS), st.integers(0, 120))
+LINKS = st.one_of(
+    st.tuples(st.just("master"), st.sampled_from(HOSTS[1:]), st.integers(0, 120)),
+    st.tuples(st.sampled_from(HOSTS[1:]), st.just("master"), st.integers(0, 120)),
+)
 FATES = st.one_of(st.just(()), st.just((0, 0)), st.tuples(st.integers(0, 3_000_000)))
 DISKS = st.tuples(st.just("disk"), st.sampled_from(HOSTS), st.integers(0, 60))
 

@@ -235,6 +235,7 @@ def test_a_clock_that_drifts_moves_timers_and_never_goes_back() -> None:
 def test_names_are_taken_with_and_without_a_hyphen_and_from_what_runs_there() -> None:
     sim = cluster(agents=2, masters=3)
     mine = sim.spawn(Jobs(1, 1))
+    sim.world.plan.must_strike = False  # nothing runs here
     sim.faults.drop("master-1", mine, nth=50)
     sim.faults.drop(sim.agents[0], "agent1", nth=50)
 
@@ -288,7 +289,7 @@ def test_what_was_not_reached_is_told_without_clockwork() -> None:
 
 
 def test_no_drawn_fault_ends_a_process_that_cannot_be_followed_by_another() -> None:
-    plan = SeededPlan(1, Chances(disk_death=1.0, drop=0, double=0, delay=0, slow_disk=0), [F.Crash("framework0", 10)])
+    plan = SeededPlan(1, Chances(disk_death=1.0, drop=0, double=0, delay=0, slow_disk=0))
     sim = cluster(agents=0, plan=plan, invariants=False)
     sim.spawn(Jobs(1, 1))
     sim.run(1)

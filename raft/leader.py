@@ -82,18 +82,24 @@ class Leadership:
         """The master whose disk is being replaced; empty if none."""
         return "" if self._replacement is None else self._replacement.name
 
+    @property
+    def is_at_rest(self) -> bool:
+        """Whether every follower has the whole log, and no read, transfer or change of members is pending."""
+        if self._reads or self.transferring or self.replacing or self.changes.is_pending:
+            return False
+        last_index = self._replica.journal.last_index
+        return all(follower.match_index == last_index for follower in self.progress.values())
+
     # -- sending ------------------------------------------------------------------------------------------------------
 
     def send_heartbeat(self) -> None:
         """Broadcast. The round is idle if every follower has answered the last one, and can learn nothing new."""
         last_index = self._replica.journal.last_index
-        self.broadcast(
-            self._announced_index == last_index
-            and all(
-                (follower.round, follower.match_index) == (self.round, last_index)
-                for follower in self.progress.values()
-            )
-        )
+        is_idle = self._announced_index == last_index
+        for follower in self.progress.values():
+            if follower.round != self.round or follower.match_index != last_index:
+                is_idle = False
+        self.broadcast(is_idle)
 
     def broadcast(self, is_idle: bool = False) -> None:
         """Start a new round: send each follower a heartbeat with the entries that it lacks."""
@@ -179,7 +185,10 @@ class Leadership:
             if message.next_index > 0 and progress.refused(message.next_index):
                 self._send(peer)
             return
-        news = progress.acknowledged(min(message.next_index, self._replica.journal.last_index + 1))
+        last_index = self._replica.journal.last_index
+        if progress.match_index == last_index and not progress.probing:
+            return  # it answers a heartbeat
+        news = progress.acknowledged(min(message.next_index, last_index + 1))
         if news and progress.counts:
             self._replica.engine.matched(peer, progress.match_index)
         self._send_entries(peer, progress)

@@ -298,7 +298,10 @@ class Journal:
     @property
     def dirty(self) -> bool:
         """Whether something waits for `sync`."""
-        return bool(self._runs) and any(run.records for run in self._runs)
+        for run in self._runs:  # noqa: SIM110 (`any` takes four times as long, and every turn asks)
+            if run.records:
+                return True
+        return False
 
     def term_at(self, index: int) -> int | None:
         """The term of the entry at `index`, which may be the base; None if the log does not have it."""

@@ -3,13 +3,17 @@
 It is a port (protocol/ports.py) that uses only a `Files` and its outlet, so it also runs in the simulator. Each turn
 passes messages to the replica and sends a leader's entries. A separate callback, run once those are really sent, syncs,
 ticks, sends the rest, applies and answers. Messages that depend on the disk are sent only after the sync.
+
+A turn that leaves nothing to do puts the replica at rest. From then on, until something other than a heartbeat happens,
+a turn only checks the timeouts and sends.
 """
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable, Generator, Mapping
-from typing import Any, Literal, TypeVarTuple
+from functools import lru_cache
+from typing import Any, Literal
 
 import msgspec
 
@@ -132,19 +136,29 @@ class SnapshotWriter:
         yield size_bytes
 
 
-PEER_MESSAGES = (RequestVote, Vote, AppendEntries, Appended, InstallChunk, ChunkTaken, TakeOver, Hello)
+PEER_MESSAGES = (AppendEntries, Appended, RequestVote, Vote, InstallChunk, ChunkTaken, TakeOver, Hello)
 ACCEPTS: Mapping[type[Message], Sender] = {
     **dict.fromkeys((*PEER_MESSAGES, TransferLeadership, ChangeMasters, ReadRegistry), Sender.KEY_HOLDER),
     DescribeMember: Sender.ANYBODY,
     **dict.fromkeys((Propose, DiskSpace, ReportCondition, WhoLeads), Sender.PORT),
 }
-Arguments = TypeVarTuple("Arguments")
 APPLIED_A_TURN = 2_000
 """Entries applied before other messages get their turn."""
 COMPACT_AGAIN_S = 10.0
 """The retry delay for a snapshot that failed on a full disk."""
 MAX_PENDING = 20_000
 """Proposals in the log that wait to be committed; past it further ones are refused."""
+
+
+@lru_cache(maxsize=64)
+def _member_at(sender: Address) -> str | None:
+    """The `host:port` in an address; None if its process does not listen."""
+    return node_of(sender).removeprefix("tcp://") if sender.startswith("tcp://") else None
+
+
+@lru_cache(maxsize=64)
+def _mailbox_of(member: str, mailbox: str) -> Address:
+    return Address(f"tcp://{member}/{mailbox}")
 
 
 class RegistryPort:
@@ -193,7 +207,7 @@ class RegistryPort:
         self._timer: TimerHandle | None = None
         self._timer_s = 0.0
         self._compact_at_s = 0.0
-        """The earliest time to retry a snapshot after a full disk."""
+        """The earliest time to retry a snapshot after a full disk; 0 if none waits."""
         self._refused_senders: set[str] = set()
         self._closed = False
         self.on_principals: Callable[[Mapping[bytes, Principal]], None] = lambda _: None
@@ -242,6 +256,7 @@ class RegistryPort:
 
     def use_settings(self, settings: NodeSettings) -> None:
         """Apply the settings that may change while the port runs."""
+        self.replica.rest = None
         self.replica.members.limit_version(settings.max_version)
         self.replica.election_timeout_ms = settings.election_timeout_ms
 
@@ -263,17 +278,35 @@ class RegistryPort:
             )
 
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
-        self._guarded(self._receive, sender, principal, message)
+        if not self._is_routine(message):
+            self.replica.rest = None
+        try:
+            self._receive(sender, principal, message)
+        except Exception as error:  # noqa: BLE001 (see `_on_error`)
+            self._on_error(error)
+
+    def _is_routine(self, message: Message) -> bool:
+        """Whether `_turn_at_rest` notices all that this message can change."""
+        if type(message) is AppendEntries:
+            return not message.entries
+        if type(message) is Appended:
+            return message.ok and not message.disk_problem
+        return type(message) is WhoLeads and type(self._notified) is Following
 
     def _receive(self, sender: Address, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message) and (type(message) in ACCEPTS or principal != LOCAL):
             self._refuse_stranger(sender, principal, message)
+        elif type(message) is WhoLeads:
+            if isinstance(self._notified, Following):
+                self._outlet.send(sender, self._notified)
+            else:
+                self._notified = None  # resend the full state to a restarted master, including pending changes
         elif isinstance(message, PEER_MESSAGES):
-            name = node_of(sender).removeprefix("tcp://")
-            if not sender.startswith("tcp://") or name == self.replica.name:
+            name = _member_at(sender)
+            if name is None or name == self.replica.name:
                 self._refuse_stranger(sender, principal, message)
             elif not self.room.blocked_since_us:  # otherwise we could not persist it; the peer will resend
-                if isinstance(message, Appended) and name in self.replica.members.others:
+                if type(message) is Appended and name in self.replica.members.others:
                     self._conditions.disk_problems[name] = message.disk_problem
                 self.replica.receive(name, message, self._now_s())
         elif isinstance(message, DescribeMember):
@@ -286,11 +319,6 @@ class RegistryPort:
             self._on_propose(sender, message)
         elif isinstance(message, DiskSpace | ReportCondition):
             self.room.on_disk(message, self.replica, self._log)
-        elif isinstance(message, WhoLeads):
-            if isinstance(self._notified, Following):
-                self._outlet.send(sender, self._notified)
-            else:
-                self._notified = None  # resend the full state to a restarted master, including pending changes
         else:
             self._log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
 
@@ -299,11 +327,15 @@ class RegistryPort:
         name = node.removeprefix("tcp://")
         if name == self.replica.engine.leader:
             self.replica.on_link_lost(name, self._now_s())
-            self._arm()
+            self._arm(self.replica.next_wake_s())
 
     def on_flush(self) -> None:
         """After the turn's messages: send a leader's entries, then sync and finish the turn."""
-        self._guarded(self._flush)
+        try:
+            if not self._turn_at_rest():
+                self._flush()
+        except Exception as error:  # noqa: BLE001 (see `_on_error`)
+            self._on_error(error)
 
     def _flush(self) -> None:
         if self.room.blocked_since_us:
@@ -321,6 +353,7 @@ class RegistryPort:
 
     def close(self) -> None:
         self._closed = True
+        self.replica.rest = None
         if self._timer is not None:
             self._timer.cancel()
         try:
@@ -339,27 +372,34 @@ class RegistryPort:
 
     def _settle_later(self, delay_us: int = 0) -> None:
         self._settling = True
+        self.replica.rest = None
         self._outlet.call_later(delay_us, self._settle)
 
-    def _guarded(self, step: Callable[[*Arguments], object], *arguments: *Arguments) -> bool:
-        """Run a step of the replica, and return whether the disk had room for it. A bug is fatal, like a bad disk: a
-        half-updated replica must stop, and a restart trusts only the disk."""
+    def _guarded(self, step: Callable[[], object]) -> bool:
+        """Run a step of the replica, and return whether the disk had room for it."""
         try:
-            step(*arguments)
-        except DiskFull as error:
-            self._wait_for_room(error)
+            step()
+        except Exception as error:  # noqa: BLE001 (see `_on_error`)
+            self._on_error(error)
             return False
-        except StorageError:
-            raise
-        except Exception as error:
+        return True
+
+    def _on_error(self, error: Exception) -> None:
+        """Wait for room if the disk is full, and raise any other error again. A bug is fatal, like a bad disk: a
+        half-updated replica must stop, and a restart trusts only the disk."""
+        if isinstance(error, DiskFull):
+            self._wait_for_room(error)
+            return
+
+        if not isinstance(error, StorageError):
             self._settling = True  # there is no next turn
             text = f"registry: a bug has stopped this replica halfway, and it must not go on: {error!r}"
             self._outlet.call_later(0, lambda: self._end(text))
-            raise  # to be logged with its traceback
-        return True
+        raise error
 
     def _wait_for_room(self, error: DiskFull) -> None:
         """Hold messages that depend on the disk and retry the turn soon. A leader with peers eventually steps down."""
+        self.replica.rest = None
         if self.room.record_failure(str(error)):
             self._log("registry_waits_for_disk", "warning", text=str(error))
         if isinstance(self._notified, Leading) and self.replica.engine.others and self.room.must_step_down():
@@ -376,6 +416,9 @@ class RegistryPort:
 
     def _turn(self) -> None:
         """Sync all writes, then do the work that waited for the sync."""
+        if self._turn_at_rest():
+            return
+
         replica = self.replica
         self._persist_identity()
         if replica.members.identity.removed:
@@ -411,7 +454,33 @@ class RegistryPort:
         replica.members.warnings.clear()
         if self._has_more() or self._writer.is_writing:
             self._settle_later()
-        self._arm()
+        elif self._may_rest():
+            replica.try_to_rest()
+        self._arm(self.replica.next_wake_s())
+
+    def _may_rest(self) -> bool:
+        """Whether the port itself waits for nothing: no turn, snapshot, operator's request or end of a condition."""
+        if self._settling or self._compact_at_s or self._operators.are_pending:
+            return False
+        return not (isinstance(self._notified, Leading) and self._conditions.are_reported)
+
+    def _turn_at_rest(self) -> bool:
+        """Run the short turn of a replica at rest. Returns False, and ends the rest, if a whole turn is needed."""
+        replica = self.replica
+        if replica.rest is None:
+            return False
+
+        wake_s = replica.tick_at_rest(replica.rest, self._now_s())
+        if wake_s is None:
+            replica.rest = None
+            return False
+
+        if outbox := replica.outbox:
+            replica.outbox = []
+            self._emit(outbox)
+        if self._timer is None or wake_s < self._timer_s:
+            self._arm(wake_s)
+        return True
 
     def _has_more(self) -> bool:
         """Whether another turn is needed even without new input."""
@@ -432,11 +501,12 @@ class RegistryPort:
 
     def _emit(self, messages: list[tuple[str, Message]]) -> None:
         for name, message in messages:
-            self._outlet.send(Address(f"tcp://{name}/{self._outlet.name}"), self.room.with_disk_problem(message))
+            self._outlet.send(_mailbox_of(name, self._outlet.name), self.room.with_disk_problem(message))
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""
         if self._now_s() >= self._compact_at_s:
+            self._compact_at_s = 0.0
             try:
                 if size_bytes := self._writer.step():
                     self._log("registry_snapshot", index=self.replica.snapshot_index, bytes=size_bytes)
@@ -444,9 +514,8 @@ class RegistryPort:
                 self._compact_at_s = self._now_s() + COMPACT_AGAIN_S
                 self._log("registry_snapshot_waits", "warning", text=str(error))
 
-    def _arm(self) -> None:
-        """Wake up when the replica has something to do."""
-        wake_s = self.replica.next_wake_s()
+    def _arm(self, wake_s: float) -> None:
+        """Wake up at `wake_s` at the latest."""
         if self._timer is not None:
             if self._timer_s <= wake_s:
                 return
@@ -460,8 +529,9 @@ class RegistryPort:
 
     def _on_timer(self) -> None:
         self._timer = None
-        if self._now_s() < self.replica.next_wake_s():
-            self._arm()  # the deadline has moved, for example by a heartbeat
+        wake_s = self.replica.next_wake_s()
+        if self._now_s() < wake_s:
+            self._arm(wake_s)  # the deadline has moved, for example by a heartbeat
         elif not self._settling:
             self._settle()
 

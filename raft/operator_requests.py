@@ -206,6 +206,11 @@ class OperatorRequests:
             text = "This master does not lead; ask the leader, or this one with --stale"
             self._refuse(sender, message.operation_id, "not-leading", text, leader)
 
+    @property
+    def are_pending(self) -> bool:
+        """Whether a request waits for `settle`."""
+        return bool(self._readers or self._transfers)
+
     def settle(self) -> None:
         """Answer the pending requests that have completed or failed."""
         replica = self._replica

@@ -25,6 +25,8 @@ class ClockOffset(Struct, eq=False):
     """
 
     ahead_us: int | None = None
+    apart_us: int = 0
+    """`ahead_us` if the offset reaches APART_US even allowing for measurement error, else 0."""
     _took_us: int = 0
     _age: int = 0
 
@@ -38,13 +40,7 @@ class ClockOffset(Struct, eq=False):
         self.ahead_us = theirs_us - (asked_us + now_us) // 2
         self._took_us = took_us
         self._age = 0
-
-    @property
-    def apart_us(self) -> int:
-        """`ahead_us` if the offset reaches APART_US even allowing for measurement error, else 0."""
-        if self.ahead_us is None or abs(self.ahead_us) - self._took_us // 2 < APART_US:
-            return 0
-        return self.ahead_us
+        self.apart_us = self.ahead_us if abs(self.ahead_us) - took_us // 2 >= APART_US else 0
 
 
 SILENT_S = 5.0
@@ -147,6 +143,11 @@ class MasterConditions:
     def changes(self, others: Mapping[str, Progress], now_s: float) -> list[ReportCondition]:
         """Return the conditions that have begun, changed or ended since the last call."""
         return [*self._clocks(others), *self._absences(others, now_s), *self._disks()]
+
+    @property
+    def are_reported(self) -> bool:
+        """Whether any condition has begun and not ended."""
+        return bool(self._silent) or any(self._ahead_s.values()) or any(self._reported_disks.values())
 
     def forget(self, name: str) -> list[ReportCondition]:
         """Return the conditions that end because a master is no longer one."""

@@ -91,6 +91,10 @@ class Unrest:
             self.is_excused = False
         return 1 << max(0, level - 1)
 
+    def has_noted(self, term: int) -> bool:
+        """Whether `slowdown` has seen this term, after which its factor can only fall."""
+        return term == self._term
+
 
 class Hooks(Protocol):
     """Callbacks from the engine to its owner."""
@@ -335,23 +339,48 @@ class Engine:
         if self.leads or now_s > self.election_deadline_s:  # otherwise pysyncobj has nothing to do
             self._core.doTick(0.0)
 
+    def tick_at_rest(self, now_s: float) -> float | None:
+        """Like `tick` while the whole log is committed. Returns when the next tick is due; or None, having done
+        nothing, if a timeout may have passed."""
+        core = self._core
+        if core._SyncObj__raftState != _LEADER:
+            deadline_s = core._SyncObj__raftElectionDeadline
+            return deadline_s if now_s <= deadline_s else None
+
+        overdue_s = now_s - core.conf.leaderFallbackTimeout
+        for answered_s in core._SyncObj__lastResponseTime.values():
+            if answered_s <= overdue_s:
+                return None
+
+        if now_s > core._SyncObj__newAppendEntriesTime:
+            _CLOCK[0] = now_s
+            core._SyncObj__sendAppendEntries()
+        return core._SyncObj__newAppendEntriesTime
+
     def postpone_election(self, now_s: float) -> None:
         """Restart the random election timeout, because a leader exists or may exist."""
         self._core._SyncObj__raftElectionDeadline = now_s + self._core._SyncObj__generateRaftTimeout()
 
-    def postpone_idle_election(self, now_s: float, luck: float) -> None:
-        """Restart the election timeout after an idle heartbeat of the leader. `luck` is random, from 0 to 1.
+    def postpone_idle_election(self, leader: str, now_s: float, luck: float) -> None:
+        """Restart the election timeout after an idle heartbeat of `leader`. `luck` is random, from 0 to 1.
 
         Its lower bound rises by the longer pause, so a leader may stall for as long as otherwise. Its upper bound
         stays, so a silent one is replaced as soon. Random times in that narrow range would split more votes, so the
         followers, whose logs are equal, take turns in the order of their names.
         """
         timing = self._timing
-        followers = [other for other in self.others if other != self.leader]
+        followers = 1
+        position = 0
+        for other in self.others:
+            if other != leader:
+                followers += 1
+                position += other < self.me
+
+        core = self._core
         least_ms = timing.election_min_ms + (timing.idle_factor - 1) * timing.heartbeat_ms
-        turn_ms = max(0, timing.election_max_ms - least_ms) / (len(followers) + 1)
-        turns = sum(other < self.me for other in followers) + luck / 2
-        self.election_deadline_s = now_s + self.slowdown * (least_ms + turns * turn_ms) / 1_000
+        turn_ms = max(0, timing.election_max_ms - least_ms) / followers
+        turns = position + luck / 2
+        core._SyncObj__raftElectionDeadline = now_s + core.slowdown * (least_ms + turns * turn_ms) / 1_000
 
     def plan_heartbeat(self, now_s: float, is_idle: bool) -> None:
         """Put off the next heartbeat after an idle one. Otherwise, end such a pause."""
@@ -376,7 +405,8 @@ class Engine:
     def follow(self, leader: str, now_s: float, grace_s: float) -> None:
         """Accept `leader` as the leader of the current term, and add `grace_s` to the next election timeout."""
         self.postpone_election(now_s + grace_s)
-        self._core._SyncObj__setState(0)
+        if self._core._SyncObj__raftState != 0:
+            self._core._SyncObj__setState(0)
         self._core._SyncObj__raftLeader = self._peers.get(leader) or _Peer(leader)  # it may be newer than our list
 
     def on_vote_request(self, candidate: str, term: int, last_index: int, last_term: int, now_s: float) -> None:

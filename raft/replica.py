@@ -20,6 +20,8 @@ import zlib
 from collections.abc import Callable
 from typing import Any
 
+from msgspec import Struct
+
 from ..protocol.errors import PeerError, StorageError
 from ..protocol.ids import Term
 from ..protocol.messages.base import Message
@@ -38,7 +40,7 @@ from ..protocol.messages.raft import (
 from .leader import Leadership
 from .log import Identity, Journal
 from .membership import Membership
-from .progress import EncodedSnapshot
+from .progress import SILENT_S, EncodedSnapshot, Progress
 from .pysyncobj_core import Engine, Timing, Unrest
 from .segment import REPAIR
 from .snapshot import Assembly, Snapshot, SnapshotStore, decode_snapshot
@@ -47,6 +49,19 @@ from .state_machine import RegistryStateMachine, Result, decode_image
 PeerMessage = RequestVote | Vote | AppendEntries | Appended | InstallChunk | ChunkTaken | TakeOver | Hello
 HELLO_S = 0.5
 """The interval between Hello messages from a disk that is not a member yet."""
+
+
+class Rest(Struct, eq=False):
+    """What stays the same while a replica only exchanges heartbeats."""
+
+    origin: Origin
+    leader: str
+    last_entry: tuple[int, int]
+    """Its index and term. It is committed."""
+    followers: tuple[Progress, ...]
+    """Empty unless this replica leads."""
+    admitted: dict[str, Origin] = {}
+    """Member -> the origin of its last message, which has passed the checks of `receive`."""
 
 
 class Replica:
@@ -63,6 +78,8 @@ class Replica:
         now_s: float,
         keep_entries: int,
     ) -> None:
+        self.rest: Rest | None = None
+        """Set by `try_to_rest`. The owner clears it before any input other than a heartbeat or its acceptance."""
         self.journal = journal
         self.machine = machine
         self.members = Membership(identity, machine)
@@ -143,6 +160,8 @@ class Replica:
 
     @property
     def origin(self) -> Origin:
+        if self.rest is not None:
+            return self.rest.origin
         return self.members.origin(self.engine.term)
 
     @property
@@ -166,14 +185,19 @@ class Replica:
     @property
     def grace_s(self) -> float:
         """How much longer than `election_min_ms` a leader may be silent while its links are open."""
+        if not self.election_timeout_ms:
+            return 0.0
         return max(0, self.election_timeout_ms - self._timing.election_min_ms) / 1_000
 
     def next_wake_s(self) -> float:
         """When `tick` must be called at the latest; infinity for a group of one that has its leader."""
         engine = self.engine
-        if engine.leads and not engine.others and not self.leadership.progress:
+        if not engine.leads:
+            wake_s = engine.election_deadline_s
+        elif engine.others or self.leadership.progress:
+            wake_s = engine.next_heartbeat_s
+        else:
             return math.inf
-        wake_s = engine.next_heartbeat_s if engine.leads else engine.election_deadline_s
         return min(wake_s, self._hello_at_s) if self.members.waiting else wake_s
 
     # -- time ---------------------------------------------------------------------------------------------------------
@@ -197,6 +221,32 @@ class Replica:
         if campaigning and engine.state != "follower":
             self._taking_over = False
         self.leadership.advance_changes(now_s)
+
+    def try_to_rest(self) -> None:
+        """Set `rest` if there are other members, the whole log is applied, and nothing is under way."""
+        engine = self.engine
+        if not engine.others or engine.applied_index != self.journal.last_index:
+            return
+        if self.members.waiting or self._taking_over or engine.slowdown != 1 or not self._unrest.has_noted(engine.term):
+            return
+
+        last_entry = (self.journal.last_index, self.journal.last_term)
+        if not engine.leads:
+            self.rest = Rest(self.origin, engine.leader, last_entry, ())
+        elif self.leadership.is_at_rest:
+            self.rest = Rest(self.origin, engine.leader, last_entry, tuple(self.leadership.progress.values()))
+
+    def tick_at_rest(self, rest: Rest, now_s: float) -> float | None:
+        """Send a heartbeat if one is due, and return `next_wake_s`. Returns None instead if `tick` is needed, or if
+        there is something to report."""
+        if self.members.warnings:
+            return None
+        for follower in rest.followers:
+            if follower.clock.apart_us or now_s - follower.answered_s > SILENT_S:
+                return None
+
+        self.now_s = now_s
+        return self.engine.tick_at_rest(now_s)
 
     def _is_free_to_campaign(self) -> bool:
         if not self.members.may_campaign:
@@ -239,6 +289,11 @@ class Replica:
         """Handle a message from the master `peer`, which may be newer than our list. Raises StorageError if this disk
         must no longer be used."""
         self.now_s = now_s
+        rest = self.rest
+        if rest is not None and rest.admitted.get(peer) == message.origin:
+            self._HANDLERS[type(message)](self, peer, message)
+            return
+
         ours = self.members.cluster_id
         theirs = message.origin.cluster_id
         if ours and theirs and ours != theirs:
@@ -252,6 +307,8 @@ class Replica:
                 self.send(peer, self.members.hello(self.engine.term, peer, message.origin.storage_id))
         elif theirs or isinstance(message, Hello) or peer in self.members.others or peer in self.leadership.progress:
             self.members.heard(peer, message.origin)
+            if rest is not None and peer in self.members.others:
+                rest.admitted[peer] = message.origin
             self._HANDLERS[type(message)](self, peer, message)
 
     def _on_hello(self, peer: str, message: Hello) -> None:
@@ -332,6 +389,7 @@ class Replica:
     def adopt(self, term: int) -> None:
         """Move to a newer term. A learner marks its vote as used, because the lost disk may have voted in it."""
         self._may_campaign = self._taking_over = False
+        self.rest = None
         self.engine.adopt_term(term, None if self.members.may_campaign else self.name)
 
     # -- following ----------------------------------------------------------------------------------------------------
@@ -339,11 +397,13 @@ class Replica:
     def _follow(self, peer: str, term: int) -> bool:
         """Accept `peer` as the leader of `term`. Returns False if that claim is outdated."""
         engine = self.engine
-        if term < engine.term or (term == engine.term and engine.leads):
+        own_term = engine.term
+        if term < own_term or (term == own_term and engine.leads):
             return False
-        if term > engine.term:
+        if term > own_term:
             self.adopt(term)
-        if peer != engine.leader:
+        if peer != (engine.leader if self.rest is None else self.rest.leader):
+            self.rest = None
             self._assembly = Assembly()  # another leader's snapshot may be an older one
         engine.follow(peer, self.now_s, self.grace_s)
         self.heard_s = self.now_s
@@ -359,31 +419,44 @@ class Replica:
             self._refuse(peer, message, 0)
             return
         if message.is_idle and not self._taking_over:
-            self.engine.postpone_idle_election(self.now_s + self.grace_s, self._rng.random())
+            self.engine.postpone_idle_election(peer, self.now_s + self.grace_s, self._rng.random())
         self.ahead_us = message.ahead_us
+
+        rest = self.rest
+        if rest is not None and not message.entries and rest.last_entry == (message.prev_index, message.prev_term):
+            matched: int | None = message.prev_index
+        else:
+            matched = self._take_entries(peer, message)
+        if matched is not None:
+            time_us = self.now_us if message.time_us else 0
+            self.send(
+                peer,
+                Appended(self.origin, message.round, matched + 1, ok=True, time_us=time_us, asked_us=message.time_us),
+            )
+
+    def _take_entries(self, peer: str, message: AppendEntries) -> int | None:
+        """Write and commit as the leader says. Returns the last index that matches its log; None if they do not fit."""
         journal = self.journal
         previous = message.prev_index
         entries = message.entries
         if entries and any(entry.index != previous + 1 + at for at, entry in enumerate(entries)):
             self.members.warnings.append(f"{peer} sent entries with a hole")
-            return
+            return None
         first = journal.first_index
         last = journal.last_index
         if previous > last:
             self._refuse(peer, message, last + 1)
-            return
+            return None
         if previous < first:  # that part is committed, and in our snapshot
             entries = tuple(entry for entry in entries if entry.index > first)
             previous = max(first, previous)
         elif journal.term_at(previous) != message.prev_term:
             self._refuse(peer, message, self._resend_index(previous))
-            return
+            return None
         matched = self._write(entries, previous)
-        self.engine.commit(max(self.engine.commit_index, min(message.commit_index, matched)))
-        time_us = self.now_us if message.time_us else 0
-        self.send(
-            peer, Appended(self.origin, message.round, matched + 1, ok=True, time_us=time_us, asked_us=message.time_us)
-        )
+        if message.commit_index > self.engine.commit_index:
+            self.engine.commit(min(message.commit_index, matched))
+        return matched
 
     def _resend_index(self, previous: int) -> int:
         """The index from which the leader should resend, skipping back over the whole conflicting term."""
@@ -475,9 +548,10 @@ class Replica:
         return index
 
     def _on_appended(self, peer: str, message: Appended) -> None:
-        if message.origin.term > self.engine.term:
+        own_term = self.engine.term
+        if message.origin.term > own_term:
             self.adopt(message.origin.term)
-        elif message.origin.term == self.engine.term and self.engine.leads:
+        elif message.origin.term == own_term and self.engine.leads:
             self.leadership.on_appended(peer, message)
 
     def _on_chunk_taken(self, peer: str, message: ChunkTaken) -> None:

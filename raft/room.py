@@ -89,6 +89,6 @@ class Room:
 
     def with_disk_problem(self, message: Message) -> Message:
         """Return `message`, with the disk problem if it is an answer to the leader."""
-        if self.condition and isinstance(message, Appended):
+        if type(message) is Appended and self.condition:
             return replace(message, disk_problem=self.condition)
         return message

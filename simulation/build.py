@@ -117,7 +117,7 @@ def cluster(
     if invariants:
         watched = [kind(sim) for kind in INVARIANTS]
         sim.final_checks += [invariant.finish for invariant in watched]
-        world.invariants.append(Watch(watched))
+        world.invariants.append(Watch(watched).__call__)  # Python calls a method faster than an object
     return sim
 
 

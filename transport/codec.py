@@ -19,7 +19,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Union
 
 import msgspec
@@ -279,8 +279,13 @@ class Batch:
 
 def encode_header(node: Node, epoch: int, sequence: int, count: int, notice: str = "") -> bytes:
     """Encode the header of a frame from `node` with `count` envelopes."""
-    header = _encoder.encode((PROTOCOL_VERSION, node, epoch, sequence, notice))
-    return b"\x96%b\xdd%b" % (header[1:], count.to_bytes(4, "big"))
+    return _encoder.encode((PROTOCOL_VERSION, node, epoch, sequence, notice, _array_header(count)))
+
+
+@lru_cache(maxsize=FRAME_TARGET_MESSAGES)
+def _array_header(count: int) -> msgspec.Raw:
+    """The start of an array with `count` items (msgpack's spec.md, "array 32")."""
+    return msgspec.Raw(b"\xdd" + count.to_bytes(4, "big"))
 
 
 # -- frames in ------------------------------------------------------------------------------------------------------

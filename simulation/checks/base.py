@@ -6,7 +6,7 @@ which proves that it can fail (tests/simulation/checks/test_base.py).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import ClassVar, NoReturn
 
 from msgspec.structs import replace
@@ -32,7 +32,7 @@ from ...protocol.validation.task_queue import array_error
 from ..cluster.agents import SimAgent
 from ..cluster.cluster import SimCluster
 from ..cluster.frameworks import SimFramework
-from ..world.trace import Event, abbreviated
+from ..world.trace import ABBREVIATIONS, Event, abbreviated
 from ..world.world import InvariantViolation, World
 
 LOOK_AT_ALL_EVERY = 50
@@ -93,8 +93,11 @@ class ClusterInvariant:
 
     def leader_on(self, host: str) -> Master | None:
         """The leading master, if it runs on `host`."""
-        leader = self.sim.leading_host() if self.sim.is_master(host) else None
-        return leader.actor if leader is not None and leader.name == host else None
+        master = self.sim.master_on.get(host)
+        actor = None if master is None else master.running
+        if actor is None or actor.leadership is None or self.sim.leading_host() is not master:
+            return None
+        return actor
 
     def agent_on(self, host: str) -> SimAgent | None:
         """The agent on the host of this name, if any.
@@ -128,20 +131,24 @@ class Watch:
     """
 
     def __init__(self, invariants: Iterable[ClusterInvariant]) -> None:
-        self._lookers: dict[type[Message] | str, list[ClusterInvariant]] = {}
+        self._looks: dict[type[Message] | str, list[Callable[[Event], None]]] = {}
         for invariant in invariants:
             for like in invariant.looks_at:
-                self._lookers.setdefault(like, []).append(invariant)
+                self._looks.setdefault(like, []).append(invariant.look)
 
     def __call__(self, world: World, event: Event) -> None:
         like = event.kind if event.message is None else type(event.message)
-        for invariant in self._lookers.get(like, ()):
-            invariant.look(event)
-        if like == "timer":
-            for invariant in self._lookers.get(f"timer {event.detail}", ()):
-                invariant.look(event)
-        for part in event.message.accepts if type(event.message) is AcceptGang else abbreviated(event.message):
-            self(world, replace(event, message=part))
+        for look in self._looks.get(like, ()):
+            look(event)
+        if event.kind == "timer":
+            for look in self._looks.get(f"timer {event.detail}", ()):
+                look(event)
+        elif type(event.message) is AcceptGang:
+            for accept in event.message.accepts:
+                self(world, replace(event, message=accept))
+        elif like in ABBREVIATIONS:
+            for part in abbreviated(event.message):
+                self(world, replace(event, message=part))
 
 
 class NothingPromisedTwice(ClusterInvariant):
@@ -158,7 +165,7 @@ class NothingPromisedTwice(ClusterInvariant):
     def look(self, event: Event) -> None:
         if self.sim.is_master(event.host):
             master = self.sim.leading()
-            if master is not None:
+            if master is not None and (event.message is not None or master.offers):
                 for agent in self._touched(master, event):
                     self._judge(master, agent)
         elif isinstance(event.message, LaunchContainer) and event.sender == AGENT:

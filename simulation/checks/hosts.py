@@ -59,7 +59,12 @@ class QuarantineNeedsEvidence(ClusterInvariant):
         self.finish()
 
     def finish(self) -> None:
-        for cluster in (master.actor.cluster for master in self.sim.masters if master.leads):
+        for master in self.sim.masters:
+            actor = master.running
+            if actor is None or actor.leadership is None:
+                continue
+
+            cluster = actor.leadership.cluster
             for agent_id, frameworks in cluster.withheld.items():
                 witnesses = {
                     framework_id

@@ -125,9 +125,9 @@ class NobodyIsLeftWaiting(ClusterInvariant):
         self._heard: set[str] = set()
 
     def look(self, event: Event) -> None:
-        if isinstance(event.message, Offers):
+        if type(event.message) is Offers:
             self._heard.add(event.host)
-        elif self.sim.is_master(event.host) and event.time_us >= self._next_us:
+        elif event.time_us >= self._next_us and self.sim.is_master(event.host):
             self._next_us = event.time_us + LOOK_EVERY_US
             self._look(event.time_us)
 

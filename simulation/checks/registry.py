@@ -33,7 +33,7 @@ class OneLeaderATerm(ClusterInvariant):
 
     def look(self, event: Event) -> None:
         master = self.sim.master_on.get(event.host)
-        if master is not None and master.up:
+        if master is not None and master.host.process is not None:
             engine = master.replica.engine
             if engine.leads and self._leaders.setdefault(engine.term, event.host) != event.host:
                 self.fail(f"{event.host} and {self._leaders[engine.term]} both lead in term {engine.term}")
@@ -55,20 +55,20 @@ class LeadersGetTheirTime(ClusterInvariant):
 
     def look(self, event: Event) -> None:
         message = event.message
-        if isinstance(message, TakeOver):
+        if type(message) is TakeOver:
             self._asked[event.host] = max(self._asked.get(event.host, 0), message.origin.term)
         elif event.kind in ("start", "link_lost"):
             self._heard.pop(event.host, None)
-        elif isinstance(message, AppendEntries) or event.host in self._heard:
+        elif type(message) is AppendEntries or event.host in self._heard:
             master = self.sim.master_on.get(event.host)
-            if master is not None and master.up:
+            if master is not None and master.running is not None:
                 self._judge(master, message)
 
     def _judge(self, master: SimMaster, message: Message | None) -> None:
         replica = master.replica
         engine = replica.engine
         if engine.state == "follower":
-            if isinstance(message, AppendEntries) and message.origin.term == engine.term:
+            if type(message) is AppendEntries and message.origin.term == engine.term:
                 self._heard[master.name] = (engine.term, replica.now_s)
             return
         term, heard_s = self._heard.pop(master.name, (-1, -math.inf))
@@ -101,9 +101,9 @@ class OneHistory(ClusterInvariant):
         if master is not None and len(master.applied) != self._seen.get(event.host):
             self._compare(master)
         message = event.message
-        if isinstance(message, Committed) and event.sender == "/registry":
+        if type(message) is Committed and event.sender == "/registry":
             self._acknowledge(message)
-        elif isinstance(message, Leading) and event.sender == "/registry":
+        elif type(message) is Leading and event.sender == "/registry":
             self._judge_leader(event.host, message)
 
     def _compare(self, master: SimMaster) -> None:

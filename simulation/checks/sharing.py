@@ -53,6 +53,8 @@ class OffersInvariant(ClusterInvariant):
     def look(self, event: Event) -> None:
         if (master := self.leader_on(event.host)) is None:
             return
+        if not master.offers and self._seen[:2] == (master, master.term):
+            return
         is_new = self._seen[:2] != (master, master.term)
         new = master.offers.after(-1 if is_new else self._seen[2], len(master.offers))
         if new:

@@ -365,9 +365,10 @@ class SimCluster:
         for master in self.masters:  # a plain loop: invariants ask this after most events
             if master.newest_term > newest_term:
                 newest_term = master.newest_term
-            if (actor := master.running) is not None and actor.leading and actor.term > found_term:
+            actor = master.running
+            if actor is not None and actor.leadership is not None and actor.leadership.facts.number > found_term:
                 found = master
-                found_term = actor.term
+                found_term = actor.leadership.facts.number
         return found if found_term >= newest_term else None
 
     def live_tasks(self) -> Iterator[tuple[str, str]]:

@@ -195,6 +195,7 @@ class SimMaster:
         )
         if self._history is not None:
             port.begin_copy_check = lambda: cast(HistoryPort, self.host.port("history")).begin_copy_check()
+        self._newest_port = port
         return port
 
     def _observe(self, index: int, term: int, data: bytes) -> None:
@@ -237,7 +238,9 @@ class SimMaster:
     @property
     def replica(self) -> Replica:
         """The running replica. Raises LookupError while its host is down."""
-        return self.registry.replica
+        if self.host.process is None:
+            raise LookupError(f"{self.name}: port 'registry' does not run")
+        return self._newest_port.replica
 
     @property
     def leads(self) -> bool:

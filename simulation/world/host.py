@@ -409,15 +409,14 @@ class SimOutlet:
         self.rng = random.Random(f"{host.kernel.seed}/{host.name}/{name}/{host.incarnation}/port")
         self.over = False
         """The machine it ran on was switched off."""
+        self.now_us = host.clock_us
+        self._address = local(name)
         self._host = host
         self._process = process
 
     @property
     def node(self) -> Node:
         return self._host.node
-
-    def now_us(self) -> int:
-        return self._host.clock_us()
 
     def send(self, to: Address, message: Message, cause: str = "") -> None:
         process = self._process or self._host.process
@@ -432,7 +431,7 @@ class SimOutlet:
 
     def _send_now(self, process: Process, to: Address, message: Message, cause: str) -> None:
         if not process.over:
-            process.send_from(self.name, local(self.name), cause, to, message)
+            process.send_from(self.name, self._address, cause, to, message)
             process.transport.flush()
 
     def call_later(self, delay_us: int, fn: Callable[[], None]) -> SimTimer:

@@ -21,12 +21,13 @@ from __future__ import annotations
 import random
 import re
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
+from math import floor
 
 import msgspec
 
 from ...protocol.errors import LocalError, PeerError
-from ...protocol.ids import Address, Node, Principal, address
+from ...protocol.ids import Address, Node, Principal, actor_of, address, node_of
 from ...protocol.messages.base import Message
 from ...transport.codec import Batch, read_frame
 from ...transport.link import FrameVerdict, Incoming, Outgoing
@@ -36,8 +37,16 @@ from .faults import Fate
 from .plan import NORMAL, Plan
 from .schedule import Schedule
 
+_LATE = FrameVerdict.LATE
 _FOREVER_US = 1 << 62
 _DIALABLE = re.compile(r"tcp://[^/\s]+:[0-9]{1,5}")
+_join_address = lru_cache(maxsize=1_024)(address)
+
+
+@lru_cache(maxsize=1_024)
+def split_address(where: Address) -> tuple[Node, str]:
+    """Return the node and the actor of an address."""
+    return node_of(where), actor_of(where)
 
 
 class NetworkSettings(msgspec.Struct, frozen=True, kw_only=True):
@@ -119,14 +128,14 @@ class SimTransport:
         if self.closed:
             return
         batch = Batch()
-        node, _, actor = to.rpartition("/")
+        node, actor = split_address(to)
         try:
             batch.add(actor, sender, cause, message)
         except LocalError as error:
             self._network.counts["refused"] += 1
             self.refused = str(error)
             return
-        self._queue.append((Node(node), batch))
+        self._queue.append((node, batch))
 
     def flush(self) -> None:
         if self._queue:
@@ -247,7 +256,7 @@ class Network:
         """Transmit a frame, applying its fate from the plan."""
         settings = self.settings
         draw = self._jitters.get((source.host, destination.host)) or self._jitter(source.host, destination.host)
-        jitter_us = int(draw() * (settings.jitter_us + 1))  # 3 times as fast as randrange
+        jitter_us = floor(draw() * (settings.jitter_us + 1))  # 3 times as fast as randrange
         fate = self._plan.fate(source.host, destination.host)
         fifo = settings.fifo or self._plan.calm
         if fate != NORMAL:
@@ -273,21 +282,25 @@ class Network:
     ) -> None:
         half = link.halves[source.node]
         schedule = self._schedule
-        for copy, extra_us in enumerate(fate):
-            arrival_us = schedule.now_us + self.settings.latency_us + jitter_us + extra_us
-            if copy == 0:
-                if fifo:
-                    arrival_us = half.last_arrival_us = max(arrival_us, half.last_arrival_us)
-                elif not self.settings.fifo:
-                    half.last_arrival_us = max(arrival_us, half.last_arrival_us)
-            schedule.at(arrival_us, self._arrive, source, destination, link, frame)
+        usual_us = schedule.now_us + self.settings.latency_us + jitter_us
+        arrival_us = usual_us + fate[0]
+        if arrival_us < half.last_arrival_us:
+            if fifo:
+                arrival_us = half.last_arrival_us
+        elif fifo or not self.settings.fifo:
+            half.last_arrival_us = arrival_us
+        schedule.at(arrival_us, self._arrive, source, destination, link, frame)
+
+        if len(fate) > 1:
+            for extra_us in fate[1:]:
+                schedule.at(usual_us + extra_us, self._arrive, source, destination, link, frame)
 
     def _jitter(self, source: str, destination: str) -> Callable[[], float]:
         draw = random.Random(f"{self._seed}/network/{source}/{destination}").random
         return self._jitters.setdefault((source, destination), draw)
 
     def _arrive(self, source: SimTransport, destination: SimTransport, link: Link, data: bytes) -> None:
-        if not link.alive or destination.closed or (source.host, destination.host) in self._cuts:
+        if not link.alive or destination.closed or (self._cuts and (source.host, destination.host) in self._cuts):
             self.counts["lost"] += 1
             return
         try:
@@ -298,14 +311,14 @@ class Network:
         if frame.node != source.node:
             self.counts["spoofed"] += 1
             return
-        if link.halves[source.node].incoming.judge(frame.epoch, frame.sequence) is FrameVerdict.LATE:
+        if link.halves[source.node].incoming.judge(frame.epoch, frame.sequence) is _LATE:
             self.counts["doubled_or_late"] += 1
             return
         if destination not in link.knowing:
             link.knowing.append(destination)
         self.counts["delivered"] += 1
         for envelope in frame.envelopes:
-            sender = address(Node(frame.node), envelope.sender)
+            sender = _join_address(frame.node, envelope.sender)
             destination.deliver(envelope.to, sender, source.principal, envelope.cause, envelope.message)
         for item in unreadable:
             answer = item.refusal()

@@ -6,6 +6,7 @@ import heapq
 import itertools
 import random
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any
 
 from ...protocol.errors import ConfigError, MesosActorError, StorageError
@@ -18,8 +19,9 @@ from ...runtime.actor_system import ActorSystem, Cell, Write
 from ...runtime.supervisor import Supervisor
 from ...transport.codec import decode_message, encode_message
 from .machine import Machine
+from .network import split_address
 from .plan import FAILED
-from .trace import abbreviated
+from .trace import ABBREVIATIONS, abbreviated
 
 ROOM_RETRY_US = 200_000
 """Retry interval for syncs while the disk is full."""
@@ -136,27 +138,32 @@ class Process(ActorSystem):
             self._call(cell, cause, cell.actor.on_message, sender, message)
         elif (port := self.ports.get(name)) is not None:
             self._kernel.trace.happened("message", self.host.name, name, sender, cause, message)
-            self.guarded(name, port.on_message, sender, cause, principal, message)
+            try:
+                port.on_message(sender, cause, principal, message)
+            except Exception as error:  # noqa: BLE001 as in `guarded`
+                self._port_raised(name, error)
             self._flush_port(name, port)
         else:
             self._dead_letter(name, sender, cause, message)
         self._finish()
 
-    def guarded(self, name: str, call: Callable[..., object], *args: Any) -> None:
+    def guarded(self, name: str, call: Callable[[], object]) -> None:
         """Call into a port. A StorageError ends the process; any other error is a bug in the port."""
         if self.over:
             return
         try:
-            call(*args)
-        except StorageError as error:
+            call()
+        except Exception as error:  # noqa: BLE001 whatever it was, it is the port's failure
+            self._port_raised(name, error)
+
+    def _port_raised(self, name: str, error: Exception) -> None:
+        if isinstance(error, StorageError):
             self.host.failure = error
             self._log("error", "process_failing", {"kind": "StorageError", "text": str(error)}, name, "")
             self.host.process_over("failed")
-        except ProcessOver:
-            return
-        except AssertionError:
-            raise
-        except Exception as error:  # noqa: BLE001 whatever it was, it is the port's failure
+        elif isinstance(error, AssertionError):
+            raise error
+        elif not isinstance(error, ProcessOver):
             self._kernel.actor_failed(self.host.name, name, error)
 
     def _arrive_locally(self, name: str, sender: Address, cause: str, data: bytes) -> None:
@@ -184,7 +191,7 @@ class Process(ActorSystem):
         self._kernel.trace.happened("link_lost", self.host.name, "", detail=node)
         for name, port in self.ports.items():
             if on_link_lost := getattr(port, "on_link_lost", None):
-                self.guarded(name, on_link_lost, node)
+                self.guarded(name, partial(on_link_lost, node))
                 self._flush_port(name, port)
         for cell in list(self.cells.values()):
             self._lose_link(cell, node)
@@ -200,10 +207,9 @@ class Process(ActorSystem):
 
     def send_from(self, name: str, sender: Address, cause: str, to: Address, message: Message) -> None:
         """Send a message from the local actor or port `name`."""
-        node, _, actor = to.rpartition("/")
-        for part in (message, *abbreviated(message)):
-            for told in self._kernel.listeners.get(type(part), ()):
-                told(self.host.name, part)
+        node, actor = split_address(to)
+        if type(message) in self._kernel.listeners or type(message) in ABBREVIATIONS:
+            self._tell_listeners(message)
         if node and node != self.node:
             self.transport.refused = ""
             self.transport.send(to, name, cause, message)
@@ -213,6 +219,11 @@ class Process(ActorSystem):
         else:
             self._in_flight += 1
             self._after(LOCAL_HOP_US, self._arrive_locally, actor, sender, cause, encode_message(message))
+
+    def _tell_listeners(self, message: Message) -> None:
+        for part in (message, *abbreviated(message)):
+            for told in self._kernel.listeners.get(type(part), ()):
+                told(self.host.name, part)
 
     def _route(self, cell: Cell, cause: str, to: Address, message: Message) -> None:
         self.send_from(cell.spec.name, cell.address, cause, to, message)

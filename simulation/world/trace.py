@@ -27,6 +27,8 @@ HUMBLE = (
 """Routine messages that do not concern a specific task, agent or framework."""
 OFTEN = ("Offers", "Decline", "Rescind")
 """Frequent messages that would hide the others when a report has no specific subject."""
+ABBREVIATIONS = frozenset({ArrayFinished, AcknowledgeArray})
+"""The classes of the messages that may stand for others; see `abbreviated`."""
 _CLOCKWORK = ("timer", "port_timer", "synced")
 
 
@@ -93,12 +95,20 @@ class Trace:
         self._schedule = schedule
         self._watchers = watchers
         self._digest = hashlib.blake2b(digest_size=8)
+        #: hashed only on demand or when they are many, since most runs are never asked for their digest
+        self._unhashed: list[Event] = []
         self._encoder = msgspec.msgpack.Encoder()
 
     @property
     def digest(self) -> str:
         """A hash of all events so far."""
+        self._hash_events()
         return self._digest.hexdigest()
+
+    def _hash_events(self) -> None:
+        for event in self._unhashed:
+            self._digest.update(self._encoder.encode(event))
+        self._unhashed.clear()
 
     def happened(
         self,
@@ -114,7 +124,9 @@ class Trace:
         self.events += 1
         event = Event(self.events, self._schedule.now_us, kind, host, actor, sender, cause, message, detail)
         self.newest.append(event)
-        self._digest.update(self._encoder.encode(event))
+        self._unhashed.append(event)
+        if len(self._unhashed) >= TRACE_EVENTS:
+            self._hash_events()
         if self._watchers:
             self.fresh.append(event)
 

@@ -172,20 +172,21 @@ class World:
 
     @guarded()
     def _run(self, end_us: int, reached: Callable[[], bool] | None) -> bool:
-        heap = self.schedule.heap
+        schedule = self.schedule
+        heap = schedule.heap
         trace = self.kernel.trace
         steps = 0
-        last_us = self.schedule.now_us
+        last_us = schedule.now_us
         before = trace.events
         while heap and heap[0][0] <= end_us:
             self.step()
-            if trace.events != before:
+            if reached is not None and trace.events != before:
                 before = trace.events
-                if reached is not None and reached():
+                if reached():
                     return True
-            if self.schedule.now_us != last_us:
+            if schedule.now_us != last_us:
                 steps = 0
-                last_us = self.schedule.now_us
+                last_us = schedule.now_us
             else:
                 steps += 1
                 if steps > MAX_STEPS_AT_ONCE:

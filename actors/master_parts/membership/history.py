@@ -195,11 +195,18 @@ class History(TermPart):
     @handles(RecalledTasks, sender=Sender.KNOWN_AGENT)
     def on_recalled_tasks(self, ctx: Context, agent: AgentEntry, message: RecalledTasks) -> None:
         """Store the tasks and request the next page: any page may have tasks of a framework with room for them."""
+        offset_us = shift_us(message.time_us, ctx.now_us)
         if message.unasked:
             if message.number == agent.reports + 1:
                 agent.reports = message.number
-        elif self._asked.pop(agent.agent_id, None) is None:
-            return  # a duplicate, or a reply to another leader
-        elif message.before or agent.agent_id in self._stale:
-            self.recall_later(ctx, agent.agent_id, message.before)
-        recall(self.cluster, agent, message.tasks, shift_us(message.time_us, ctx.now_us))
+        else:
+            if agent.agent_id not in self._asked:
+                return  # a duplicate, or a reply to another leader
+
+            _, asked_us = self._asked.pop(agent.agent_id)
+            if asked_us <= message.time_us <= ctx.now_us:
+                offset_us = 0  # a slow reply, whose time fits our own clock
+            if message.before or agent.agent_id in self._stale:
+                self.recall_later(ctx, agent.agent_id, message.before)
+
+        recall(self.cluster, agent, message.tasks, offset_us)

@@ -32,8 +32,8 @@ class Sender(Enum):
 def may_send(accepts: Mapping[type[Message], Sender], principal: Principal, message: Message) -> bool:
     """Whether `principal` may send `message` to a port that declares `accepts`. Ports check only the principal."""
     sender = accepts.get(type(message))
-    if sender is Sender.PORT:
-        return principal == LOCAL
     if sender is Sender.KEY_HOLDER:
         return principal in TRUSTED
+    if sender is Sender.PORT:
+        return principal == LOCAL
     return sender is not None

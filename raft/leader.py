@@ -223,7 +223,8 @@ class Leadership:
             return None
         replica.engine.heard_from(peer, replica.now_s)
         progress.answered_s = replica.now_s
-        progress.round = max(progress.round, round_)
+        if round_ > progress.round:
+            progress.round = round_
         return progress
 
     def _refuse_disk(self, peer: str, storage_id: str) -> None:

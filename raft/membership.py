@@ -162,7 +162,7 @@ class Membership:
 
     def _confirmed(self, name: str) -> str:
         """The disk of `name` according to committed entries or, while founding, to Hello messages."""
-        if self._began_alone and self.names == (name,):
+        if self.names == (name,) and self._began_alone:
             return self.identity.storage_id
         if self.machine.state.members:
             return self.machine.disk_of(name)

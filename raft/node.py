@@ -500,8 +500,9 @@ class RegistryPort:
             self.replica.journal.sync()
 
     def _emit(self, messages: list[tuple[str, Message]]) -> None:
+        outlet = self._outlet
         for name, message in messages:
-            self._outlet.send(_mailbox_of(name, self._outlet.name), self.room.with_disk_problem(message))
+            outlet.send(_mailbox_of(name, outlet.name), self.room.with_disk_problem(message))
 
     def _compact(self) -> None:
         """Take a snapshot if one is due, or if a membership change must be known at the next start."""

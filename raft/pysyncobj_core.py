@@ -405,8 +405,7 @@ class Engine:
     def follow(self, leader: str, now_s: float, grace_s: float) -> None:
         """Accept `leader` as the leader of the current term, and add `grace_s` to the next election timeout."""
         self.postpone_election(now_s + grace_s)
-        if self._core._SyncObj__raftState != 0:
-            self._core._SyncObj__setState(0)
+        self._core._SyncObj__setState(0)
         self._core._SyncObj__raftLeader = self._peers.get(leader) or _Peer(leader)  # it may be newer than our list
 
     def on_vote_request(self, candidate: str, term: int, last_index: int, last_term: int, now_s: float) -> None:

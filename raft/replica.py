@@ -397,13 +397,20 @@ class Replica:
     def _follow(self, peer: str, term: int) -> bool:
         """Accept `peer` as the leader of `term`. Returns False if that claim is outdated."""
         engine = self.engine
+        rest = self.rest
+        if rest is not None and peer == rest.leader and term == rest.origin.term:
+            engine.postpone_election(self.now_s + self.grace_s)
+            self.heard_s = self.now_s
+            self._link_lost = self._may_campaign = False
+            return True
+
+        self.rest = None
         own_term = engine.term
         if term < own_term or (term == own_term and engine.leads):
             return False
         if term > own_term:
             self.adopt(term)
-        if peer != (engine.leader if self.rest is None else self.rest.leader):
-            self.rest = None
+        if peer != engine.leader:
             self._assembly = Assembly()  # another leader's snapshot may be an older one
         engine.follow(peer, self.now_s, self.grace_s)
         self.heard_s = self.now_s

@@ -42,6 +42,9 @@ MANY = 1_000
 AGENT = "/agent"
 """The only sender that a containerizer obeys: its local agent."""
 
+_COMPOUND = frozenset({"timer", AcceptGang, *ABBREVIATIONS})
+"""The events that also count as others: as the timer of one name, or as the messages that they hold."""
+
 TaskKey = tuple[FrameworkId, TaskId]
 
 
@@ -140,13 +143,17 @@ class Watch:
         like = event.kind if event.message is None else type(event.message)
         for look in self._looks.get(like, ()):
             look(event)
+        if like in _COMPOUND:
+            self._look_at_parts(world, event)
+
+    def _look_at_parts(self, world: World, event: Event) -> None:
         if event.kind == "timer":
             for look in self._looks.get(f"timer {event.detail}", ()):
                 look(event)
         elif type(event.message) is AcceptGang:
             for accept in event.message.accepts:
                 self(world, replace(event, message=accept))
-        elif like in ABBREVIATIONS:
+        else:
             for part in abbreviated(event.message):
                 self(world, replace(event, message=part))
 

@@ -410,6 +410,7 @@ class SimOutlet:
         self.over = False
         """The machine it ran on was switched off."""
         self.now_us = host.clock_us
+        self._schedule = host.kernel.schedule
         self._address = local(name)
         self._host = host
         self._process = process
@@ -422,10 +423,10 @@ class SimOutlet:
         process = self._process or self._host.process
         if process is None or process.over or self.over:
             return
-        blocked_until_us = self._host.paused_until_us if self._process is not None else 0
-        if self._host.kernel.schedule.now_us < blocked_until_us:
+        host = self._host
+        if self._schedule.now_us < host.paused_until_us and self._process is not None:
             # The process is blocked in a call such as a sync, so send after that call returns.
-            self._host.kernel.schedule.at(blocked_until_us, self._send_now, process, to, message, cause)
+            self._schedule.at(host.paused_until_us, self._send_now, process, to, message, cause)
         else:
             self._send_now(process, to, message, cause)
 
@@ -436,7 +437,7 @@ class SimOutlet:
 
     def call_later(self, delay_us: int, fn: Callable[[], None]) -> SimTimer:
         timer = SimTimer(fn)
-        self._host.kernel.schedule.after(self._host.true_us(max(0, delay_us)), self._due, timer)
+        self._schedule.after(self._host.true_us(max(0, delay_us)), self._due, timer)
         return timer
 
     def log(self, event: str, level: str = "info", **fields: Any) -> None:
@@ -446,8 +447,8 @@ class SimOutlet:
         if self.over or timer.fn is None or (self._process is not None and self._process.over):
             return
         paused_until_us = self._host.paused_until_us if self._process is not None else 0
-        if self._host.kernel.schedule.now_us < paused_until_us:
-            self._host.kernel.schedule.at(paused_until_us, self._due, timer)
+        if self._schedule.now_us < paused_until_us:
+            self._schedule.at(paused_until_us, self._due, timer)
             return
         fn, timer.fn = timer.fn, None
         self._host.kernel.trace.happened("port_timer", self._host.name, self.name)

@@ -269,6 +269,8 @@ class Plan:
         return taken
 
     def _fate(self, key: Key) -> Fate:
+        if not self.fates and not self.words:
+            return NORMAL
         fate = self.fates.get(key, NORMAL)
         if fate == NORMAL and key[0] == DISK and self.words.get(key) == FAILS:
             return FAILED

@@ -184,8 +184,13 @@ class Process(ActorSystem):
             self._enter(self._lose_links, (node,))
 
     def _flush_port(self, name: str, port: Port) -> None:
-        if on_flush := getattr(port, "on_flush", None):  # `isinstance` with a Protocol is slow
-            self.guarded(name, on_flush)
+        on_flush = getattr(port, "on_flush", None)  # `isinstance` with a Protocol is slow
+        if on_flush is None or self.over:
+            return
+        try:
+            on_flush()
+        except Exception as error:  # noqa: BLE001 as in `guarded`
+            self._port_raised(name, error)
 
     def _lose_links(self, node: Node) -> None:
         self._kernel.trace.happened("link_lost", self.host.name, "", detail=node)

@@ -125,7 +125,7 @@ class Trace:
         event = Event(self.events, self._schedule.now_us, kind, host, actor, sender, cause, message, detail)
         self.newest.append(event)
         self._unhashed.append(event)
-        if len(self._unhashed) >= TRACE_EVENTS:
+        if not self.events % TRACE_EVENTS:
             self._hash_events()
         if self._watchers:
             self.fresh.append(event)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import re
 import time
+import traceback
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -124,13 +125,23 @@ class Failure:
             return False
         except (Exception, pytest.fail.Exception) as error:  # noqa: BLE001 judged by what it says
             found = _of_simulation(error)
-            if len(replay.sims) == 1 and _broken(found).what == _broken(self._error).what:
+            if len(replay.sims) == 1 and self._is_same_failure(found):
                 self._sim = replay.sims[0]
                 self._error = found
                 return True
         finally:
             recordings.current = self._recording
         return False
+
+    def _is_same_failure(self, error: BaseException) -> bool:
+        kind = _broken(error).what
+        if kind != _broken(self._error).what:
+            return False
+        if kind not in ("outcome", "liveness"):
+            return True
+
+        # Without its faults, a test may well fail at another `assert` or `until`: one that expects their effect.
+        return _last_line_in(self._item.path, error) == _last_line_in(self._item.path, self._error)
 
     def _call_test(self) -> None:
         if self._recording.last_call is not None:
@@ -167,6 +178,14 @@ def _of_simulation(error: BaseException) -> BaseException:
     while isinstance(error, BaseExceptionGroup):
         error = error.exceptions[0]
     return error
+
+
+def _last_line_in(file: Path, error: BaseException) -> int | None:
+    """Return the number of the innermost line of this file in the error's traceback."""
+    for frame in reversed(traceback.extract_tb(error.__traceback__)):
+        if Path(frame.filename) == file:
+            return frame.lineno
+    return None
 
 
 def _broken(error: BaseException) -> Broken:

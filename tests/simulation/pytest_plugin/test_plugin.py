@@ -362,3 +362,19 @@ def test_a_green_search_says_what_was_met_and_what_never(pytester: pytest.Pytest
         "rare situations",
     ]
     result.stdout.fnmatch_lines_random([f"*{text}*" for text in expected])
+
+
+@pytest.mark.parametrize("check", ["assert {}", "sim.until(lambda: {}, within_s=1)"])
+def test_shrinking_keeps_to_the_check_that_failed(pytester: pytest.Pytester, check: str) -> None:
+    pytester.makepyfile(f"""
+def test_it(sim):
+    sim.faults.crash("agent-0", at_s=1)
+    sim.faults.crash("agent-1", at_s=1)
+    sim.run(for_s=2)
+    {check.format("not sim.agents[0].host.up")}
+    {check.format("sim.agents[0].host.up")}
+""")
+
+    result = pytester.runpytest()
+
+    result.stdout.fnmatch_lines(["1 of 2 faults was needed:", "  agent0 *"])

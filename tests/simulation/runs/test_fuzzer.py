@@ -56,7 +56,7 @@ def test_seeds_end_well_and_cover_faults_and_rare_branches(seeds: Sequence[int])
 @pytest.mark.parametrize(
     ("bug", "first", "what"),
     [
-        pytest.param(bugs.the_driver_forgets_what_it_has_heard, 17, "no-step-back", marks=pytest.mark.thorough),
+        pytest.param(bugs.the_driver_forgets_what_it_has_heard, 14, "no-step-back", marks=pytest.mark.thorough),
         pytest.param(bugs.tasks_are_not_recovered, 12, "nothing-kept-is-forgotten", marks=pytest.mark.thorough),
         pytest.param(bugs.unstarted_tasks_are_launched_anew, 12, "no-task-run-twice", marks=pytest.mark.thorough),
         (bugs.accepted_resources_are_offered_again, 2, "nothing-promised-twice"),

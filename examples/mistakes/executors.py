@@ -29,6 +29,9 @@ class Squares(Sweep):
         return executor_task(task_id, SQUARER, share, data=b"%d" % item)
 
     def on_update(self, status: Status) -> None:
+        item, attempt = map(int, status.task_id.split("-"))
+        if status.state is TaskState.FINISHED and not status.update_id and self.is_open(item, attempt):
+            self.retry(item, attempt, status)  # an answer to `reconcile` has no data, and the update may be lost
         if status.data:
             self.on_message(status.agent_id, status.executor_id, status.data)
         super().on_update(status)

@@ -23,3 +23,22 @@ def priority_of(labels: Mapping[str, str]) -> int:
     """The priority of a framework with these labels. An invalid label counts as 0."""
     text = labels.get(PRIORITY_LABEL)
     return 0 if text is None or priority_error(text) else int(text)
+
+
+NICE_LABEL = "mesos-actor/nice"
+"""Among the waiting jobs of one user that have the same priority, the lower value goes first. It never preempts."""
+MAX_NICE = 2_147_483_645
+"""As in Slurm. Values are from -MAX_NICE to MAX_NICE; the default is 0."""
+
+
+def nice_error(nice: object) -> str | None:
+    """Why `nice`, a number or a label's value, is not valid; or None."""
+    if re.fullmatch(r"-?[0-9]{1,10}", str(nice)) and abs(int(str(nice))) <= MAX_NICE:
+        return None
+    return f"nice: {str(nice)[:40]!r} is not a whole number from {-MAX_NICE} to {MAX_NICE}"
+
+
+def nice_of(labels: Mapping[str, str]) -> int:
+    """The nice value of a framework with these labels. An invalid label counts as 0."""
+    text = labels.get(NICE_LABEL)
+    return 0 if text is None or nice_error(text) else int(text)

@@ -29,7 +29,7 @@ COMMANDS = {
     "cancel": Entry("work.cancel", "End jobs, with their tasks."),
     "hold": Entry("work.hold", "Let a batch start no more tasks."),
     "release": Entry("work.release", "Let a held batch go on."),
-    "update": Entry("work.update", "Change a batch's time limit, priority, max_running or start."),
+    "update": Entry("work.update", "Change a batch's time limit, order, max_running or start."),
     "requeue": Entry("work.requeue", "Stop a batch's running tasks, and run them again."),
     "jobs": Entry("show.jobs", "List the jobs, with their states and progress."),
     "show": Entry("show.show", "Show a job's or a task's definition, addresses and use."),

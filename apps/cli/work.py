@@ -10,7 +10,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-from ...features.jobs.shell.orders import unix_time_s
+from ...features.jobs.shell.orders import move_to_top, unix_time_s
 from ...features.jobs.summary import CANCELLED, away_s, away_text, has_ended, is_over, kind_of, state_of
 from ...protocol.durations import FAILOVER_TIMEOUT_S
 from ...protocol.errors import InvalidInput, NotFound, Unavailable
@@ -252,14 +252,32 @@ def update(
     priority: Annotated[int | None, Option(metavar="N", help="From -1000 to 1000.")] = None,
     max_running: Annotated[int | None, number_option("Instances of each group at once; 0: as many as fit.", 0)] = None,
     start_at: Annotated[str | None, Option(metavar="TIME", help="22:00, 2030-01-31T22:00, 2h; 0: now.")] = None,
+    nice: Annotated[int | None, Option(metavar="N", help="Among your jobs, the lower value starts first.")] = None,
+    top: Annotated[bool, Option("--top", help="Put them before your other jobs of their priority.")] = False,
     cluster: Connection = CLUSTER,
 ) -> None:
-    """Change submitted batches, with all their groups."""
-    start_s = None if start_at is None else unix_time_s(start_at, "--start-at")
-    changes = {"time_limit": time_limit, "priority": priority, "max_running": max_running, "start_at": start_s}
-    if all(value is None for value in changes.values()):
-        raise BadParameter("say what to change: --time-limit, --priority, --max-running or --start-at")
-    _update(cluster, names, changes, "updated")
+    """Change submitted batches, with all their groups. --nice and --top stop nothing that runs; --priority may."""
+    changes = {
+        "time_limit": time_limit,
+        "priority": priority,
+        "nice": nice,
+        "max_running": max_running,
+        "start_at": None if start_at is None else unix_time_s(start_at, "--start-at"),
+    }
+    # A scheduler of the previous release refuses a key that it does not know, even without a value.
+    given = {key: value for key, value in changes.items() if value is not None}
+    if not (given or top):
+        raise BadParameter("say what to change: --time-limit, --priority, --nice, --top, --max-running or --start-at")
+    if top and nice is not None:
+        raise BadParameter("--top chooses the nice value; give only one of --top and --nice")
+
+    if given:
+        _update(cluster, names, given, "updated")
+    if top:
+        jobs = _whole_batches(cluster, names, "moved")
+        cluster.ask(lambda client: move_to_top(client, [job["framework_id"] for job in jobs]))
+        for job in jobs:
+            print(printable(f"{label(job)} goes before its owner's other jobs of its priority"))
 
 
 def requeue(
@@ -274,13 +292,17 @@ def requeue(
 
 
 def _update(cluster: Connection, names: list[str], changes: JsonObject, told: str) -> None:
+    for job in _whole_batches(cluster, names, told):
+        instruct(cluster, job["framework_id"], {"do": "update", **changes})
+        print(printable(f"{label(job)} is {told}"))
+
+
+def _whole_batches(cluster: Connection, names: list[str], told: str) -> list[JobRow]:
     targets = _batches(cluster, names)
     for job, part in targets:
         if part:
             fail(f"{part} is one task, and only a whole batch can be {told}; give {job['number']}", Exit.WRONG_USE)
-    for job, _ in targets:
-        instruct(cluster, job["framework_id"], {"do": "update", **changes})
-        print(printable(f"{label(job)} is {told}"))
+    return [target.job for target in targets]
 
 
 def _batches(cluster: Connection, names: list[str]) -> list[Target]:

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ...protocol.errors import InvalidInput
+from ...protocol.priorities import nice_error
 
 Options = dict[str, str]
 """By long name. An option without a value has an empty text."""
@@ -21,7 +22,7 @@ JOB_OPTIONS = """account|A= begin|b= chdir|D= clusters|M= comment= constraint|C=
     cpus-per-task|c= dependency|d= distribution|m= error|e= exclude|x= exclusive? export= gpus|G= gpus-per-node=
     gpus-per-task= gres= hold|H input|i= job-name|J= mail-type= mail-user= mem= mem-per-cpu= mem-per-gpu= nodelist|w=
     nodes|N= ntasks|n= ntasks-per-node= tasks-per-node= open-mode= output|o= partition|p= qos|q= quiet|Q signal= time|t=
-    wckey="""
+    nice? wckey="""
 SBATCH = (
     f"{JOB_OPTIONS} array|a= get-user-env? ignore-pbs kill-on-invalid-dep= no-requeue parsable requeue wait|W wrap="
 )
@@ -29,7 +30,7 @@ SRUN = f"{JOB_OPTIONS} exact jobid= kill-on-bad-exit|K? label|l mpi= overcommit|
 UNSUPPORTED = {
     word: advice
     for words, advice in {
-        "nice? priority=": "use `mesos-actor update JOB --priority N` after submitting",
+        "priority=": "use --nice, or `mesos-actor update JOB --priority N` after submitting",
         "cores-per-socket= extra-node-info|B= hint= mincpus= ntasks-per-core= ntasks-per-socket= sockets-per-node= "
         "threads-per-core= mem-bind= core-spec|S=": "processors are not told apart; ask for --cpus-per-task",
         "gpu-bind= gpus-per-socket= gres-flags= ntasks-per-gpu=": "use --gpus-per-task",
@@ -290,6 +291,15 @@ def read_count(options: Options, name: str, least: int = 1) -> int:
     if name not in options:
         return 0
     return parse_count(options[name], name, least)
+
+
+def read_nice(options: Options) -> int:
+    """Return the nice value: 0 without the option, and 100 if it has no value. Raises BadOption."""
+    text = options.get("nice", "0").removeprefix("+") or "100"
+    problem = nice_error(text)
+    if problem:
+        raise BadOption(f"Invalid --{problem}; write it like --nice=100")
+    return int(text)
 
 
 def parse_count(text: str, option: str, least: int = 1) -> int:

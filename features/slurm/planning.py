@@ -26,6 +26,7 @@ from .options import (
     read_gpus,
     read_gpus_per_node,
     read_mem_mib,
+    read_nice,
     read_node_range,
 )
 from .request import MAX_ARRAY_TASKS, Request, array_text, runs_of
@@ -160,6 +161,7 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
         is_held="hold" in options,
         account=options.get("account", ""),
         comment=options.get("comment", ""),
+        nice=read_nice(options),
     )
     return Plan(request, group, shape.fits(suitable_hosts))
 
@@ -372,7 +374,7 @@ def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequenc
     else:
         groups = _gang_groups(request, template)
 
-    return {
+    spec: dict[str, Any] = {
         "name": plain_name(request.name, "job")[:64],
         "role": role,
         "task": groups,
@@ -381,6 +383,9 @@ def batch_of(request: Request, shared: dict[str, Any], role: str, after: Sequenc
         # The batch only learns how the others end. The scheduler decides whether that meets the dependencies.
         "after": [f"{framework_id}:ended" for framework_id in after],
     }
+    if request.nice:  # masters of the previous release do not know the key
+        spec["nice"] = request.nice
+    return spec
 
 
 def _node_command(request: Request) -> list[str]:

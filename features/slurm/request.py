@@ -58,6 +58,7 @@ class Request(NamedTuple):
     """The job has no script, and lasts as long as the `srun` that made it."""
     account: str = ""
     comment: str = ""
+    nice: int = 0
 
     def encode(self) -> str:
         """Return JSON without `{{`, which would begin a variable of a job file."""

@@ -38,7 +38,7 @@ from ..messages.values import (
     Task,
     TaskReport,
 )
-from ..priorities import PRIORITY_LABEL, priority_error
+from ..priorities import NICE_LABEL, PRIORITY_LABEL, nice_error, priority_error
 from ..resources.bundle import Resources
 from ..resources.operations import checkpointed
 from ..resources.text import shown
@@ -367,6 +367,8 @@ def framework_error(info: FrameworkInfo, suppressed: Sequence[Role], principal: 
         return f"FrameworkInfo.name must not be longer than {MAX_NAME_CHARS} characters"
     if problem := priority_error(info.labels.get(PRIORITY_LABEL, 0)):
         return f"FrameworkInfo.labels: {PRIORITY_LABEL}: {problem}"
+    if problem := nice_error(info.labels.get(NICE_LABEL, 0)):
+        return f"FrameworkInfo.labels: {NICE_LABEL}: {problem}"
     if info.user and not _USER(info.user):
         return f"FrameworkInfo.user {shown(info.user)} is not the name of a Unix user"
     return None

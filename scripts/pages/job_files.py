@@ -19,7 +19,7 @@ from mesos_actor.features.jobs.specs.jobs import BatchSpec, ServiceSpec, TaskSpe
 from mesos_actor.features.jobs.specs.sidecars import OF_THE_MAIN_TASK, GroupShape, InitSpec, SidecarSpec
 from mesos_actor.features.jobs.specs.tables import CheckTable, ContainerTable, HealthCheckTable, VolumeTable
 from mesos_actor.features.jobs.specs.templates import TemplateTable
-from mesos_actor.protocol.priorities import MAX_PRIORITY
+from mesos_actor.protocol.priorities import MAX_NICE, MAX_PRIORITY
 from mesos_actor.protocol.validation.limit_text import NAMES as LIMIT_NAMES
 
 from .source import NOTE, fields_of, table
@@ -48,6 +48,7 @@ EXAMPLES = {
     "task": '[{name = "map", shell = "./map"}]',
     "role": '"ads"',
     "priority": "10",
+    "nice": "100",
     "batch.name": '"count"',
     "task.name": '"map"',
     "cron.name": '"report"',
@@ -174,6 +175,7 @@ CHOICES = {
 }
 RANGES = {
     "priority": (-MAX_PRIORITY, MAX_PRIORITY),
+    "nice": (-MAX_NICE, MAX_NICE),
     "task.instances": (1, MAX_INSTANCES),
     "service.instances": (0, MAX_COPIES),
     "retries": (0, 1_000),

@@ -133,7 +133,7 @@ def _check_others(cluster: Connection, spec: BatchSpec) -> None:
 
 
 class _Draft(NamedTuple):
-    """A batch before --after, --hold and --start-at are added to it."""
+    """A batch before --after, --hold, --start-at and --nice are added to it."""
 
     data: dict[str, Any]
     written: dict[str, Any]
@@ -183,7 +183,7 @@ def _draft_of_file(cluster: Connection, line: Typed, given: TaskOptions, name: s
 
 
 def _start_conditions(
-    cluster: Connection, draft: _Draft, after: list[str], hold: bool, start_at: str
+    cluster: Connection, draft: _Draft, after: list[str], hold: bool, start_at: str, nice: int | None
 ) -> dict[str, Any]:
     """Return the keys of the batch that these options set."""
     keys: dict[str, Any] = {}
@@ -194,6 +194,8 @@ def _start_conditions(
         keys["hold"] = True
     if start_at:
         keys["start_at"] = unix_time_s(start_at, "--start-at")
+    if nice is not None:
+        keys["nice"] = nice
     return keys
 
 
@@ -261,6 +263,7 @@ def submit(
     ] = False,
     hold: Annotated[bool, Option("--hold", help="Start nothing until `mesos-actor release`.")] = False,
     start_at: Annotated[str, Option(metavar="TIME", help="Not before: 22:00, 2030-01-31T22:00, or in 2h.")] = "",
+    nice: Annotated[int | None, Option(metavar="N", help="Among your jobs, the lower value starts first.")] = None,
     given: TaskOptions,
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
@@ -300,7 +303,7 @@ def submit(
     else:
         draft = _draft_of_file(cluster, line, given, words[0])
 
-    conditions = _start_conditions(cluster, draft, after or [], hold, start_at)
+    conditions = _start_conditions(cluster, draft, after or [], hold, start_at, nice)
     spec = _check_draft(cluster, draft, conditions)
     advice.refuse_slurm_scripts(spec.task)
 

@@ -13,6 +13,8 @@ from msgspec.structs import replace
 from ....protocol.durations import duration_ms
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.clients import QueryResult
+from ....protocol.messages.values import FrameworkInfo
+from ....protocol.priorities import NICE_LABEL
 from ..specs.conversion import convert
 from ..specs.fields import Duration
 from ..specs.jobs import BatchSpec, TaskSpec
@@ -46,6 +48,7 @@ class Changes(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
     hold: bool | None = None
     start_at: int | None = None
     priority: int | None = None
+    nice: int | None = None
     time_limit: Duration | None = None
     max_running: int | None = None
 
@@ -83,6 +86,12 @@ class Batch(Engine):
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         #: The tasks that may have been launched with another time limit than their group has now.
         self._outdated: list[TaskId] = []
+
+    def info(self) -> FrameworkInfo:
+        info = super().info()
+        if not self.spec.nice:
+            return info
+        return replace(info, labels=info.labels | {NICE_LABEL: str(self.spec.nice)})
 
     def on_start(self) -> None:
         self.spec = _changed_spec(self.spec, self.kept)
@@ -191,6 +200,7 @@ class Batch(Engine):
         spec = _changed_spec(self.spec, {CHANGES: record})
         spec.check()
 
+        is_reordered = (spec.priority, spec.nice) != (self.priority, self.spec.nice)
         self.persist(CHANGES, record)
         self.spec = spec
         self._declared = None
@@ -200,7 +210,7 @@ class Batch(Engine):
         if changes.time_limit is not None:
             self._outdated = list(self.state.running)
             self._send_time_limits()
-        if self.priority != spec.priority:
+        if is_reordered:
             self.priority = spec.priority
             self.update_info()
         self._update_pause()

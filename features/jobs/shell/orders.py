@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import signal
 import time
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
@@ -46,6 +47,19 @@ async def instruct(client: Client, framework_id: str, instruction: JsonObject) -
             if "job" not in rows[0] or time.monotonic() > deadline_s:
                 raise Unavailable(away_text(rows[0]) or text) from None
             await client.sleep(RETRY_INTERVAL_S)
+
+
+async def move_to_top(client: Client, framework_ids: Sequence[str]) -> None:
+    """Give batches, in this order, lower nice values than all other jobs of their owners. Raises like `instruct`."""
+    from ....protocol.priorities import nice_of
+
+    jobs = [job for job in await client.query("frameworks") if not has_ended(job)]
+    owners = {job["principal"] for job in jobs if job["framework_id"] in framework_ids}
+    others = (job for job in jobs if job["principal"] in owners and job["framework_id"] not in framework_ids)
+    lowest = min([0, *(nice_of(job["labels"]) for job in others)])
+
+    for nice, framework_id in enumerate(framework_ids, lowest - len(framework_ids)):
+        await instruct(client, framework_id, {"do": "update", "nice": nice})
 
 
 def signal_number(name: str) -> int:

@@ -21,7 +21,7 @@ from ....protocol.ids import id_error
 from ....protocol.messages.bounds import MAX_GANG_TASKS
 from ....protocol.messages.clients import Needs
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
-from ....protocol.priorities import priority_error
+from ....protocol.priorities import MAX_NICE, priority_error
 from ....protocol.resources.bundle import Resources
 from ....protocol.resources.text import shown
 from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
@@ -417,6 +417,8 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     """The role whose share and quota the tasks use, usually a team's name."""
     priority: int = 0
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
+    nice: int = 0
+    """Among your waiting batches of one role and priority, the lower value starts first. It preempts nothing."""
     after: tuple[str, ...] = ()
     """Ids of other batches that must have finished first; `ID:failed` waits for a failure, `ID:ended` for any end."""
     hold: bool = False
@@ -433,6 +435,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         check_name(self.name, "batch")
         check_role(self.role)
         _check_priority(self.priority)
+        check_range(self.nice, -MAX_NICE, MAX_NICE, "nice")
         duration_ms(self.failover_timeout, "failover_timeout")
         self.others()
         check_range(self.start_at, 0, 1 << 33, "start_at")

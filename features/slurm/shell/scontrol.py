@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING
 from ....protocol.errors import InvalidInput, NotFound
 from ....protocol.ids import host_of
 from ....runtime.client import Client
+from ...jobs.shell.orders import move_to_top
 from ...jobs.summary import task_id_of
 from .. import hostlist
 from ..allocation import CLUSTER_NAME
 from ..hosts import Host, natural, partitions_of
 from ..listing import LIVE, RUNNING, Entry, Job, parse_ids
-from ..options import Options, parse_time_limit, read_count
+from ..options import Options, parse_time_limit, read_count, read_nice
 from ..request import MAX_ARRAY_TASKS
 from . import cluster, formats, sinfo, squeue
 from .commands import SLURM_VERSION
@@ -27,7 +28,7 @@ if TYPE_CHECKING:
 
 
 OPTIONS = "all|a clusters|M= details|d local oneliner|o quiet|Q"
-VERBS = "show, hold, release, requeue, requeuehold, update and ping"
+VERBS = "show, hold, release, requeue, requeuehold, update, top and ping"
 CONFIG = {
     "ClusterName": CLUSTER_NAME,
     "KillWait": "30 sec",
@@ -50,7 +51,7 @@ def _job_record(entry: Entry) -> Record:
 
     lines: list[Mapping[str, object]] = [
         {**ids, "JobName": request.name},
-        {"UserId": request.user, "Account": request.account or NULL},
+        {"UserId": request.user, "Nice": entry.job.nice, "Account": request.account or NULL},
         {"JobState": entry.state, "Reason": entry.reason, "Dependency": formats.dependency(entry)},
         {
             "Requeue": int(request.may_requeue),
@@ -184,15 +185,19 @@ def _new_time_limit_s(text: str, present_s: int) -> int:
 
 def _update_instruction(settings: Options, entry: Entry) -> JsonObject:
     """The instruction for `scontrol update`."""
-    unknown = settings.keys() - {"timelimit", "starttime", "arraytaskthrottle"}
+    unknown = settings.keys() - {"timelimit", "starttime", "nice", "arraytaskthrottle"}
     if unknown:
-        raise InvalidInput(f"updating {min(unknown)} is not supported; try TimeLimit, StartTime or ArrayTaskThrottle")
+        raise InvalidInput(
+            f"updating {min(unknown)} is not supported; try TimeLimit, StartTime, Nice or ArrayTaskThrottle"
+        )
 
     changes: JsonObject = {"do": "update"}
     if "timelimit" in settings:
         changes["time_limit"] = _new_time_limit_s(settings["timelimit"], entry.job.limit_s)
     if "starttime" in settings:
         changes["start_at"] = cluster.unix_time_s(settings["starttime"], is_future=True)
+    if "nice" in settings:
+        changes["nice"] = read_nice(settings)
     if "arraytaskthrottle" in settings:
         if len(entry.job.request.layout) > 1:
             raise InvalidInput("ArrayTaskThrottle of an array on several nodes is not supported; submit it anew")
@@ -229,6 +234,20 @@ def _check_change(verb: str, job: Job, entries: Sequence[Entry]) -> None:
         raise InvalidInput(f"Requested operation is presently disabled for job {job.number}: it has --no-requeue")
 
 
+def _move_to_top(words: Sequence[str]) -> None:
+    text, settings = _split_ids_and_settings(words)
+    if settings or not text:
+        raise InvalidInput("top needs a list of jobs and nothing else, as in: scontrol top 9,7")
+
+    jobs = []
+    for job, entries in groupby(_entries(text), lambda entry: entry.job):
+        _check_change("top", job, list(entries))
+        jobs.append(job)
+
+    ordered = [job.framework_id for job_id in parse_ids(text) for job in jobs if job_id.select(job)]
+    cluster.connection().ask(lambda client: move_to_top(client, ordered))
+
+
 def _split_ids_and_settings(words: Sequence[str]) -> tuple[str, Options]:
     """Return the list of jobs, given as `7`, `job 7` or `JobId=7`, and the other `Key=value` words by lowercase key."""
     settings = {}
@@ -253,6 +272,8 @@ def main(options: Options, words: list[str]) -> None:
         subject, _, text = rest[0].partition("=")
         names = " ".join([text, *rest[1:]]).strip()
         _show(subject.lower(), names, is_one_line="oneliner" in options)
+    elif verb == "top":
+        _move_to_top(rest)
     elif verb == "ping":
         leader = cluster.connection().ask(Client.leader)
         print(f"Slurmctld(primary) at {host_of(leader)} is UP")

@@ -82,6 +82,7 @@ FIELDS = [
     Field[Entry]("b", "tres-per-node Gres", "TRES_PER_NODE", gres),
     Field[Entry]("E", "Dependency", "DEPENDENCY", formats.dependency),
     Field[Entry]("Q", "PriorityLong", "PRIORITY", lambda entry: int(not entry.job.is_held)),
+    Field[Entry]("y", "Nice", "NICE", lambda entry: entry.job.nice),
     Field[Entry]("M", "TimeUsed", "TIME", lambda entry: duration(elapsed_s(entry), is_short=True)),
     Field[Entry]("l", "TimeLimit", "TIME_LIMIT", lambda entry: formats.limit(entry, is_short=True)),
     Field[Entry]("L", "TimeLeft", "TIME_LEFT", _time_left),

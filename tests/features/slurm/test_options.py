@@ -75,7 +75,9 @@ true
     assert directives(script, False) == {"job-name": "a $B", "time": "5"}
 
 
-@pytest.mark.parametrize("line", ["#SBATCH word", "#SBATCH -J 'open", "#SBATCH --nice", "#PBS -W depend=afterok:1"])
+@pytest.mark.parametrize(
+    "line", ["#SBATCH word", "#SBATCH -J 'open", "#SBATCH --contiguous", "#PBS -W depend=afterok:1"]
+)
 def test_a_bad_directive_is_refused_with_its_line(line: str) -> None:
     with pytest.raises(BadOption, match=r"^line 2: "):
         directives(f"#!/bin/sh\n{line}\n", True)

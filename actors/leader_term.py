@@ -43,6 +43,7 @@ from .problems.reports import ProgressReports
 from .registry_client import COLLECT_INTERVAL_US, RegistryClient
 from .settings import MasterSettings
 from .sharing.gang_launches import GangLaunches
+from .sharing.host_facts import MasterFacts
 from .sharing.preemption import Preemption
 from .sharing.quotas import Quotas
 from .tables.consistency import contradictions
@@ -112,6 +113,9 @@ class LeaderTerm:
         self.journal_writer = JournalWriter(tables, self.registry)
         self.progress_reports = ProgressReports(tables)
 
+        if self.offers.allocator_state is not None:
+            self.host_facts = MasterFacts(tables, self.offers.allocator_state)
+            self.offers.allocator_state.hosts = self.host_facts
         self.quotas = Quotas(tables, self.registry, self.offers)
         self.authorizer.on_change = self.offers.apply_access
         self.preemption = Preemption(tables, self.offers, self.kills)

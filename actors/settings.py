@@ -47,6 +47,11 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     or preempts (Mesos: 10 min or 80 % of the agents, for all roles)."""
     preemption_max_grace_ms: int = 30_000
     """A preempted task has its own grace period between TERM and KILL, but at most this."""
+    fair_share_half_life_ms: int = 7 * 24 * 3600 * 1000
+    """After this time, past use counts half in the order of roles and users. 0: only present holdings count, as in
+    Mesos (Slurm: PriorityDecayHalfLife, 7 days)."""
+    overdue_after_ms: int = 24 * 3600 * 1000
+    """A job that has been its user's next for this long goes first, whatever the user's share."""
     demand_patience_ms: int = 10_000
     """How long declared demand may starve because its tasks fit nowhere, before freed resources are held for it."""
     hold_timeout_ms: int = 60_000

@@ -8,6 +8,8 @@ from collections.abc import Mapping
 PRIORITY_LABEL = "mesos-actor/priority"
 REVOCABLE_LABEL = "mesos-actor/revocable"
 """A framework with this label, or with Mesos' capability REVOCABLE_RESOURCES, is offered revocable resources."""
+EXCLUSIVE_LABEL = "mesos-actor/exclusive"
+"""While a task with this label has all cpus of its host, nothing is lent there."""
 MAX_PRIORITY = 1_000
 """Priorities are from -MAX_PRIORITY to MAX_PRIORITY; the default is 0."""
 

@@ -35,6 +35,7 @@ _MAY_BE_ZERO = (
     "election_timeout_ms",
     "max_registry_version",
     "max_completed_",
+    "fair_share_half_life_ms",
     "gc_delay_ms",
     "hold_timeout_ms",
     "max_task_bytes_per_principal",

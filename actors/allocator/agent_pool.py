@@ -77,6 +77,18 @@ class AgentPool:
         """`vector` with at least all of the agent's cpus and memory, which are the first two kinds."""
         return (*map(max, vector[:2], self.total_vector), *vector[2:])
 
+    def has_unneeded_gpus(self, shape: Vector) -> bool:
+        """Whether the agent has GPUs, and a task of this shape would only take the cpus and memory that they need."""
+        place = self._kinds.index.get("gpus")
+        return place is not None and self.total_vector[place] > 0 and not shape[place]
+
+    def fit_key(self, shape: Vector) -> tuple[bool, int, Vector]:
+        """The order of best fit, lowest first: no unneeded GPUs, the fewest free GPUs, the fewest free cpus."""
+        place = self._kinds.index.get("gpus")
+        if place is None:
+            return False, 0, self.free_vector
+        return self.has_unneeded_gpus(shape), self.free_vector[place], self.free_vector
+
     def unreserved_vector(self) -> Vector:
         """The free, unreserved scalars."""
         return self._kinds.vector(self.free.unreserved())
@@ -132,6 +144,7 @@ class AgentPool:
 
     def use(self, client: RoleMember, resources: Resources) -> Vector:
         """Record that `client` uses `resources`, whether or not they were free. Returns their scalars."""
+        client.has_run = True
         vector = self._kinds.vector(resources)
         self._hold(client, resources, vector)
         if not self.is_short and self.free.contains(resources):
@@ -235,7 +248,7 @@ def _is_plain(total: Resources) -> bool:
 # Claims, and the cutting of offers.
 #
 # A **claim** keeps resources of one agent for one client as they become free. The master makes claims when it preempts
-# tasks, and for a framework that has waited too long (sharing/preemption.py).
+# tasks (sharing/preemption.py).
 
 
 class Claim(msgspec.Struct, eq=False):
@@ -243,28 +256,25 @@ class Claim(msgspec.Struct, eq=False):
 
     client: RoleMember
     vector: Vector
-    is_weak: bool
-    """Whether it yields to roles that are below their guarantee."""
-
-    def binds(self, client: RoleMember) -> bool:
-        """Whether the claimed resources are kept from `client`."""
-        if client is self.client:
-            return False
-        return not (
-            self.is_weak and client.account is not None and any(account.is_owed() for account in client.account.chain)
-        )
 
     def beside(self, pool: AgentPool, bundle: Bundle, kinds: Kinds) -> Bundle:
-        """The part of `bundle` that leaves the claim's client its part of the free resources that it may use. Other
-        roles' reservations serve no claim, and so are neither counted nor cut."""
+        """The part of `bundle` that leaves the claim's client its part of the free resources."""
         spare = tuple(map(sub, pool.offerable(self.client)[1], self.vector))
-        if pool.is_plain and not bundle[0].has_details:
-            return trimmed(bundle, spare, kinds)
-        common = tuple(entry for entry in bundle[0].entries if entry.role in self.client.scopes)
-        uncut = kinds.vector(Resources(tuple(entry for entry in common if not entry.is_general)))
-        amounts = _amounts(common, tuple(map(sub, spare, uncut)), kinds)
-        is_whole = all(amount == entry.scalar for entry, amount in amounts.items())
-        return bundle if is_whole else with_amounts(bundle[0], amounts, kinds)
+        return within_spare(pool, bundle, spare, self.client, kinds)
+
+
+def within_spare(pool: AgentPool, bundle: Bundle, spare: Vector, owner: RoleMember, kinds: Kinds) -> Bundle:
+    """The part of `bundle` that has at most `spare` of what `owner` may use. Other roles' reservations are of no use
+    to the owner, and so are neither counted nor cut."""
+    if pool.is_plain and not bundle[0].has_details:
+        return trimmed(bundle, spare, kinds)
+
+    common = tuple(entry for entry in bundle[0].entries if entry.role in owner.scopes)
+    uncut = kinds.vector(Resources(tuple(entry for entry in common if not entry.is_general)))
+    amounts = _amounts(common, tuple(map(sub, spare, uncut)), kinds)
+    if all(amount == entry.scalar for entry, amount in amounts.items()):
+        return bundle
+    return with_amounts(bundle[0], amounts, kinds)
 
 
 def trimmed(bundle: Bundle, most: Sequence[int], kinds: Kinds) -> Bundle:

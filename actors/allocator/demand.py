@@ -6,8 +6,10 @@ Only the scalars of a shape count, regardless of their role. Revocable ones are 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from hashlib import blake2b
 
+import msgspec
 from msgspec.structs import replace
 
 from ...protocol.ids import AgentId
@@ -40,6 +42,11 @@ def _without_repetition(demand: Demand) -> Demand:
     return replace(demand, constraints=tuple(dict.fromkeys(demand.constraints)))
 
 
+def _signature(demands: Sequence[Demand]) -> str:
+    needs = [demand if demand.gang else replace(demand, count=1) for demand in demands]
+    return blake2b(msgspec.msgpack.encode(needs), digest_size=16).hexdigest()
+
+
 class Wanted:
     """The demand of one framework in one role."""
 
@@ -50,6 +57,17 @@ class Wanted:
         self.demands = [_without_repetition(demand) for demand in demands if demand.count > 0][:MAX_SHAPES_PER_ROLE]
         self.is_gang = any(demand.gang for demand in self.demands)
         self.is_exclusive = bool(self.demands) and all(demand.exclusive for demand in self.demands)
+        self.is_packed = all(demand.pack for demand in self.demands)
+        self.is_exact = self.is_gang or (self.is_packed and not any(demand.spread for demand in self.demands))
+        """Whether its offers are cut to its tasks."""
+        self.needs_ports = not self.is_packed or any(demand.needs_ports for demand in self.demands)
+        limits_ms = [demand.time_limit_ms for demand in self.demands]
+        self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
+        """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
+        self.signature = _signature(self.demands)
+        """Equal for demands that fit in the same places."""
+        self.declined_until_us: dict[AgentId, int] = {}
+        """The agents that it has declined, and until when no start is planned on them."""
         texts = (text for demand in self.demands for text in demand.constraints)
         self.constraint_work = sum(WORK_PER_PATTERN if is_pattern(text) else 1 for text in texts)
         """The cost of all constraints for one agent."""
@@ -75,6 +93,16 @@ class Wanted:
         """Whether no task is launched or covered by an offer."""
         return all(missing == demand.count for missing, demand in zip(self._missing, self.demands, strict=True))
 
+    @property
+    def missing_counts(self) -> list[int]:
+        """For each demand, how many tasks are neither launched nor covered by an offer."""
+        return [max(0, missing) for missing in self._missing]
+
+    @property
+    def offered_counts(self) -> Mapping[AgentId, list[int]]:
+        """For each agent with unanswered offers, how many tasks of each shape they cover."""
+        return self._held
+
     def missing(self) -> list[tuple[Demand, Vector, int]]:
         """The demands of which tasks are missing, apart from spare ones, with their shapes and those numbers."""
         if len(self._kinds.zero) != self._places:
@@ -87,6 +115,8 @@ class Wanted:
 
     def size_of(self, counts: Sequence[int]) -> Vector:
         """The resources of this many tasks of each shape."""
+        if len(self._kinds.zero) != self._places:
+            self._measure()
         size = [0] * self._places
         for shape, count in zip(self._shapes, counts, strict=True):
             for place, amount in shape if count else ():

@@ -1,8 +1,8 @@
 """The built-in allocator: incremental, hierarchical dominant-resource fairness.
 
-It follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with three differences.
-Freed resources are offered at once, not at the next batch. A framework may declare its demand: it then gets offers that
-fit, on no more agents than needed, and cannot starve. Unanswered offers can be limited.
+It follows Mesos (src/master/allocator/mesos/hierarchical.cpp), with four differences.
+Freed resources are offered at once, not at the next batch. Users have shares, and past use counts. A framework may
+declare its demand: it then gets offers that fit, and cannot starve. Unanswered offers can be limited.
 
 This module has the interface, the reasons for `why` and the self-check. The state is in state.py, an allocation run
 in run.py, the ordering in role_tree.py.
@@ -11,6 +11,7 @@ in run.py, the ordering in role_tree.py.
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from operator import add, sub
 
@@ -21,16 +22,18 @@ from ...protocol.resources.bundle import Attributes, Resources
 from ...protocol.resources.bundle import total as sum_of
 from . import run
 from .agent_pool import AgentPool
+from .backfill import beside, binds
 from .demand import WORK_PER_BATCH, Suitability, Wanted
 from .interface import Allocation, Refusal
 from .nodes import FrameworkState, Group, RoleMember, RoleNode
 from .quota_book import QuotaBook
 from .quota_rules import idle_charges, quota_text
 from .role_tree import RoleTree
-from .run import VISITS_PER_BATCH, end_pauses
 from .state import AllocatorState
 from .vectors import Vector
 
+DECLINED_US = 600 * 1_000_000
+"""No start is planned on a declined agent for this long after the filter, or it would be emptied again and again."""
 _GENERAL = ("inactive-framework", "suppressed")
 """The reasons that are given even for an agent that a constraint excludes."""
 
@@ -77,6 +80,10 @@ def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool,
         return "quota", quota_text(state.book, client.account, wanted)
     if obstacle == "claimed":
         return "claimed", f"what is free is kept for a waiting task in role '{state.claims[pool].client.role}'"
+    if obstacle == "too-small":
+        return "too-small", "an exclusive task needs the whole host"
+    if obstacle == "maintenance":
+        return "maintenance", "it could still run when the host's maintenance begins; a shorter time limit may help"
     if obstacle == "hoarding":
         return "hoarding", "with this agent its unanswered offers would hold more of the cluster than they may"
     if obstacle == "filtered":
@@ -90,9 +97,14 @@ def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool,
                 "filtered",
                 f"the job turned this host down, and is asked again in {(until_us - now_us) / 1_000_000:.1f} s",
             )
+    for plan in state.plans.values():
+        if binds(plan, client, now_us):
+            part = beside(state, plan, client, pool, bundle, state.kinds.zero)
+            if not state.is_useful_part(client, pool, part, bundle):
+                return "planned", "what is free is kept for a job ahead of it; a shorter time limit may help"
     if client.wanted is not None and client.wanted.is_gang:
         return "gang", "a part of its gang fits here; nothing starts until all of it fits somewhere"
-    return "share", "it has room; jobs with a smaller share go first"
+    return "share", "it has room; jobs ahead of it in the queue go first"
 
 
 def _holders(pool: AgentPool) -> str:
@@ -176,10 +188,13 @@ def _check_frameworks(state: AllocatorState) -> None:
             assert (client.entry is not None) == state.may_compete(client), f"{name} in {role}: competes wrongly"
             is_waiting = client.entry is not None and client.wanted is not None
             assert (client in state.waiting) == is_waiting
+            assert (client in state.undeclared) == (client.entry is not None and not is_waiting)
             for vector in client.unanswered.values():
                 outstanding = tuple(map(add, outstanding, vector))
         assert outstanding == framework.outstanding, f"{name} has {outstanding} in offers, kept {framework.outstanding}"
     assert not clients, "clients of frameworks that do not exist"
+    assert state.signatures == Counter(waiting.signature for waiting in state.waiting.values())
+    assert state.plans.keys() <= state.waiting.keys()
 
 
 def _check_roles(tree: RoleTree, zero: Vector) -> None:
@@ -190,8 +205,15 @@ def _check_roles(tree: RoleTree, zero: Vector) -> None:
         assert (role.own is role) == (not role.children)
         own = zero
         for client in role.clients.values():
-            assert client.parent is role.own
+            assert client.user is role.users[client.preferences.principal]
             own = tuple(map(add, own, client.amounts))
+        of_users = zero
+        for user in role.users.values():
+            assert user.parent is role.own
+            of_users = tuple(map(add, of_users, user.amounts))
+            _check_order(tree, user)
+            _check_order(tree, user.jobs)
+        assert own == of_users
         assert own == role.own.amounts if role.children else True
         amounts = own
         for child in role.children.values():
@@ -278,10 +300,14 @@ class DrfAllocator:
         for demand in demands:
             by_role.setdefault(demand.role, []).append(demand)
         for client in self._clients_in(framework, ()):
-            payer = self.state.frameworks[framework].principal
-            wanted = Wanted(by_role.get(client.role, ()), self.state.kinds, payer)
-            if client.wanted is None:
-                client.waits_since = self.state.runs
+            self.state.frameworks[framework].has_declared = True
+            wanted = Wanted(by_role.get(client.role, ()), self.state.kinds, client.preferences.principal)
+            if client.wanted is not None and client.wanted.signature == wanted.signature:
+                # The framework has not answered these offers, so it still counts their tasks as waiting.
+                for agent, counts in client.wanted.offered_counts.items():
+                    wanted.cover(agent, wanted.size_of(counts), counts)
+            if wanted.demands and wanted.is_exact:  # its offers never grow, so none would get past a filter
+                self.state.filters.drop_client(client)
             client.wanted = wanted if wanted.demands else None
             self.state.all_dirty = True
             self.state.update_client(client)
@@ -364,6 +390,8 @@ class DrfAllocator:
             raise InternalError(f"{framework} gives back {resources} of {agent} in {role}, where it holds nothing")
         vector = pool.give_back(client, resources)
         self.state.tree.discharge(client, vector)
+        if refuse_until_us > 0 and client.wanted is not None and agent in client.wanted.offered_counts:
+            client.wanted.declined_until_us[agent] = refuse_until_us + DECLINED_US
         self.state.answered(client, agent, vector)
         if refuse_until_us > 0 and role in state.roles:
             self.state.filters.add(client, agent, resources, refuse_until_us)
@@ -377,6 +405,7 @@ class DrfAllocator:
         if client is None or agent not in self.state.agents:
             return
         vector = self.state.kinds.vector(resources)
+        client.has_run = True
         if client.wanted is not None:
             client.wanted.launched(agent, vector)
             client.accepts += 1
@@ -396,8 +425,13 @@ class DrfAllocator:
     # -- decisions
 
     def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
+        if self.state.wake_us is not None and now_us >= self.state.wake_us:
+            return self.allocate_all(now_us, rng)
+        return self._allocate(now_us, rng, run.WORK_PER_EVENT)
+
+    def _allocate(self, now_us: int, rng: random.Random, budget: int) -> list[Allocation]:
         state = self.state
-        state.refresh()
+        state.advance(now_us)
         for agent in state.filters.expire(now_us):
             state.dirty[state.agents[agent]] = None
         if state.all_dirty:
@@ -408,23 +442,24 @@ class DrfAllocator:
             candidates = [pool for pool in state.dirty if pool in state.open]
         state.dirty = {}
         state.all_dirty = False
-        offers = run.run(state, candidates, rng) if candidates else []
+        offers = run.run(state, candidates, rng, budget) if candidates else []
         while offers and state.all_dirty and state.book is not None:  # the offers made room for others
             state.all_dirty = False
-            offers += run.run(state, list(state.open), rng)
+            offers += run.run(state, list(state.open), rng, budget)
+        if offers:
+            state.tree.record_use(now_us)
         return offers
 
     def allocate_all(self, now_us: int, rng: random.Random) -> list[Allocation]:
         self.state.all_dirty = True
-        self.state.gang_visits = max(0, self.state.gang_visits - VISITS_PER_BATCH)
+        self.state.wake_us = None
         self.state.suitability.renew(WORK_PER_BATCH)
-        offers = self.allocate(now_us, rng)
-        end_pauses(self.state)
-        return offers
+        return self._allocate(now_us, rng, run.WORK_PER_BATCH)
 
     def next_expiry_us(self) -> int | None:
-        """When the next filter expires and `allocate` should be called; None if there is no filter."""
-        return self.state.filters.next_expiry_us()
+        """When `allocate` should be called without an event, as for the end of a filter; None: never."""
+        times_us = (self.state.filters.next_expiry_us(), self.state.wake_us)
+        return min((time_us for time_us in times_us if time_us is not None), default=None)
 
     def claimants(self, agent: AgentId, resources: Resources) -> Iterator[FrameworkId]:
         """The frameworks that would be offered these resources if they were free, in allocation order. This method is

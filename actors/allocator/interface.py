@@ -37,7 +37,8 @@ class Refusal(msgspec.Struct, frozen=True, gc=False):
     framework with a smaller share went first), `hoarding` (its unanswered offers hold too much), `demand` (its offers
     and launches make up all that it asked for), `quota` (a limit, or the guarantees of other roles), `claimed`
     (kept for another framework), `gang` (not all of it fits), `priority` (another of its team goes first),
-    `constraint` (the agent suits none of its demands).
+    `constraint` (the agent suits none of its demands), `planned` (kept for a planned start), `maintenance` (a task
+    would run into it).
     """
 
     agent_id: AgentId

@@ -1,12 +1,13 @@
-"""Nodes of the role tree (role_tree.py): roles, their virtual leaves, and frameworks with their filters."""
+"""Nodes of the role tree (role_tree.py): roles, their virtual leaves, users, and frameworks with their filters."""
 
 from __future__ import annotations
 
+from collections import Counter
 from typing import TypeAlias
 
 import msgspec
 
-from ...protocol.ids import AgentId, FrameworkId, Role
+from ...protocol.ids import AgentId, FrameworkId, Role, id_number
 from ...protocol.resources.bundle import Resources
 from .demand import Wanted
 from .quota_book import Account
@@ -15,19 +16,36 @@ from .vectors import Vector
 DEFAULT_WEIGHT_MILLI = 1_000
 
 Entry: TypeAlias = "tuple[int, int, str, Node]"
-"""(weighted share, times chosen, name, node): how siblings are sorted. Names differ, so nodes are never compared."""
+"""(weighted share, times chosen, name, node): how siblings are sorted. Names differ, so nodes are never compared.
+In a job queue the first two are the negative priority and the nice value."""
+
+
+class Preferences(msgspec.Struct, frozen=True):
+    """Whose a framework is, and how it takes its turns."""
+
+    principal: str = ""
+    priority: int = 0
+    nice: int = 0
+    takes_revocable: bool = False
+    is_queued: bool = False
+    """Whether it waits in its user's job queue. Any other framework shares with that queue by DRF."""
+    always_declares: bool = False
+    """Whether it is of a kind that declares its demand, and so needs no offer before."""
+    is_service: bool = False
 
 
 class Node:
     """A tree node, which competes with its siblings for resources."""
 
-    __slots__ = ("amounts", "entry", "name", "parent", "picks", "weight_milli")
+    __slots__ = ("amounts", "entry", "name", "parent", "past", "picks", "weight_milli")
 
     def __init__(self, name: str, parent: Group | None, amounts: Vector) -> None:
         self.name = name
         self.parent = parent
         self.amounts = amounts
         """Resources held by the node and its descendants, including unanswered offers."""
+        self.past = 0
+        """The past use of a role or a user, in the unit of the tree's shares."""
         self.picks = 0
         """How often it was chosen."""
         self.weight_milli = DEFAULT_WEIGHT_MILLI
@@ -46,16 +64,64 @@ class Group(Node):
 
 
 class RoleNode(Group):
-    """A role. `own` is the parent of its frameworks: the role itself, or its virtual leaf if it has child roles."""
+    """A role. `own` is the parent of its users: the role itself, or its virtual leaf if it has child roles."""
 
-    __slots__ = ("children", "clients", "own", "path")
+    __slots__ = ("children", "clients", "own", "path", "users")
 
     def __init__(self, path: str, parent: Group | None, amounts: Vector) -> None:
         super().__init__(path.rpartition("/")[2], parent, amounts)
         self.path = path
         self.children: dict[str, RoleNode] = {}
         self.clients: dict[FrameworkId, RoleMember] = {}
+        self.users: dict[str, UserNode] = {}
         self.own: Group = self
+
+
+class UserNode(Group):
+    """A principal in one role. Its children are its job queue and its other frameworks."""
+
+    __slots__ = ("client_count", "jobs", "principal", "role")
+
+    def __init__(self, name: str, principal: str, role: RoleNode, amounts: Vector) -> None:
+        super().__init__(name, role.own, amounts)
+        self.principal = principal
+        self.role = role
+        self.client_count = 0
+        self.jobs = JobQueue(self, amounts)
+
+
+class JobQueue(Group):
+    """One user's batches in one role. What each of them holds does not change their order."""
+
+    __slots__ = ("advanced_us", "signatures")
+
+    def __init__(self, user: UserNode, amounts: Vector) -> None:
+        super().__init__("", user, amounts)
+        self.signatures = Counter[str]()
+        """How many of its waiting jobs have each `Waiting.signature`."""
+        self.advanced_us = 0
+        """When its head was last offered anything."""
+
+    def head(self) -> RoleMember | None:
+        """Return the first waiting job, apart from those that are known to fit at no time."""
+        for _, _, _, job in self.order:
+            if isinstance(job, RoleMember) and not job.is_unplaceable:
+                return job
+        return None
+
+
+class Waiting(msgspec.Struct, frozen=True):
+    """How a client with unmet demand is counted."""
+
+    signature: str
+    """Equal for clients that need the same, so that one failed search stands for them all."""
+    priority: int
+    queue: JobQueue | None
+
+
+def name_by_age(framework_id: FrameworkId) -> str:
+    """Return a name that sorts by the job's number. As text, 10000 is less than 9999."""
+    return f"{id_number(framework_id):016} {framework_id}"
 
 
 class RoleMember(Node):
@@ -67,16 +133,23 @@ class RoleMember(Node):
         "all_filtered_at",
         "filters",
         "framework_id",
+        "has_run",
         "holds",
+        "is_unplaceable",
+        "preferences",
+        "rests_until_us",
         "role",
         "scopes",
         "unanswered",
-        "waits_since",
+        "user",
+        "waits_since_us",
         "wanted",
     )
 
-    def __init__(self, framework_id: FrameworkId, role: Role, parent: Group, amounts: Vector) -> None:
-        super().__init__(framework_id, parent, amounts)
+    def __init__(self, framework_id: FrameworkId, role: Role, user: UserNode, amounts: Vector) -> None:
+        super().__init__(name_by_age(framework_id), user, amounts)
+        self.user = user
+        self.preferences = Preferences()
         self.framework_id = framework_id
         self.role = role
         parts = role.split("/")
@@ -94,10 +167,20 @@ class RoleMember(Node):
         """Resources in its unanswered offers; tracked only if such offers are limited."""
         self.accepts = 0
         """How many offers it has used while it had declared demand."""
-        self.waits_since = 0
-        """The run in which it was last offered anything, or began to wait."""
+        self.has_run = False
+        """Whether it has had a task under this leader."""
+        self.waits_since_us = 0
+        """When it was last offered anything, or began to wait."""
+        self.is_unplaceable = False
+        """Whether the last attempt to plan its start found that no waiting would help."""
+        self.rests_until_us = 0
+        """Until then, a costly search for its gang is not repeated."""
         self.all_filtered_at = -1
         """The value of `AllocatorState.growth` when filters blocked every agent; valid until `growth` changes."""
+
+    def has_declined(self, agent: AgentId, resources: Resources) -> bool:
+        """Whether one of its filters covers these resources."""
+        return any(offer_filter.resources.contains(resources) for offer_filter in self.filters.get(agent, ()))
 
 
 class Filter(msgspec.Struct, eq=False):
@@ -127,9 +210,8 @@ class FrameworkState(msgspec.Struct, eq=False):
     """Resources in its unanswered offers; tracked only if such offers are limited."""
     is_known: bool = False
     is_active: bool = False
-    principal: str = ""
-    priority: int = 0
-    takes_revocable: bool = False
+    preferences: Preferences = Preferences()
+    has_declared: bool = False
     roles: frozenset[Role] = frozenset()
     suppressed: set[Role] = set()
     clients: dict[Role, RoleMember] = {}

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from bisect import insort
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 
 from ...protocol.resources.bundle import Resource, Resources
 from ...protocol.resources.details import REVOCABLE
@@ -122,9 +122,7 @@ class OwedRoles:
                 del order[0]
         return self._tree.first()
 
-    def walk(self) -> Iterator[RoleMember]:
-        """Yield the clients of the owed roles in order."""
+    def roles(self) -> list[RoleNode]:
+        """Return the roles that are still owed, in order."""
         self.first()
-        for _, _, node, account in self.order:
-            if account.is_owed():
-                yield from self._tree.walk(node)
+        return [node for _, _, node, account in self.order if account.is_owed()]

@@ -1,10 +1,12 @@
-"""The allocation order: a tree of roles with frameworks as leaves, sorted by weighted dominant share.
+"""The allocation order: a tree of roles, their users, and each user's frameworks.
 
-A node's share is the maximum, over the scalar kinds, of its allocation divided by the cluster total. A role's
-allocation includes its child roles and all unanswered offers. Siblings are ordered by share divided by weight, then by
-how often they were chosen, then by name. A role with both frameworks and child roles puts its frameworks in a virtual
-leaf `.`, which has the default weight and competes with the child roles.
-(Mesos: src/master/allocator/mesos/sorter/drf/sorter.cpp)
+A node's share is the maximum, over the scalar kinds, of its allocation divided by the cluster total. It includes all
+below the node, and unanswered offers. To that, roles and users add their past use (usage.py). Siblings are ordered by
+this sum divided by their weight, then by how often they were chosen, then by name or age. A role with both users and
+child roles puts its users in a virtual leaf `.`, which has the default weight and competes with the child roles.
+(Mesos: src/master/allocator/mesos/sorter/drf/sorter.cpp, which has no users and no past)
+
+A user's batches compete as one node, the job queue. In it they are ordered by priority, nice value and number.
 
 Shares are integers, so that ties are exact: an amount of kind k is multiplied by lcm(totals) / total of k. They have
 WEIGHT_SHIFT extra bits, so that the division by the weight is exact for weights below 2**32. The default weight counts
@@ -22,7 +24,19 @@ from math import lcm
 from operator import add, mul, neg
 
 from ...protocol.ids import FrameworkId, Role
-from .nodes import DEFAULT_WEIGHT_MILLI, Entry, Group, Node, RoleMember, RoleNode
+from .nodes import (
+    DEFAULT_WEIGHT_MILLI,
+    Entry,
+    Group,
+    JobQueue,
+    Node,
+    Preferences,
+    RoleMember,
+    RoleNode,
+    UserNode,
+    name_by_age,
+)
+from .usage import PastUse, UsageKey
 from .vectors import Kinds, Vector
 
 WEIGHT_SHIFT = 64
@@ -43,6 +57,9 @@ class RoleTree:
         self._factors: Vector = kinds.zero
         self._whole = 1
         """The share that represents 100% of a kind."""
+        self.usage = PastUse()
+        self._changed_users: dict[UserNode, None] = {}
+        """Those who are new, or whose holdings have changed, since the last `record_use`."""
 
     # -- order
 
@@ -67,28 +84,13 @@ class RoleTree:
                 assert isinstance(node, Group)
                 yield from self.walk(node)
 
-    def walk_roles(self, paths: Iterable[str]) -> Iterator[RoleMember]:
-        """Like `walk`, restricted to these roles and their descendants."""
+    def outermost(self, paths: Iterable[str]) -> list[RoleNode]:
+        """Return those of these roles that compete and are below none of the others, in order."""
         nodes = [node for path in set(paths) if (node := self.roles.get(path)) is not None and node.entry is not None]
         if len(nodes) > 1:
             outer = (node for node in nodes if not any(node.path.startswith(f"{other.path}/") for other in nodes))
             nodes = sorted(outer, key=_rank)
-        for node in nodes:
-            yield from self.walk(node)
-
-    def is_behind(self, client: RoleMember, vector: Vector) -> bool:
-        """Whether the client competes with others, and `vector` would not put it or one of its roles ahead of all
-        that compete with it."""
-        node: Node = client
-        has_rivals = False
-        while (group := node.parent) is not None:
-            if len(group.order) > 1:
-                key = self._key(node, map(add, node.amounts, vector))
-                if key > group.order[-1][0] or group.order[-1][3] is node:
-                    return False
-                has_rivals = True
-            node = group
-        return has_rivals
+        return nodes
 
     def charge(self, client: RoleMember, vector: Vector, picks: int = 0) -> None:
         """Add `vector` to the client's allocation, and `picks` to the number of times it was chosen."""
@@ -98,7 +100,12 @@ class RoleTree:
 
     def move(self, client: RoleMember, vector: Vector, picks: int) -> None:
         """Like `charge`, if the client's quota account was charged already."""
+        self._changed_users[client.user] = None
         node: Node = client
+        if client.preferences.is_queued:
+            client.amounts = tuple(map(add, client.amounts, vector))
+            node = client.user.jobs
+
         # Only cpus, mem and disk, as in most clusters: writing out their sums saves a third of the time.
         is_usual = len(vector) == 3
         more_cpus, more_mem, more_disk = vector if is_usual else (0, 0, 0)
@@ -117,12 +124,17 @@ class RoleTree:
                 key = max(map(mul, amounts, self._factors))
             node.picks = chosen = node.picks + picks
             if (old := node.entry) is not None:
-                if node is not client and node.weight_milli != DEFAULT_WEIGHT_MILLI:
+                if node.past:
+                    key += node.past
+                if node.weight_milli != DEFAULT_WEIGHT_MILLI:
                     key = key * DEFAULT_WEIGHT_MILLI // node.weight_milli
                 node.entry = entry = (key, chosen, node.name, node)
                 order = group.order
-                del order[0 if order[0] is old else bisect_left(order, old)]
-                insort(order, entry)
+                if len(order) == 1:
+                    order[0] = entry
+                else:
+                    del order[0 if order[0] is old else bisect_left(order, old)]
+                    insort(order, entry)
             node = group
 
     def discharge(self, client: RoleMember, vector: Vector) -> None:
@@ -134,13 +146,19 @@ class RoleTree:
     def refresh(self, totals: Vector) -> None:
         """Sort the whole tree again for new totals."""
         self.totals = totals
-        self._whole = lcm(*(amount for amount in totals if amount > 0)) << WEIGHT_SHIFT
+        whole = lcm(*(amount for amount in totals if amount > 0)) << WEIGHT_SHIFT
+        for role in self.roles.values():
+            for owner in {role, role.own, *role.users.values()}:
+                owner.past = owner.past * whole // self._whole
+        self.mark_all_users()  # the same holdings are another share now
+
+        self._whole = whole
         self._factors = tuple(self._whole // amount if amount > 0 else 0 for amount in totals)
         groups = [self.root]
         for group in groups:
             for _, _, _, node in group.order:
                 node.entry = self.entry_of(node)
-                if isinstance(node, Group):
+                if isinstance(node, Group) and not isinstance(node, JobQueue):
                     groups.append(node)
             group.order[:] = sorted(node.entry for _, _, _, node in group.order if node.entry is not None)
 
@@ -149,6 +167,41 @@ class RoleTree:
         node = self.roles.get(path)
         if node is not None:
             node.weight_milli = weight_milli
+            self._replace(node)
+
+    # -- past use
+
+    def users(self) -> Iterator[UserNode]:
+        for role in self.roles.values():
+            yield from role.users.values()
+
+    def mark_all_users(self) -> None:
+        """Let the next `record_use` visit everybody."""
+        self._changed_users.update(dict.fromkeys(self.users()))
+
+    def record_use(self, now_us: int) -> None:
+        """Note what the changed users and their roles hold from now on, and order them by their past use until now."""
+        roles: dict[RoleNode, None] = {}
+        for user in self._changed_users:
+            if self.usage.half_life_us or user.past or user.role.past:
+                self._record(user, (user.role.path, user.principal or "-"), now_us)
+                role: Group | None = user.role
+                while isinstance(role, RoleNode):
+                    roles[role] = None
+                    role = role.parent
+        self._changed_users.clear()
+
+        for role in roles:
+            # Also without a virtual leaf, because the role's first child must not wipe out its own users' past.
+            self._record(role.own, (f"{role.path}/.", ""), now_us)
+            self._record(role, (role.path, ""), now_us)
+
+    def _record(self, node: Node, key: UsageKey, now_us: int) -> None:
+        share = max(map(mul, node.amounts, self._factors)) / self._whole
+        average = self.usage.record(key, share, now_us)
+        past = int(average * (1 << WEIGHT_SHIFT)) * (self._whole >> WEIGHT_SHIFT)
+        if past != node.past:
+            node.past = past
             self._replace(node)
 
     # -- who is there
@@ -175,12 +228,40 @@ class RoleTree:
             self.leave(group)
 
     def add_client(self, framework: FrameworkId, role: Role) -> RoleMember:
-        """A new client, holding nothing, not yet competing."""
+        """A new client, holding nothing, not yet competing, and of no principal."""
         node = self._role(role)
-        client = RoleMember(framework, role, node.own, self._kinds.zero)
         assert framework not in node.clients, f"{framework} is in {role} twice"
+        client = RoleMember(framework, role, self._join_user(node, "", framework), self._kinds.zero)
         node.clients[framework] = client
         return client
+
+    def set_preferences(self, client: RoleMember, preferences: Preferences) -> None:
+        """Move the client, with what it holds, to the place that these give it. It stops competing."""
+        self.leave(client)
+        held = client.amounts
+        self.move(client, tuple(map(neg, held)), 0)
+
+        former_user = client.user
+        client.user = self._join_user(former_user.role, preferences.principal, client.framework_id)
+        client.parent = client.user.jobs if preferences.is_queued else client.user
+        client.preferences = preferences
+        self._quit_user(former_user)
+        self.move(client, held, 0)
+
+    def _join_user(self, role: RoleNode, principal: str, framework: FrameworkId) -> UserNode:
+        user = role.users.get(principal)
+        if user is None:
+            # Of two equal users, the one who came first goes first.
+            user = UserNode(f"{name_by_age(framework)} {principal}", principal, role, self._kinds.zero)
+            role.users[principal] = user
+            self._changed_users[user] = None
+        user.client_count += 1
+        return user
+
+    def _quit_user(self, user: UserNode) -> None:
+        user.client_count -= 1
+        if not user.client_count:
+            del user.role.users[user.principal]
 
     def remove_client(self, client: RoleMember) -> None:
         """Remove a client that holds no resources, and any roles that become empty."""
@@ -188,6 +269,7 @@ class RoleTree:
         self.leave(client)
         node = self.roles[client.role]
         del node.clients[client.framework_id]
+        self._quit_user(client.user)
         while not node.clients and not node.children:
             del self.roles[node.path]
             parent = node.parent
@@ -209,7 +291,7 @@ class RoleTree:
         for role in self.roles.values():
             role.amounts = role.own.amounts = zero
             for client in role.clients.values():
-                client.amounts = zero
+                client.amounts = client.user.amounts = client.user.jobs.amounts = zero
         self.refresh(zero)
 
     # -- shares for people
@@ -235,31 +317,33 @@ class RoleTree:
         return node
 
     def _open_leaf(self, role: RoleNode) -> None:
-        """Move a role's frameworks into its virtual leaf when it gets its first child role."""
+        """Move a role's users into its virtual leaf when it gets its first child role."""
         leaf = Group(".", role, role.amounts)
         leaf.picks = role.picks
         leaf.order = role.order
         role.order = []
         role.own = leaf
-        for client in role.clients.values():
-            client.parent = leaf
+        for user in role.users.values():
+            user.parent = leaf
         if leaf.order:
             leaf.entry = self.entry_of(leaf)
             role.order.append(leaf.entry)
 
     def _close_leaf(self, role: RoleNode) -> None:
-        """Move the frameworks back when the last child role is removed."""
+        """Move the users back when the last child role is removed."""
         role.order = role.own.order
         role.own = role
-        for client in role.clients.values():
-            client.parent = role
+        for user in role.users.values():
+            user.parent = role
 
     def entry_of(self, node: Node) -> Entry:
-        return (self._key(node, node.amounts), node.picks, node.name, node)
+        if isinstance(node, RoleMember) and node.preferences.is_queued:
+            return (-node.preferences.priority, node.preferences.nice, node.name, node)
+        return (self.key_of(node, node.amounts), node.picks, node.name, node)
 
-    def _key(self, node: Node, amounts: Iterable[int]) -> int:
-        """The node's weighted share if it held `amounts`."""
-        share: int = max(map(mul, amounts, self._factors))
+    def key_of(self, node: Node, amounts: Iterable[int]) -> int:
+        """The node's weighted share, with its past use, if it held `amounts`."""
+        share: int = max(map(mul, amounts, self._factors)) + node.past
         return share if node.weight_milli == DEFAULT_WEIGHT_MILLI else share * DEFAULT_WEIGHT_MILLI // node.weight_milli
 
     def _replace(self, node: Node) -> None:

@@ -1,155 +1,73 @@
-"""One allocation run: assigns the free resources of each agent to clients.
+"""One allocation run: assigns free resources to clients, in this order.
 
-Agents are visited in random order. The first eligible client (role_tree.py) gets all that it may use on the agent, then
-the next client, while anything allocatable is left. Roles below their guarantee go first.
-(Mesos: hierarchical.cpp `__generateOffers`)
+1. On an agent with a claim, the client that has preempted there.
+2. The roles below their guarantee.
+3. The jobs with a firm planned start (backfill.py), and then the overdue ones.
+4. Everybody, by fair share (role_tree.py).
+
+A client's turn goes first to the higher priorities of its group, and to the jobs before it in its user's queue.
+
+Agents are visited in random order. A client without declared demand gets all that it may use on the visited agent
+(Mesos: hierarchical.cpp `__generateOffers`). One with demand gets the agent that suits it best (placement.py). If none
+does, it is passed over, and those after it must not delay it (backfill.py).
 """
 
 from __future__ import annotations
 
 import random
+from collections import Counter
 from collections.abc import Hashable, Iterator
-from itertools import chain
-
-import msgspec
+from itertools import takewhile
 
 from ...protocol.resources.details import REVOCABLE
-from .agent_pool import AgentPool, Bundle, trimmed
+from .agent_pool import AgentPool
+from .backfill import Backfill
 from .demand import Wanted
 from .interface import Allocation
-from .nodes import RoleMember
+from .nodes import Group, JobQueue, Node, RoleMember, UserNode
+from .placement import Part, Placer
 from .quota_rules import OwedRoles
 from .state import AllocatorState
 
-VISITS_PER_RUN = 50
-VISITS_PER_BATCH = 20_000
-"""How many agents the searches of all gangs may visit with each run and each batch run. Shapes and constraints count
-too. No search begins while a whole batch's are owed. So gangs that do not fit cannot slow down the master."""
-STARVATION_RUNS = 10
-"""A framework starves when its declared demand was skipped in this many runs that made offers, multiplied by the number
-of waiting frameworks. Starving frameworks go first, longest wait first. The factor is needed because with one agent per
-run and N frameworks, even a fair turn comes only every N runs."""
-MAX_OUTRANKING = 8
-"""Waiting clients of one priority group that can keep its clients of lower priority from an agent."""
+WORK_PER_EVENT = 200
+WORK_PER_BATCH = 20_000
+WORK_PER_AGENT = 4
+"""How much one user's searches may examine in a run after an event, or in a batch run; and more for each agent.
+Thousands of different jobs that do not fit must not slow down every start. (Slurm: default_queue_depth)"""
+FULL_BUDGETS = 5
+"""All users together may examine as much as this many of them."""
+DEEP_RUN_US = 1_000_000
+"""A batch run follows this long after a run that has not reached everybody."""
 PARK_FROM_AGENTS = 8
-"""In a run with at least this many agents, clients that can use none of them are first removed from the order."""
+"""In a run with at least this many agents, clients that can use none of them are removed from the order."""
 LARGE_RUN_AGENTS = 100
 """A run with at least this many agents does not shuffle them if no client can use any."""
 _UNRESERVED = frozenset("*")
 
 
-class Part(msgspec.Struct, gc=False):
-    """What a client gets on one agent."""
-
-    pool: AgentPool
-    bundle: Bundle
-    counts: list[int]
-    """For a gang, the number of its tasks of each shape in the bundle."""
-
-
-# Finds the offers for a gang: resources for all of its tasks at once, or nothing.
-#
-# A gang never holds a part of what it needs while it waits for the rest, so two gangs cannot deadlock.
-
-
-def end_pauses(state: AllocatorState) -> None:
-    """After a batch run, let the paused gangs search again if all other gangs could."""
-    state.paused_gangs = {
-        gang for gang in state.paused_gangs if state.gang_visits >= VISITS_PER_BATCH and gang in state.waiting
-    }
-
-
-def place_gang(state: AllocatorState, client: RoleMember, wanted: Wanted) -> list[Part]:
-    """The offers that hold the whole gang, each cut to its tasks; empty if there are none. Allocates nothing."""
-    if state.gang_visits >= VISITS_PER_BATCH or client in state.paused_gangs or not wanted.is_untouched:
-        return []
-
-    missing = [demand.count for demand in wanted.demands]
-    parts: list[Part] = []
-    visits = 0
-    claimed = {pool: None for pool, claim in state.claims.items() if claim.client is client and pool in state.open}
-    for pool in chain(claimed, (pool for pool in state.open if pool not in claimed)):
-        offer = state.offer_for(client, pool)
-        if isinstance(offer, str):  # the reason why there is none
-            visits += 1
-            continue
-
-        visits += len(missing) + wanted.constraint_work
-        part = _gang_part(state, client, wanted, pool, offer, missing)
-        if part is not None:
-            parts.append(part)
-            _charge(state, client, part.bundle, 1)
-            missing = [count - placed for count, placed in zip(missing, part.counts, strict=True)]
-            if not any(missing):
-                break
-
-    state.gang_visits += visits
-    if any(missing) and state.gang_visits >= VISITS_PER_BATCH:
-        state.paused_gangs.add(client)
-
-    # The charges only made each further part respect the quotas. Granting the parts charges them for good.
-    for part in parts:
-        _charge(state, client, part.bundle, -1)
-    if any(missing):
-        return []
-    return parts
-
-
-def _gang_part(
-    state: AllocatorState, client: RoleMember, wanted: Wanted, pool: AgentPool, bundle: Bundle, missing: list[int]
-) -> Part | None:
-    """Fit missing tasks of a gang into one agent's offer. None if none fits, or it is filtered."""
-    limits = []
-    for demand, count in zip(wanted.demands, missing, strict=True):
-        if not count or state.suitability.unmet(demand, pool.agent_id):
-            limits.append(0)
-        elif demand.spread:
-            limits.append(1)
-        else:
-            limits.append(count)
-
-    _, vector = bundle
-    counts = wanted.packed(vector, limits)
-    if not any(counts):
-        return None
-    if not wanted.is_exclusive:
-        bundle = trimmed(bundle, wanted.size_of(counts), state.kinds)
-
-    resources, _ = bundle
-    if any(offer_filter.resources.contains(resources) for offer_filter in client.filters.get(pool.agent_id, ())):
-        return None
-    return Part(pool, bundle, counts)
-
-
-def _charge(state: AllocatorState, client: RoleMember, bundle: Bundle, sign: int) -> None:
-    """Count a planned offer against the quotas, or take that back. The role's own reservations count already."""
-    if client.account is not None:
-        resources, _ = bundle
-        uncounted = resources - resources.reserved(client.account.role)
-        client.account.charge(state.kinds.vector(uncounted), sign)
-
-
-def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) -> list[Allocation]:
+def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random, budget: int) -> list[Allocation]:
     """Make all possible offers on `candidates`, which are open agents. Reorders `candidates`."""
-    current = _Run(state, candidates)
-    if state.gang_visits:
-        state.gang_visits = max(0, state.gang_visits - VISITS_PER_RUN)
+    if not state.tree.root.order:
+        return []
+
+    current = _Run(state, candidates, budget)
     if len(candidates) < LARGE_RUN_AGENTS or state.tree.first() is not None:
         rng.shuffle(candidates)
 
     # The loop runs for every agent, so what it needs is looked up once.
     offers = current.offers
-    starving = current.starving
     first = state.tree.first
     owed = current.owed
     move = state.tree.move
     still_open = state.open
-    has_rules = bool(state.offer_limit.is_set or current.ranks or state.claims)
+    has_rules = bool(state.offer_limit.is_set or state.waiting or state.claims or state.borrowers)
     for pool in candidates:
         client = owed.first() if owed is not None and owed.order else first()
         if client is None:
             break
-        if client.filters or client.wanted or starving or has_rules:
+        if client.filters or has_rules:
+            if current.is_over():
+                break
             current.visit(pool)
         elif not pool.is_plain:
             if not current.offer_both_parts(pool, client):
@@ -170,37 +88,47 @@ def run(state: AllocatorState, candidates: list[AgentPool], rng: random.Random) 
 class _Run:
     """The state of one run."""
 
-    def __init__(self, state: AllocatorState, candidates: list[AgentPool]) -> None:
+    def __init__(self, state: AllocatorState, candidates: list[AgentPool], budget: int) -> None:
         self.state = state
         self.offers: list[Allocation] = []
-        self._may_park = len(candidates) >= PARK_FROM_AGENTS
-        self._parked = _park(state, candidates) if self._may_park else []
-        """Clients that can use none of the agents. They are out of the order until the end of the run."""
-        self._without_room: list[RoleMember] = []
-        """The same for clients from which the quotas keep all unreserved resources."""
-        self._gangs_tried: set[RoleMember] = set()
-        self.ranks = _ranks(state) if state.prioritized else {}
-        self.starving = starving_clients(state)
         self.owed: OwedRoles | None = None
         """The roles below their guarantee; None if no role has one."""
+        self._backfill = Backfill(state)
+        self._placer = Placer(state, candidates, self._backfill)
+        self._budget = budget + WORK_PER_AGENT * len(state.agents)
+        self._work = Counter[str]()
+        self._is_cut_short = False
+        self._failed: set[str] = set()
+        """The signatures of the searches that have found nothing."""
+        self._served_priorities: set[tuple[Hashable, int]] = set()
+        """The priority groups, each with a priority above which nothing fits."""
+        self._blocked_ahead: dict[RoleMember, int] = {}
+        """For a client without demand, how many had been passed over when its turn came."""
+        self._may_park = len(candidates) >= PARK_FROM_AGENTS
+        self._to_park: list[Node] = []
+        self._parked: list[Node] = []
+        """Clients and queues that can use none of the agents. They are out of the order until the end of the run."""
+        self._has_parked_for_quota = False
+
+        if self._may_park:
+            filtered = (client for client in state.undeclared if len(client.filters) >= len(candidates))
+            self._to_park += [client for client in filtered if _all_filtered(state, client, candidates)]
+            self._park()
         if state.book is not None and state.book.guaranteed:
             self.owed = OwedRoles(state.book, state.tree)
 
-    def visit(self, pool: AgentPool, only_reserved: bool = False) -> None:
-        """Offer the free resources of one agent to the clients, in order."""
+    def is_over(self) -> bool:
+        """Whether nobody is left who could get an offer."""
         state = self.state
-        while pool in state.open:
-            choice = self._choose(pool, only_reserved)
-            if choice is None:
-                return
+        return not state.undeclared and (state.signatures.keys() <= self._failed or self._is_out_of_work())
 
-            client, parts = choice
-            for part in parts:
-                state.grant(part.pool, client, part.bundle, part.counts)
-                resources, _ = part.bundle
-                self.offers.append(Allocation(client.framework_id, part.pool.agent_id, client.role, resources))
-            if client in self.starving:
-                self.starving.remove(client)
+    def visit(self, pool: AgentPool, only_reserved: bool = False) -> None:
+        """Make offers, in order, until nobody can use what is free on this agent."""
+        is_served = True
+        while is_served and pool in self.state.open:
+            is_served = self._serve_next(pool, only_reserved)
+            if self._to_park:
+                self._park()
 
     def offer_both_parts(self, pool: AgentPool, client: RoleMember) -> bool:
         """The fast path for an agent with one role's reservation, in a run without further rules: `client`, who is next
@@ -230,7 +158,7 @@ class _Run:
             return False
 
         owner = tree.first(node)
-        if owner is None or owner.filters or owner.wanted:
+        if owner is None or owner.filters:
             return False
 
         account = owner.account
@@ -245,118 +173,182 @@ class _Run:
         self.offers.append(Allocation(owner.framework_id, pool.agent_id, owner.role, resources))
         return True
 
-    def _choose(self, pool: AgentPool, only_reserved: bool) -> tuple[RoleMember, list[Part]] | None:
-        """The first client that may get anything on the agent, and what it gets: for a gang, also on other agents."""
-        found = None
-        without_room = []
-        for client in self._clients_in_order(pool, only_reserved):
-            offer = self.state.offer_for(client, pool)
-            if isinstance(offer, str):
-                if offer == "quota" and self._may_park:
-                    without_room.append(client)
-            elif not (self.ranks and self._is_outranked(client, pool)):
-                parts = self._parts(client, pool, offer)
-                if parts:
-                    found = client, parts
-                    break
-
-        # Only now, because the order must not change while it is walked.
-        for client in without_room:
-            if client.entry is not None and self.state.has_no_room(client):
-                self.state.tree.leave(client)
-                self._without_room.append(client)
-        return found
-
-    def _parts(self, client: RoleMember, pool: AgentPool, offer: Bundle) -> list[Part]:
-        if client.wanted is None or not client.wanted.is_gang:
-            if self.state.suitability.exclusion(client.wanted, pool.agent_id):
-                return []
-            return [Part(pool, offer, counts=[])]
-        if client in self._gangs_tried:
-            return []
-        self._gangs_tried.add(client)
-        return place_gang(self.state, client, client.wanted)
-
-    def _is_outranked(self, client: RoleMember, pool: AgentPool) -> bool:
-        """Whether a client of higher priority in the same group could use the agent. The turn then passes to the next
-        in the order, so the team gains nothing against others."""
-        state = self.state
-        for peer in self.ranks.get(state.priority_group(client), ()):
-            if state.outranks(peer, client) and peer.entry is not None:
-                is_refused = isinstance(state.offer_for(peer, pool), str)
-                if not (is_refused or state.suitability.exclusion(peer.wanted, pool.agent_id)):
-                    return True
-        return False
-
     def finish(self, candidates: list[AgentPool]) -> None:
-        """Put the parked clients back. Those without room may still get their reservations."""
+        """Put the parked clients back. Those without room in their quota may still get their reservations."""
         state = self.state
-        for client in (*self._parked, *self._without_room):
-            if state.may_compete(client):
-                state.tree.enter(client)
+        for node in self._parked:
+            if (isinstance(node, Group) and node.order) or (isinstance(node, RoleMember) and state.may_compete(node)):
+                state.tree.enter(node)
 
         self._may_park = False
-        if self._without_room:
+        if self._has_parked_for_quota:
             for pool in candidates:
                 if pool in state.open and not pool.is_plain:
                     self.visit(pool, only_reserved=True)
 
-        if self.offers:
-            state.runs += 1
+        if self._is_cut_short:
+            state.dirty.update(dict.fromkeys(candidates))
+            state.wake_at(state.now_us + DEEP_RUN_US)
 
-    def _clients_in_order(self, pool: AgentPool, only_reserved: bool) -> Iterator[RoleMember]:
-        """Yield the candidate clients in allocation order. The state must not change during the iteration."""
+    def _park(self) -> None:
+        """Call this between two walks, because the order must not change during one."""
+        if self._may_park:
+            for node in self._to_park:
+                self.state.tree.leave(node)
+            self._parked += self._to_park
+        self._to_park = []
+
+    # -- serving
+
+    def _serve_next(self, pool: AgentPool, only_reserved: bool) -> bool:
+        """Make an offer to the first client that can have one. Returns whether there was any."""
+        for turn in self._turns(pool, only_reserved):
+            for client in self._takers_of(turn):
+                if client.wanted is None:
+                    parts = self._all_of(client, pool)
+                else:
+                    parts = self._search(client, client.wanted)
+                if parts:
+                    self._grant(turn, client, parts)
+                    return True
+            if self.is_over():
+                break
+        return False
+
+    def _grant(self, turn: RoleMember, client: RoleMember, parts: list[Part]) -> None:
+        state = self.state
+        self._blocked_ahead.pop(client, None)
+        if turn in state.firm or turn in state.overdue:
+            state.end_wait(turn)  # or its owner could send any number of jobs ahead in its name
+
+        for part in parts:
+            state.grant(part.pool, client, part.bundle, part.counts)
+            resources, _ = part.bundle
+            self.offers.append(Allocation(client.framework_id, part.pool.agent_id, client.role, resources))
+
+    def _all_of(self, client: RoleMember, pool: AgentPool) -> list[Part]:
+        """The offer for a client without declared demand."""
+        state = self.state
+        ahead = self._blocked_ahead.setdefault(client, len(self._backfill.blocked))
+        offer = state.offer_for(client, pool)
+        if isinstance(offer, str):
+            if offer == "quota" and self._may_park and state.has_no_room(client):
+                self._to_park.append(client)
+                self._has_parked_for_quota = True
+            return []
+
+        bundle = self._backfill.cut(client, pool, offer, ahead, state.kinds.zero)
+        if bundle is None or (bundle is not offer and client.has_declined(pool.agent_id, bundle[0])):
+            return []
+        return [Part(pool, bundle)]
+
+    def _search(self, client: RoleMember, wanted: Wanted) -> list[Part]:
+        """The offers for declared demand."""
+        signature = self.state.search_signature(client)
+        if signature not in self._failed and not self._is_out_of_work(client.user):
+            work_before = self._placer.work
+            parts = self._placer.place(client, wanted)
+            if parts:
+                return parts
+
+            self._work[client.user.principal] += self._placer.work - work_before
+            self._failed.add(signature)
+            self._backfill.blocked.append(client)
+
+        if not client.preferences.is_queued:
+            self._to_park.append(client)
+        return []
+
+    def _is_out_of_work(self, user: UserNode | None = None) -> bool:
+        is_out = self._placer.work > FULL_BUDGETS * self._budget
+        if user is not None:
+            is_out |= self._work[user.principal] > self._budget
+        self._is_cut_short |= is_out
+        return is_out
+
+    # -- the order
+
+    def _turns(self, pool: AgentPool, only_reserved: bool) -> Iterator[RoleMember]:
+        """Yield the clients in allocation order. The state must not change during the iteration."""
         state = self.state
         claim = state.claims.get(pool)
         if claim is not None and claim.client.entry is not None:
             yield claim.client
 
-        yield from self.starving
         roles = _UNRESERVED if pool.is_plain else pool.free.roles()
-        if pool.is_plain or (not only_reserved and "*" in roles and state.is_allocatable(pool.unreserved_vector())):
-            if self.owed is not None and self.owed.order:
-                yield from self.owed.walk()
-            yield from state.tree.walk()
-        else:
-            roles -= _UNRESERVED
-            if REVOCABLE in roles:
-                roles |= {role for framework in state.borrowers for role in state.frameworks[framework].roles}
-            yield from state.tree.walk_roles(roles)
+        has_unreserved = pool.is_plain or ("*" in roles and state.is_allocatable(pool.unreserved_vector()))
+        if state.waiting or (has_unreserved and not only_reserved):  # a search is not confined to this agent
+            if self.owed is not None:
+                for role in self.owed.roles():
+                    yield from (client for client in state.preferred() if role.path in client.scopes)
+                    yield from self._walk(role)
+            yield from state.preferred()
+            yield from self._walk(state.tree.root)
+            return
+
+        roles -= _UNRESERVED
+        if REVOCABLE in roles:
+            roles |= {role for framework in state.borrowers for role in state.frameworks[framework].roles}
+        for role in state.tree.outermost(roles):
+            yield from self._walk(role)
+
+    def _walk(self, group: Group) -> Iterator[RoleMember]:
+        for _, _, _, node in group.order:
+            if isinstance(node, RoleMember):
+                yield node
+            elif isinstance(node, JobQueue):
+                yield from self._walk_queue(node)
+            elif isinstance(node, Group):
+                yield from self._walk(node)
+
+    def _walk_queue(self, queue: JobQueue) -> Iterator[RoleMember]:
+        """Yield the jobs of a queue, as long as one is left that differs from all that have failed."""
+        waiting = self.state.waiting
+        has_changed = True
+        for _, _, _, job in queue.order:
+            assert isinstance(job, RoleMember)
+            if has_changed and (queue.signatures.keys() <= self._failed or self._is_out_of_work(job.user)):
+                break
+            has_changed = waiting[job].signature not in self._failed
+            if has_changed:
+                yield job
+        self._to_park.append(queue)
+
+    def _takers_of(self, turn: RoleMember) -> Iterator[RoleMember]:
+        """Yield those who may use this client's turn, in order. They are all of its role, so that gains nothing."""
+        state = self.state
+        priority = turn.preferences.priority
+        if state.prioritized and priority < max(state.priorities, default=priority):
+            level = (state.priority_group(turn), priority)
+            if level not in self._served_priorities:
+                yield from self._outranking(turn)
+                self._served_priorities.add(level)
+
+        if turn.preferences.is_queued and (turn in state.firm or turn in state.overdue):
+            place = state.tree.entry_of(turn)
+            yield from takewhile(lambda job: state.tree.entry_of(job) < place, self._walk_queue(turn.user.jobs))
+        yield turn
+
+    def _outranking(self, client: RoleMember) -> list[RoleMember]:
+        """The waiting clients of higher priority in the client's group, highest first."""
+        state = self.state
+        group: Group = client.user
+        if state.priority_group(client) == client.role:
+            group = client.user.role.own
+
+        priority = client.preferences.priority
+        peers = [peer for peer in _above_priority(group, priority) if peer.wanted is not None]
+        return sorted(peers, key=state.priority_of, reverse=True)
 
 
-def _ranks(state: AllocatorState) -> dict[Hashable, list[RoleMember]]:
-    """Group -> its waiting clients with the highest priorities. Gangs are left out: one agent is of no use to them."""
-    ranks: dict[Hashable, list[RoleMember]] = {}
-    for client in sorted(state.waiting, key=state.priority_of, reverse=True):
-        peers = ranks.setdefault(state.priority_group(client), [])
-        if len(peers) < MAX_OUTRANKING and client.wanted is not None and not client.wanted.is_gang:
-            peers.append(client)
-    return ranks
-
-
-def starving_clients(state: AllocatorState) -> list[RoleMember]:
-    """The clients whose demand was skipped too often, longest wait first."""
-    latest = state.runs - STARVATION_RUNS * len(state.waiting)
-    late = [client for client in state.waiting if client.waits_since <= latest and client.entry is not None]
-    return sorted(late, key=lambda client: (client.waits_since, client.framework_id, client.role))
-
-
-def _park(state: AllocatorState, candidates: list[AgentPool]) -> list[RoleMember]:
-    """Remove the clients that can use none of these agents from the order, to avoid checking them for every agent."""
-    # A demand that exceeds the largest free amount of some resource fits on no agent.
-    largest_free: tuple[int, ...] = ()
-    if state.waiting:
-        largest_free = tuple(map(max, *(pool.free_vector for pool in candidates)))
-
-    parked = [
-        client
-        for client in state.tree.walk()
-        if (client.wanted is not None and not client.wanted.fits(largest_free))
-        or (len(client.filters) >= len(candidates) and _all_filtered(state, client, candidates))
-    ]
-    for client in parked:
-        state.tree.leave(client)
-    return parked
+def _above_priority(group: Group, priority: int) -> Iterator[RoleMember]:
+    for _, _, _, node in group.order:
+        if isinstance(node, Group):
+            yield from _above_priority(node, priority)
+        elif isinstance(node, RoleMember) and node.preferences.priority > priority:
+            yield node
+        elif isinstance(group, JobQueue):  # it is sorted by priority
+            return
 
 
 def _all_filtered(state: AllocatorState, client: RoleMember, candidates: list[AgentPool]) -> bool:

@@ -5,9 +5,10 @@ drf_allocator.py updates the state and checks its redundant data, and run.py all
 
 from __future__ import annotations
 
-from collections.abc import Callable, Container, Hashable, Iterable, Mapping
+from collections import Counter
+from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping
 from operator import add, sub
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from ...protocol.ids import AgentId, FrameworkId, Role
 from ...protocol.messages.quotas import Quota
@@ -16,7 +17,8 @@ from ...protocol.resources.details import REVOCABLE
 from .agent_pool import AgentPool, Bundle, Claim
 from .demand import Suitability
 from .filters import FilterBook
-from .nodes import FrameworkState, RoleMember
+from .nodes import FrameworkState, Preferences, RoleMember, Waiting
+from .plans import UNLIMITED_BATCH_US, HostFacts, PlannedStart
 from .quota_book import UNLIMITED, QuotaBook
 from .quota_rules import ESSENTIAL, idle_charges, is_useless, within_quota
 from .role_tree import RoleTree
@@ -25,6 +27,9 @@ from .vectors import Kinds, Vector
 MIN_ALLOCATABLE_MILLICPUS = 10
 MIN_ALLOCATABLE_MEM_MILLI = 32_000
 """An offer holds at least 0.01 cpus or 32 MB (Mesos: --min_allocatable_resources, cpus:0.01|mem:32)."""
+AGING_US = 10_000_000
+"""The interval at which the effects of time alone are applied: decay, and jobs becoming overdue."""
+K = TypeVar("K")
 
 
 class OutstandingOfferLimit:
@@ -86,14 +91,17 @@ class AllocatorState:
         """Agents that changed since the last run."""
         self.all_dirty = False
         """Whether a change may affect all agents."""
-        self.waiting: dict[RoleMember, None] = {}
+        self.waiting: dict[RoleMember, Waiting] = {}
         """Competing clients with declared demand."""
+        self.signatures = Counter[str]()
+        self.priorities = Counter[int]()
+        """How many of `waiting` have each signature, and each priority."""
+        self.undeclared: dict[RoleMember, None] = {}
+        """The other competing clients."""
         self.totals: Vector = self.kinds.zero
         """Total resources of all agents, active or not."""
         self.growth = 0
         """Counts the times that the offerable resources of any agent grew."""
-        self.runs = 0
-        """Counts the runs that made offers."""
         self.quotas: dict[Role, Quota] = {}
         self.book: QuotaBook | None = None
         """None while no role has a quota."""
@@ -106,10 +114,24 @@ class AllocatorState:
         """Whether only the members of a team can use its role."""
         self.suitability = Suitability(lambda _demand, _agent: None)
         """The master replaces its `unmet`, because only the master knows the agents' host names."""
-        self.gang_visits = 0
-        """The visits of searches for gangs that are not repaid yet (run.py)."""
-        self.paused_gangs: set[RoleMember] = set()
-        """Their failed searches used up the visits. Otherwise they would do so again before any other gang."""
+        self.hosts = HostFacts()
+        self.usage = self.tree.usage
+        self.now_us = 0
+        """The time of the present or last run."""
+        self.wake_us: int | None = None
+        """When a batch run may find something that time alone has made possible."""
+        self.plans: dict[RoleMember, PlannedStart] = {}
+        """The planned starts, as they were when a run last needed them."""
+        self.replan_us: dict[RoleMember, int] = {}
+        """Until when the result of costly planning stands."""
+        self.firm: dict[RoleMember, None] = {}
+        """The clients for which room has been kept, oldest first."""
+        self.overdue: dict[RoleMember, None] = {}
+        self.overdue_after_us = 0
+        """The clients that have been next in their queue for this long, longest first. 0: nobody is ever overdue."""
+        self._arrivals: list[RoleMember] = []
+        """Those who have begun to wait since the last run. Only a run is told the time."""
+        self._aged_us = 0
         self._is_stale = False
         """`totals` differ from those that the tree is ordered by."""
 
@@ -124,6 +146,10 @@ class AllocatorState:
     def may_compete(self, client: RoleMember) -> bool:
         """Whether `client` is eligible for offers."""
         state = self.frameworks[client.framework_id]
+        if client.wanted is None and client.preferences.is_queued:
+            return False
+        if client.preferences.always_declares and not state.has_declared:
+            return False
         return (
             state.is_active
             and client.role in state.roles
@@ -133,23 +159,42 @@ class AllocatorState:
         )
 
     def priority_of(self, client: RoleMember) -> int:
-        return self.frameworks[client.framework_id].priority
+        return client.preferences.priority
+
+    def preferred(self) -> Iterator[RoleMember]:
+        """Yield the waiting clients that go first whatever their share."""
+        return (client for client in self.firm | self.overdue if client in self.waiting)
+
+    def search_signature(self, client: RoleMember) -> str:
+        """The signature of a waiting client, or its own name if a search for it tells nothing about others."""
+        wanted = client.wanted
+        assert wanted is not None
+        is_partly_met = (wanted.is_gang or len(wanted.demands) > 1) and not wanted.is_untouched
+        has_claim = any(claim.client is client for claim in self.claims.values())
+        has_offers = any(self.frameworks[client.framework_id].outstanding)
+        if client.filters or is_partly_met or has_claim or has_offers:
+            return _own_signature(client)
+        return self.waiting[client].signature
+
+    def meets_maintenance(self, client: RoleMember, pool: AgentPool, start_us: int) -> bool:
+        """Whether a task that the client starts on the agent at this time would run into its maintenance."""
+        window = self.hosts.window(pool.agent_id)
+        return window is not None and window.closes_us(client) <= start_us < window.end_us
 
     def priority_group(self, client: RoleMember) -> Hashable:
         """The clients among which priorities count: those of a role if its use is restricted, and otherwise those of
         one principal in a role. So nobody gains against another team by choosing a high priority."""
         if client.role != "*" and self.are_roles_teams():
             return client.role
-        return client.role, self.frameworks[client.framework_id].principal
+        return client.role, client.preferences.principal
 
     def outranks(self, client: RoleMember, other: RoleMember) -> bool:
         """Whether `client` has a higher priority than `other`, in the same priority group."""
         is_higher = self.priority_of(client) > self.priority_of(other)
         return is_higher and self.priority_group(client) == self.priority_group(other)
 
-    def priority_ranges(self, unplaceable: Container[RoleMember] = ()) -> PriorityRanges:
-        """The priorities of each group as they are now. This visits every client, unless there are no priorities.
-        The clients in `unplaceable` do not count as waiting."""
+    def priority_ranges(self) -> PriorityRanges:
+        """The priorities of each group as they are now. This visits every client, unless there are no priorities."""
         lowest: dict[Hashable, int] = {}
         highest: dict[Hashable, int] = {}
         for client in self.tree.clients() if self.prioritized else ():
@@ -157,7 +202,7 @@ class AllocatorState:
             priority = self.priority_of(client)
             if client.holds:
                 lowest[group] = min(priority, lowest.get(group, priority))
-            if client in self.waiting and client not in unplaceable:
+            if client in self.waiting:
                 highest[group] = max(priority, highest.get(group, priority))
         return PriorityRanges(self, lowest, highest)
 
@@ -165,14 +210,19 @@ class AllocatorState:
         """Whether `vector` is large enough for an offer, and for a task of the client's declared demand."""
         return self.is_allocatable(vector) and (client.wanted is None or client.wanted.fits(vector))
 
+    def is_useful_part(self, client: RoleMember, pool: AgentPool, part: Bundle, whole: Bundle) -> bool:
+        """Like `is_useful`, for what is left of `whole` beside the room that is kept for somebody else."""
+        _, vector = part
+        if client.wanted is not None and client.wanted.is_exclusive and pool.whole(vector) != vector:
+            return False
+        return self.is_useful(client, vector) and not is_useless(part, (at for at in ESSENTIAL if whole[1][at]))
+
     def would_take(self, client: RoleMember, agent: AgentId, bundle: Bundle) -> bool:
         """Whether `client` would be offered these resources of the agent if they were free."""
         resources, vector = bundle
         wants = client.wanted is None or client.wanted.fits(vector)
         wants = wants and not self.suitability.exclusion(client.wanted, agent)
-        return wants and not any(
-            offer_filter.resources.contains(resources) for offer_filter in client.filters.get(agent, ())
-        )
+        return wants and not client.has_declined(agent, resources)
 
     def room(self, client: RoleMember) -> list[int]:
         """How much more of each unreserved kind the quotas allow `client`."""
@@ -192,9 +242,11 @@ class AllocatorState:
         whole = bundle = pool.offerable(client)
         if not self.is_useful(client, whole[1]):
             return "too-small"
-        if self.claims and (claim := self.claims.get(pool)) is not None and claim.binds(client):
+        if (client.wanted is not None or REVOCABLE in client.scopes) and (obstacle := self._obstacle(client, pool)):
+            return obstacle
+        if self.claims and (claim := self.claims.get(pool)) is not None and claim.client is not client:
             bundle = claim.beside(pool, whole, self.kinds)
-            if not self.is_useful(client, bundle[1]) or is_useless(bundle, (at for at in ESSENTIAL if whole[1][at])):
+            if not self.is_useful_part(client, pool, bundle, whole):
                 return "claimed"
         if client.account is not None and self.book is not None:
             cut = within_quota(client.account, bundle, self.kinds)
@@ -221,6 +273,71 @@ class AllocatorState:
                 return "filtered"
         return bundle
 
+    def _obstacle(self, client: RoleMember, pool: AgentPool) -> str:
+        """What keeps the client from an agent that has room for it; empty if nothing does."""
+        if pool.taken and client.wanted is not None and client.wanted.is_exclusive:
+            return "too-small"
+        if REVOCABLE in client.scopes and not pool.free_vector[0] and self.hosts.has_exclusive_task(pool.agent_id):
+            return "too-small"
+
+        window = self.hosts.window(pool.agent_id)
+        if window is not None and self.meets_maintenance(client, pool, self.now_us):
+            self.wake_at(min(window.end_us, self.now_us + UNLIMITED_BATCH_US))
+            return "maintenance"
+        return ""
+
+    # -- time
+
+    def advance(self, now_us: int) -> None:
+        """Bring the order up to date for a run at this time."""
+        self.now_us = now_us
+        for client in self._arrivals:
+            client.waits_since_us = now_us
+        self._arrivals.clear()
+
+        self.refresh()
+        if abs(now_us - self._aged_us) >= AGING_US or self.usage.is_restored:
+            self._aged_us = now_us
+            self.usage.is_restored = False
+            self.usage.prune(now_us)
+            self.tree.mark_all_users()
+            self._find_overdue()
+        self.tree.record_use(now_us)
+
+    def _find_overdue(self) -> None:
+        """Only the head of a queue ages. Otherwise a long queue would be overdue as a whole, and shut out everybody."""
+        since_us = {}
+        for user in self.tree.users() if self.overdue_after_us and self.waiting else ():
+            for _, _, _, node in user.order:
+                if isinstance(node, RoleMember) and node in self.waiting:
+                    since_us[node] = node.waits_since_us
+            head = user.jobs.head()
+            if head is not None:
+                since_us[head] = max(head.waits_since_us, user.jobs.advanced_us)
+
+        late = [client for client in since_us if self.now_us - since_us[client] >= self.overdue_after_us]
+        self.overdue = dict.fromkeys(sorted(late, key=since_us.__getitem__))
+
+    def wake_at(self, time_us: int) -> None:
+        """Ask for a batch run at this time at the latest."""
+        if self.wake_us is None or time_us < self.wake_us:
+            self.wake_us = time_us
+
+    def forget_plan(self, client: RoleMember) -> None:
+        """Keep no more room for the client."""
+        self.plans.pop(client, None)
+        self.replan_us.pop(client, None)
+        self.firm.pop(client, None)
+
+    def end_wait(self, client: RoleMember) -> None:
+        """The client has had its turn, and needs a new one for whatever else it wants."""
+        self.forget_plan(client)
+        self.overdue.pop(client, None)
+        client.is_unplaceable = False
+        client.waits_since_us = self.now_us
+        if client is client.user.jobs.head():
+            client.user.jobs.advanced_us = self.now_us
+
     # -- rules that the master sets
 
     def set_quotas(self, quotas: Mapping[Role, Quota], is_paused: bool = False) -> None:
@@ -235,22 +352,27 @@ class AllocatorState:
             pool.revocable = revocable
             self.resize(pool, total, pool.attributes)
 
-    def set_preferences(self, framework: FrameworkId, principal: str, priority: int, takes_revocable: bool) -> None:
-        """Set a known framework's owner and priority, and whether it is offered revocable resources."""
+    def set_preferences(self, framework: FrameworkId, preferences: Preferences) -> None:
+        """Replace the preferences of a known framework."""
         known = self.frameworks[framework]
-        known.principal = principal
-        known.priority = priority
-        (self.prioritized.add if priority else self.prioritized.discard)(framework)
-        if takes_revocable != known.takes_revocable:
-            known.takes_revocable = takes_revocable
-            self.all_dirty = True
-            for client in known.clients.values():
-                client.scopes ^= {REVOCABLE}
-                self.filters.drop_client(client)
-        if takes_revocable:
+        self.prioritized.discard(framework)
+        self.borrowers.pop(framework, None)
+        if preferences.priority:
+            self.prioritized.add(framework)
+        if preferences.takes_revocable:
             self.borrowers[framework] = None
-        else:
-            self.borrowers.pop(framework, None)
+
+        known.preferences = preferences
+        for client in known.clients.values():
+            self._apply_preferences(client, preferences)
+        self.update_clients(known)
+
+    def _apply_preferences(self, client: RoleMember, preferences: Preferences) -> None:
+        if preferences.takes_revocable != client.preferences.takes_revocable:
+            client.scopes ^= {REVOCABLE}
+            self.filters.drop_client(client)
+        if preferences != client.preferences:
+            self.tree.set_preferences(client, preferences)
 
     # -- clients
 
@@ -263,8 +385,7 @@ class AllocatorState:
         if client is None:
             client = state.clients[role] = self.tree.add_client(framework, role)
             client.account = None if self.book is None else self.book.account_of(role)
-            if state.takes_revocable:
-                client.scopes |= {REVOCABLE}
+            self._apply_preferences(client, state.preferences)
         return client
 
     def update_client(self, client: RoleMember) -> None:
@@ -279,17 +400,50 @@ class AllocatorState:
             self.tree.leave(client)
         elif client.entry is None:
             self.tree.enter(client)
-            client.waits_since = self.runs
             self.all_dirty = True
-        if client.entry is not None and client.wanted is not None:
-            self.waiting[client] = None
+
+        self._count_waiting(client)
+        if client.entry is not None and client.wanted is None:
+            self.undeclared[client] = None
         else:
-            self.waiting.pop(client, None)
+            self.undeclared.pop(client, None)
+        if client.wanted is None or client.role in state.suppressed:
+            self.forget_plan(client)
+
         if client.role not in state.roles and not client.holds:
             self.tree.remove_client(client)
             del state.clients[client.role]
             if not state.is_known and not state.clients:
                 del self.frameworks[client.framework_id]
+
+    def _count_waiting(self, client: RoleMember) -> None:
+        before = self.waiting.get(client)
+        after = None
+        if client.entry is not None and client.wanted is not None:
+            after = Waiting(_own_signature(client), client.preferences.priority, queue=None)
+            if client.preferences.is_queued:
+                after = Waiting(client.wanted.signature, client.preferences.priority, client.user.jobs)
+        if after == before:
+            return
+
+        if before is None:
+            self._arrivals.append(client)
+        else:
+            self._count(before, -1)
+            self.replan_us.pop(client, None)
+            self.plans.pop(client, None)
+
+        if after is None:
+            del self.waiting[client]
+        else:
+            self._count(after, 1)
+            self.waiting[client] = after
+
+    def _count(self, waiting: Waiting, change: int) -> None:
+        _add_count(self.signatures, waiting.signature, change)
+        _add_count(self.priorities, waiting.priority, change)
+        if waiting.queue is not None:
+            _add_count(waiting.queue.signatures, waiting.signature, change)
 
     def update_clients(self, state: FrameworkState) -> None:
         for client in list(state.clients.values()):
@@ -316,6 +470,7 @@ class AllocatorState:
 
     def rebuild_quota_book(self, is_paused: bool) -> None:
         """Count all consumption again, after the quotas or the kinds have changed."""
+        self.replan_us.clear()
         self.book = book = QuotaBook(self.quotas, self.kinds, is_paused) if self.quotas else None
         for client in self.tree.clients():
             client.account = None if book is None else book.account_of(client.role)
@@ -345,6 +500,8 @@ class AllocatorState:
         """Rebuild all vectors if `resources` contain new scalar kinds."""
         if not self.kinds.learn(resources):
             return
+        self.plans.clear()
+        self.replan_us.clear()
         more = self.kinds.zero[len(self.totals) :]
         self.totals = self.kinds.zero
         self.tree.reset_amounts()
@@ -379,7 +536,7 @@ class AllocatorState:
     # -- offers and answers
 
     def grant(self, pool: AgentPool, client: RoleMember, bundle: Bundle, counts: list[int] | None = None) -> None:
-        """Allocate `bundle`, which must be free, to `client` for an offer. `counts` are its tasks of a gang."""
+        """Allocate `bundle`, which must be free, to `client` for an offer. `counts` are the tasks that it is cut to."""
         resources, vector = bundle
         book = self.book
         account = client.account
@@ -395,8 +552,11 @@ class AllocatorState:
             self.all_dirty |= book.is_holding_back and not roles <= {"*", REVOCABLE, client.role}
         if not self.is_allocatable(pool.free_vector):
             del self.open[pool]
+        for plan in self.plans.values():
+            if plan.is_outlasted_by(client, self.now_us):
+                plan.deduct(client, pool, vector)
         if client.wanted is not None:
-            client.waits_since = self.runs + 1
+            self.end_wait(client)
             client.wanted.cover(pool.agent_id, vector, counts)
             self.update_client(client)
         if self.offer_limit.is_set:
@@ -422,6 +582,16 @@ class AllocatorState:
         if is_full != state.is_full:
             state.is_full = is_full
             self.update_clients(state)
+
+
+def _own_signature(client: RoleMember) -> str:
+    return f"{client.framework_id} {client.role}"
+
+
+def _add_count(counts: Counter[K], key: K, change: int) -> None:
+    counts[key] += change
+    if not counts[key]:
+        del counts[key]
 
 
 class PriorityRanges(NamedTuple):

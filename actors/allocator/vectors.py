@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+from operator import ge
 from typing import TypeAlias
 
 from ...protocol.resources.bundle import Resource, Resources
@@ -12,6 +14,19 @@ Vector: TypeAlias = tuple[int, ...]
 
 MAX_SCALAR_KINDS = 64
 """Limit on scalar kinds that count towards shares. Kinds that appear later are offered, but not counted."""
+
+
+def contains(vector: Iterable[int], part: Iterable[int]) -> bool:
+    """Whether `vector` has at least `part` of every kind."""
+    return all(map(ge, vector, part))
+
+
+def count_fitting(vector: Vector, shape: Vector, most: int) -> int:
+    """How many times `shape` fits in `vector`, up to `most`."""
+    for amount, needed in zip(vector, shape, strict=True):
+        if needed:
+            most = min(most, amount // needed)
+    return max(0, most)
 
 
 class Kinds:

@@ -137,7 +137,9 @@ class Kills(TermPart):
         parts: dict[Address, dict[TaskId, int]] = {}
         for task_id, limit_ms in message.limits_ms:
             if (task := framework.tasks.get(task_id)) and (agent := self.cluster.agents[task.agent_id]).connected:
-                parts.setdefault(agent.address, {})[task_id] = max(0, _bounded(limit_ms))
+                task.summary = replace(task.summary, max_completion_ms=max(0, _bounded(limit_ms)))
+                self.cluster.changes.note(task)
+                parts.setdefault(agent.address, {})[task_id] = task.summary.max_completion_ms
         for address, part in parts.items():
             ctx.send(address, SetTimeLimits(framework.framework_id, tuple(part.items())))
 

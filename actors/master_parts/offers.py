@@ -194,8 +194,9 @@ class Offers(TermPart):
         self.schedule_preemption(ctx)
 
     def schedule_preemption(self, ctx: Context) -> None:
-        """Schedule a pass of preemption if demand is waiting."""
-        if self.allocator_state is not None and self.allocator_state.waiting:
+        """Schedule a pass of preemption if demand is waiting, and anybody has a guarantee or a priority."""
+        state = self.allocator_state
+        if state is not None and state.waiting and (state.prioritized or (state.book and state.book.guaranteed)):
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
 
     def _send_offers(self, ctx: Context, allocations: list[Allocation]) -> None:

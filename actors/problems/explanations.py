@@ -69,7 +69,7 @@ _UNNAMED = {
 """Reason -> its text for a viewer that does not see all teams."""
 _NAMES_NOBODY = frozenset(
     {"constraint", "demand", "filtered", "gang", "hoarding", "inactive-agent", "inactive-framework", "priority"}
-    | {"share", "suppressed", "too-small"}
+    | {"maintenance", "planned", "share", "suppressed", "too-small"}
 )
 """The reasons whose texts are about the framework itself. The text of any other reason is hidden."""
 _OWN_QUOTA = ("role '", "the cluster has only ")

@@ -1,9 +1,7 @@
-"""Makes room for declared demand that gets no offer: by preemption, or by a hold.
+"""Makes room by preemption for declared demand that has a guarantee or a higher priority.
 
-A periodic pass plans for the waiting frameworks (victims.py) and claims the agents in the allocator. A **preemption**
-also kills the victims. A **hold** kills nothing: it collects resources as tasks end, for a large task or a gang that
-small tasks would starve. Each team has one hold at a time. A hold claims all agents that it needs at once, and an
-agent has one claim, so holds cannot deadlock.
+A periodic pass plans for the waiting frameworks (victims.py), claims the agents in the allocator, and kills the
+victims. An effort claims all agents that it needs at once, and an agent has one claim, so efforts cannot deadlock.
 
 Nothing here is persisted. The agents complete the kills, and a new leader plans again.
 """
@@ -11,7 +9,7 @@ Nothing here is persisted. The agents complete the kills, and a new leader plans
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Collection, Container, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import islice
 from operator import itemgetter
@@ -23,24 +21,23 @@ from ...protocol.messages.agents import ShutdownExecutor
 from ...protocol.ownership import PREEMPTION
 from ..actor import SECOND_US, Context
 from ..allocator.agent_pool import AgentPool, Claim
-from ..allocator.nodes import RoleMember
+from ..allocator.nodes import RoleMember, Waiting
 from ..allocator.quota_book import Meter
-from ..allocator.run import starving_clients
-from ..allocator.state import AllocatorState, PriorityRanges
-from ..allocator.vectors import Vector
+from ..allocator.state import AllocatorState
+from ..allocator.vectors import Vector, contains
 from ..composition import timer
 from ..inspection.consumption import in_offers
 from ..master_parts.kills import Kills
 from ..master_parts.offers import CLAIMS_PASS_US, Offers
 from ..tables.entries import ExecutorEntry, TaskEntry
 from ..tables.term_tables import TermPart, TermTables
-from .victims import Holding, Need, Planner, Site, Sites, has_not_ended, is_ending, tasks_of, unplaceable_clients
+from .victims import Holding, Need, Site, Sites, VictimPlanner, has_not_ended, is_ending, tasks_of
 
 VICTIMS_PER_PASS = 2_000
 """The victims of one effort that a pass asks to end. More would delay the leader's heartbeats."""
 
-Owner = tuple[str, str, bool]
-"""Who pauses after an effort: a principal and a role, or for a hold a team and no role; and whether it is a hold."""
+Owner = tuple[str, str]
+"""Who pauses after a useless effort: a principal and a role."""
 
 
 class Effort(msgspec.Struct, eq=False):
@@ -48,7 +45,6 @@ class Effort(msgspec.Struct, eq=False):
 
     client: RoleMember
     owner: Owner
-    is_hold: bool
     began_us: int
     deadline_us: int
     #: the client's `accepts` at the beginning
@@ -63,20 +59,7 @@ class Effort(msgspec.Struct, eq=False):
 
     @classmethod
     def begin(cls, client: RoleMember, owner: Owner, now_us: int, timeout_us: int) -> Effort:
-        return cls(client, owner, owner[2], now_us, now_us + timeout_us, client.accepts)
-
-    def exceeds_a_limit(self, state: AllocatorState) -> bool:
-        """Whether the held resources and the consumption of the role are together above a limit. Limits do
-        not count holds, so other frameworks may have used the room since the plan."""
-        account = self.client.account
-        if account is None or len(account.chain) == 1:
-            return False
-        kept = [tuple(map(min, claim.vector, pool.unreserved_vector())) for pool, claim in self.claims.items()]
-        for meter in account.meters:
-            held = sum(vector[meter.place] for vector in kept)
-            if held and any(outer.consumed + held > outer.limit for outer in meter.chain[1:]):
-                return True
-        return False
+        return cls(client, owner, now_us, now_us + timeout_us, client.accepts)
 
 
 class Evictions:
@@ -115,7 +98,7 @@ class Evictions:
             return
         outranks = self.state.outranks(effort.client, victim.client)
         why = "has a higher priority" if outranks else "is guaranteed"
-        is_seen = self.cluster.access.may_see_role(self.state.frameworks[framework_id].principal, effort.client.role)
+        is_seen = self.cluster.access.may_see_role(victim.client.preferences.principal, effort.client.role)
         whose = f"in role '{effort.client.role}'" if is_seen else "of another team"
         cause = f"for a task {whose} that {why}"
         for task in tasks_of(agent, framework_id, subject):
@@ -171,8 +154,6 @@ ANSWER_US = 2 * SECOND_US
 KILL_SLACK_US = 10 * SECOND_US
 """How long a claim waits for its victims beyond the longest grace period."""
 MAX_PAUSE_US = 300 * SECOND_US
-MAX_DOUBLINGS = 6
-"""The time-out of a hold doubles this often."""
 
 
 class Preemption(TermPart):
@@ -186,14 +167,8 @@ class Preemption(TermPart):
         self.pauses: dict[Owner, tuple[int, int]] = {}
         #: waiting client -> when to plan a preemption for it again
         self._retries: dict[RoleMember, int] = {}
-        #: client that starves or is below its fair share -> when to plan a hold for it
-        self._starving: dict[RoleMember, int] = {}
-        #: the clients that were below their fair share at the last look, and when to look again
-        self._behind: list[RoleMember] = []
-        self._behind_until_us = 0
-        #: the clients that no agent could serve at the last look, and when to look again
-        self._unplaceable: set[RoleMember] = set()
-        self._unplaceable_until_us = 0
+        #: efforts that are over, but whose victims have not all ended: their longest grace period still holds
+        self._lingering: list[Effort] = []
         self._work = 0
         #: what roles have in offers; counted when a pass first needs it
         self._in_offers: dict[Meter, int] | None = None
@@ -208,10 +183,13 @@ class Preemption(TermPart):
     def run_pass(self, ctx: Context, _rest: str) -> None:
         self.cluster.flush()
         self.state.refresh()
-        ranges = self._priority_ranges(ctx)
+        for effort in self._lingering:
+            self._evictions.follow(ctx, effort)
+        self._lingering = [effort for effort in self._lingering if effort.victims and not effort.is_forced]
+
         for effort in list(self.efforts.values()):
             self._evictions.follow(ctx, effort)
-            if self._is_over(ctx, effort, ranges):
+            if self._is_over(ctx, effort):
                 self._end(ctx, effort)
             else:
                 self._evictions.ask(ctx, effort)
@@ -221,36 +199,31 @@ class Preemption(TermPart):
             key: pause for key, pause in self.pauses.items() if key in busy or ctx.now_us < pause[1] + MAX_PAUSE_US
         }
         # Early in a term, agents that have not reported yet may have room.
-        recovered_us = self.term.since_us + self.settings.quota_recovery_timeout_ms * 1_000
-        is_recovering = self.cluster.not_reregistered and ctx.now_us < recovered_us
-        is_finished = is_recovering or self._plan_all(ctx, ranges)
-        if self.efforts or not is_finished:
+        is_finished = self.state.hosts.is_recovering(ctx.now_us) or self._plan_all(ctx)
+        if self.efforts or self._lingering or not is_finished:
             self.timers.arm(ctx, "claims", CLAIMS_PASS_US)
-
-    def _priority_ranges(self, ctx: Context) -> PriorityRanges:
-        """The priorities that count for holds. Work that can run nowhere would deny its team every hold, for ever."""
-        if self.state.prioritized and self._starving and ctx.now_us >= self._unplaceable_until_us:
-            self._unplaceable = unplaceable_clients(self.state, self.sites)
-            self._unplaceable_until_us = ctx.now_us + RETRY_US
-        return self.state.priority_ranges(self._unplaceable)
 
     # -- beginning
 
-    def _plan_all(self, ctx: Context, ranges: PriorityRanges) -> bool:
-        """Plan preemptions and then holds. Returns whether the work sufficed for all."""
-        waiting = self.state.waiting if self.state.book is not None or self.state.prioritized else ()
-        self._retries = {client: self._retries.get(client, 0) for client in waiting}
-        starving = self._update_starving(ctx)
+    def _plan_all(self, ctx: Context) -> bool:
+        """Plan preemptions. Returns whether the work sufficed for all."""
+        ranges = self.state.priority_ranges()
+        self._retries = {client: self._retries.get(client, 0) for client in self._applicants()}
         self._work = WORK_PER_PASS
         for client in self._due(ctx, self._retries):
-            effort = self.efforts.get(client)
-            owner = self._owner(client, is_hold=False)
-            if client in self.state.waiting and (effort is None or effort.is_hold) and not self._is_paused(ctx, owner):
+            owner = (client.preferences.principal, client.role)
+            if client in self.state.waiting and not self._is_paused(ctx, owner):
                 is_begun = self._preempt(ctx, client, owner, ranges.outranks_a_holder(client))
                 self._retries[client] = ctx.now_us + (0 if is_begun else RETRY_US)
-        if self.settings.hold_timeout_ms:
-            self._hold(ctx, ranges, starving)
         return self._work > 0
+
+    def _applicants(self) -> Iterable[RoleMember]:
+        """The waiting clients without an effort, in order; of one user's equal jobs, only the first."""
+        firsts: dict[Waiting, RoleMember] = {}
+        for client in self.state.tree.walk():
+            if client in self.state.waiting and client not in self.efforts:
+                firsts.setdefault(self.state.waiting[client], client)
+        return firsts.values()
 
     def _due(self, ctx: Context, times_us: Mapping[RoleMember, int]) -> Iterator[RoleMember]:
         """Yield the clients whose time for a plan has come, earliest first, while the pass has work left."""
@@ -259,17 +232,10 @@ class Preemption(TermPart):
 
     def _preempt(self, ctx: Context, client: RoleMember, owner: Owner, outranks: bool) -> bool:
         """Preempt for the client's waiting tasks. Returns whether there was a plan."""
-        planner = Planner(self.state, client, evicts=True, offered=self._offered)
+        planner = VictimPlanner(self.state, client, offered=self._offered)
         needs = self._needs(client, MAX_PLANNED_TASKS)
         justified = [need for need in needs if outranks or planner.is_guaranteed(need.shape)]
-        # A priority alone must not take what another team's hold has collected.
-        group_of = self.state.priority_group
-        is_guaranteed = any(planner.is_guaranteed(need.shape) for need in justified)
-        holds = (effort for effort in self.efforts.values() if effort.is_hold and justified)
-        yielding = {
-            pool for hold in holds if is_guaranteed or group_of(hold.client) == group_of(client) for pool in hold.claims
-        }
-        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified, yielding)
+        sites = self._plan(ctx, client, planner, needs if justified and needs[0].demand.gang else justified)
         if not sites:
             return False
         effort = Effort.begin(client, owner, ctx.now_us, self.settings.preemption_max_grace_ms * 1_000 + KILL_SLACK_US)
@@ -279,49 +245,6 @@ class Preemption(TermPart):
                 self._evictions.begin(ctx, effort, site.pool.agent_id, victim)
         self._evictions.ask(ctx, effort)
         return True
-
-    def _hold(self, ctx: Context, ranges: PriorityRanges, starving: Container[RoleMember]) -> None:
-        """Start a hold for the first client that can have one, for each owner that has none."""
-        busy = {effort.owner for effort in self.efforts.values() if effort.is_hold}
-        for client in self._due(ctx, self._starving):
-            if (owner := self._owner(client, is_hold=True)) in busy:
-                continue
-            self._starving[client] = ctx.now_us + RETRY_US
-            if client in self.efforts or self._is_paused(ctx, owner) or ranges.is_outranked(client):
-                continue
-            if client not in starving and client.waits_since >= self.state.runs:
-                continue  # nothing has become free since its last offer
-            planner = Planner(self.state, client, evicts=False, offered=self._offered)
-            if sites := self._plan(ctx, client, planner, self._needs(client, 1)):
-                doublings = min(self.pauses.get(owner, (0, 0))[0], MAX_DOUBLINGS)
-                timeout_us = self.settings.hold_timeout_ms * 1_000 << doublings
-                self._claim(ctx, Effort.begin(client, owner, ctx.now_us, timeout_us), sites)
-                ctx.log("resources_held", framework=client.framework_id, agents=len(sites))
-                busy.add(owner)
-
-    def _update_starving(self, ctx: Context) -> Collection[RoleMember]:
-        """Note since when each client needs a hold. Returns those that were skipped too often."""
-        state = self.state
-        from_us = ctx.now_us + self.settings.demand_patience_ms * 1_000
-        starving = dict.fromkeys(starving_clients(state))
-        if ctx.now_us >= self._behind_until_us:
-            self._behind = [client for client in state.waiting if self._is_behind(client)]
-            self._behind_until_us = ctx.now_us + RETRY_US
-        behind = (client for client in self._behind if client in state.waiting)
-        self._starving = {client: self._starving.get(client, from_us) for client in (*starving, *behind)}
-        return starving
-
-    def _is_behind(self, client: RoleMember) -> bool:
-        """Whether one more task would be within the client's fair share. Such a client may never starve, because it is
-        offered what its own tasks free, and yet never grow, because others' smaller tasks free too little at once."""
-        wanted = client.wanted
-        if wanted is None or wanted.is_gang or not client.holds:
-            return False
-        return any(shape := wanted.smallest()) and self.state.tree.is_behind(client, shape)
-
-    def _owner(self, client: RoleMember, is_hold: bool) -> Owner:
-        principal = self.state.frameworks[client.framework_id].principal
-        return (self.cluster.access.team_of(principal), "", True) if is_hold else (principal, client.role, False)
 
     def _is_paused(self, ctx: Context, owner: Owner) -> bool:
         return self.pauses.get(owner, (0, 0))[1] > ctx.now_us
@@ -339,28 +262,23 @@ class Preemption(TermPart):
                 most -= count
         return needs
 
-    def _plan(
-        self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need], yielding: Container[AgentPool] = ()
-    ) -> list[Site]:
-        """The agents to claim; empty if nothing needs to end, or if that would not help. The claims on the agents in
-        `yielding` may end."""
+    def _plan(self, ctx: Context, client: RoleMember, planner: VictimPlanner, needs: list[Need]) -> list[Site]:
+        """The agents to claim; empty if nothing needs to end, or if that would not help."""
         if not needs:
             return []
         count = sum(need.count for need in needs)
         is_gang = needs[0].demand.gang
         self._work += is_gang * WORK_PER_GANG
-        sites = list(islice(self._candidates(ctx, client, planner, needs, yielding), count + SPARE_SITES))
+        sites = list(islice(self._candidates(ctx, client, planner, needs), count + SPARE_SITES))
         self._work -= is_gang * WORK_PER_GANG
         placed = planner.plan(needs, sites, partial(self.sites.room_on, client), self._underway())
-        # A hold yields to a guarantee by itself.
-        claims = ((site, self.state.claims.get(site.pool)) for site in sites if site.tasks)
-        needed = [site for site, claim in claims if site.victims or (claim and not (claim.is_weak and planner.evicts))]
+        needed = [site for site in sites if site.tasks and site.victims]
         if not needed or (is_gang and placed < count):
             return []
         return [site for site in sites if site.tasks] if is_gang else needed
 
     def _candidates(
-        self, ctx: Context, client: RoleMember, planner: Planner, needs: list[Need], yielding: Container[AgentPool]
+        self, ctx: Context, client: RoleMember, planner: VictimPlanner, needs: list[Need]
     ) -> Iterator[Site]:
         """Yield the agents on which a task fits or has victims, from a random one on, while the pass has work left."""
         pools = list(self.state.agents.values())
@@ -369,16 +287,15 @@ class Preemption(TermPart):
             if self._work <= 0:
                 return
             self._work -= len(needs)
-            claim = self.state.claims.get(pool)
-            if not pool.active or (claim is not None and pool not in yielding):
+            if not pool.active or pool in self.state.claims or self.state.meets_maintenance(client, pool, ctx.now_us):
                 continue
-            possible = [need for need in needs if _contains(pool.total_vector, need.shape)]
+            possible = [need for need in needs if contains(pool.total_vector, need.shape)]
             holders = {holding for need in possible for holding in planner.evictable(need.shape, pool.taken)}
-            if holders or any(_contains(pool.free_vector, need.shape) for need in possible):
+            if holders or any(contains(pool.free_vector, need.shape) for need in possible):
                 self._work -= 0 if client.wanted is None else client.wanted.constraint_work
                 if not all(self.sites.unmet(need.demand, pool.agent_id) for need in possible):
                     self._work -= len(self.cluster.agents[pool.agent_id].tasks)
-                    yield self.sites.site(client, pool, holders, planner.evicts)
+                    yield self.sites.site(client, pool, holders)
 
     def _offered(self, meter: Meter) -> int:
         if self._in_offers is None:
@@ -390,18 +307,14 @@ class Preemption(TermPart):
         """The changes of consumption that the preemptions under way will bring about."""
         zero = self.state.kinds.zero
         for effort in self.efforts.values():
-            if not effort.is_hold:
-                yield from ((effort.client, claim.vector) for claim in effort.claims.values())
-                for _, victim in effort.victims:  # an agent may have brought new kinds since the plan
-                    yield victim.client, (*(-amount for amount in victim.unreserved), *zero[len(victim.unreserved) :])
+            yield from ((effort.client, claim.vector) for claim in effort.claims.values())
+            for _, victim in effort.victims:  # an agent may have brought new kinds since the plan
+                yield victim.client, (*(-amount for amount in victim.unreserved), *zero[len(victim.unreserved) :])
 
     def _claim(self, ctx: Context, effort: Effort, sites: list[Site]) -> None:
-        """Claim the sites for the effort, and end the holds that are in its way."""
-        for hold in [effort for effort in self.efforts.values() if effort.is_hold]:
-            if hold.client is effort.client or any(site.pool in hold.claims for site in sites):
-                self._end(ctx, hold)
+        """Claim the sites for the effort."""
         for site in sites:
-            claim = Claim(effort.client, site.claimed, effort.is_hold)
+            claim = Claim(effort.client, site.claimed)
             effort.claims[site.pool] = self.state.claims[site.pool] = claim
             self.state.filters.drop_agent([effort.client], site.pool.agent_id)
             self.state.mark_changed(site.pool)
@@ -410,23 +323,24 @@ class Preemption(TermPart):
 
     # -- ending
 
-    def _is_over(self, ctx: Context, effort: Effort, ranges: PriorityRanges) -> bool:
+    def _is_over(self, ctx: Context, effort: Effort) -> bool:
         """Whether the claims were used, are no longer wanted, or have timed out."""
-        if not (effort.victims or effort.is_hold):
+        if not effort.victims:
             effort.deadline_us = min(effort.deadline_us, ctx.now_us + ANSWER_US)
         client = effort.client
         claims = effort.claims
         lost = any(self.state.agents.get(pool.agent_id) is not pool or not pool.active for pool in claims)
         if lost or ctx.now_us >= effort.deadline_us or not any(any(claim.vector) for claim in claims.values()):
             return True
-        if client not in self.state.waiting:
-            return not self.outstanding.count_of(client.framework_id)
-        is_answered = client.accepts > effort.accepts or any(pool.agent_id in client.filters for pool in claims)
-        return effort.is_hold and (is_answered or ranges.is_outranked(client) or effort.exceeds_a_limit(self.state))
+        return client not in self.state.waiting and not self.outstanding.count_of(client.framework_id)
 
     def _end(self, ctx: Context, effort: Effort) -> None:
-        """Release the claims. The owner must pause after a preemption if the client has launched nothing, and after
-        every hold: a launch costs it nothing, and must not let it hold the cluster without a break."""
+        """Release the claims. The owner must pause if the client has launched nothing."""
+        spared = {subject for _, victim in effort.unasked for subject in (victim.subject, *victim.sidecars)}
+        effort.victims = [(agent_id, victim) for agent_id, victim in effort.victims if victim.subject not in spared]
+        effort.unasked.clear()
+        self._lingering.append(effort)
+
         del self.efforts[effort.client]
         for pool, claim in effort.claims.items():
             if self.state.claims.get(pool) is claim:
@@ -434,13 +348,6 @@ class Preemption(TermPart):
                 self.state.mark_changed(pool)
         self.offers.schedule_allocation(ctx)
         failures = self.pauses.pop(effort.owner, (0, 0))[0]
-        is_unused = effort.client.accepts == effort.accepts
-        if is_unused or effort.is_hold:
-            pause_us = (
-                ctx.now_us - effort.began_us if effort.is_hold else min(MAX_PAUSE_US, SECOND_US << min(failures, 20))
-            )
-            self.pauses[effort.owner] = (failures + 1 if is_unused else 0, ctx.now_us + pause_us)
-
-
-def _contains(vector: Vector, shape: Vector) -> bool:
-    return all(amount >= wanted for amount, wanted in zip(vector, shape, strict=True))
+        if effort.client.accepts == effort.accepts:
+            pause_us = min(MAX_PAUSE_US, SECOND_US << min(failures, 20))
+            self.pauses[effort.owner] = (failures + 1, ctx.now_us + pause_us)

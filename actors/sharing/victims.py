@@ -21,7 +21,6 @@ from typing import NamedTuple
 import msgspec
 
 from ...protocol.ids import AgentId, FrameworkId, OfferId, Role, TaskId, is_sidecar
-from ...protocol.messages.jobs import claimed_properties
 from ...protocol.messages.values import Demand, Offer
 from ...protocol.resources.bundle import Resources
 from ...protocol.task_state import TaskState
@@ -39,8 +38,6 @@ STREAK_PER_VICTIM = 4
 take longer than the election timeout."""
 Holder = tuple[RoleMember, bool]
 """A client, and whether its offers are meant or its tasks and executors."""
-MAX_WORK = 20_000
-"""Agents and constraints that one search examines. Other demand counts as placeable."""
 
 
 class Holding(NamedTuple):
@@ -89,17 +86,14 @@ class Need(NamedTuple):
         return site.pool.whole(self.shape) if self.demand.exclusive else self.shape
 
 
-class Planner:
-    """Makes one plan for one client. With `evicts` False, any holding may be a victim: the plan only waits for it.
+class VictimPlanner:
+    """Makes one plan for one client.
     `offered` returns how much of a guaranteed meter's consumption is in unanswered offers."""
 
-    def __init__(
-        self, state: AllocatorState, client: RoleMember, evicts: bool, offered: Callable[[Meter], int]
-    ) -> None:
+    def __init__(self, state: AllocatorState, client: RoleMember, offered: Callable[[Meter], int]) -> None:
         self._state = state
         self._offered = offered
         self._client = client
-        self.evicts = evicts
         self._charges: list[tuple[RoleMember, Vector, bool]] = []
         self._promised: Counter[Meter] = Counter()
         """The part of the plan's charges that is claims and offers."""
@@ -326,7 +320,7 @@ class Planner:
 
     def _is_victim(self, holder: RoleMember, by_use: bool = False) -> bool:
         """Whether there is a reason against the holder; with `by_use`, also without its offers and claims."""
-        if not self.evicts or self._state.outranks(self._client, holder):
+        if self._state.outranks(self._client, holder):
             return True
         level = self._level
         if level is None or holder.account is None or level in holder.account.chain:
@@ -348,7 +342,8 @@ def has_not_ended(subject: TaskEntry | ExecutorEntry | OfferId) -> bool:
     return subject.is_live if isinstance(subject, TaskEntry) else isinstance(subject, ExecutorEntry) and subject.held
 
 
-def _is_unique(demand: Demand) -> bool:
+def is_unique(demand: Demand) -> bool:
+    """Whether the demand allows only one task on each agent."""
     return any(is_one_per_agent(parse_constraint(text)) for text in demand.constraints)
 
 
@@ -384,22 +379,16 @@ class Sites:
             return 0
         if demand.gang:
             return 1 if demand.spread else demand.count
-        return int(not self._runs_on(client, site.pool.agent_id)) if _is_unique(demand) else demand.count
-
-    def would_decline(self, client: RoleMember, demand: Demand, agent_id: AgentId) -> bool:
-        """Whether the framework has refused the agent with a reason, or has its one task for each agent there."""
-        is_refused = agent_id in self._cluster.frameworks[client.framework_id].declines
-        return is_refused or (self._runs_on(client, agent_id) and not demand.gang and _is_unique(demand))
+        return int(not self._runs_on(client, site.pool.agent_id)) if is_unique(demand) else demand.count
 
     def _runs_on(self, client: RoleMember, agent_id: AgentId) -> bool:
         return (client.framework_id, client.role) in self._cluster.agents[agent_id].used
 
-    def site(self, client: RoleMember, pool: AgentPool, holders: Container[RoleMember], evicts: bool) -> Site:
-        """The agent as `client` sees it, with the holdings of `holders`. With `evicts` False, they are those that will
-        end by themselves."""
+    def site(self, client: RoleMember, pool: AgentPool, holders: Container[RoleMember]) -> Site:
+        """The agent as `client` sees it, with the holdings of `holders`."""
         agent = self._cluster.agents[pool.agent_id]
         kinds = self._state.kinds
-        holdings = self._tasks(client, agent, evicts)
+        holdings = self._tasks(client, agent)
         for framework_id, executors in agent.executors.items():  # last: each takes all its tasks with it
             for executor in (executor for executor in executors.values() if executor.held and executor.info.resources):
                 holder = self._holder(framework_id, executor.role)
@@ -413,12 +402,12 @@ class Sites:
         reserved = tuple(map(sub, vector, kinds.vector(free.unreserved())))
         return Site(pool, vector, reserved, holdings, is_unwanted, kinds.zero)
 
-    def _tasks(self, client: RoleMember, agent: AgentEntry, evicts: bool) -> list[Holding]:
+    def _tasks(self, client: RoleMember, agent: AgentEntry) -> list[Holding]:
         """The tasks in the order in which they are chosen: those that are ending, and then the youngest. Priorities
         only reorder the tasks of one group, so that a high priority does not shift the loss to another team."""
         ending = list[Holding]()
         by_age = list[Holding]()
-        for task, sidecars in sorted(self._pods(agent, evicts).items(), key=lambda pod: -pod[0].number):
+        for task, sidecars in sorted(self._pods(agent).items(), key=lambda pod: -pod[0].number):
             resources = sum((sidecar.resources for sidecar in sidecars), task.resources) if sidecars else task.resources
             holder = self._holder(task.framework_id, task.role)
             has_kill = is_ending(agent, task)
@@ -434,13 +423,13 @@ class Sites:
             groups.setdefault(group[holding.client], []).append(holding)
         return ending + [groups[group[holding.client]].pop() for holding in by_age]
 
-    def _pods(self, agent: AgentEntry, with_services: bool) -> dict[TaskEntry, tuple[TaskEntry, ...]]:
+    def _pods(self, agent: AgentEntry) -> dict[TaskEntry, tuple[TaskEntry, ...]]:
         """Each task that holds resources, with its sidecars."""
         frameworks = self._cluster.frameworks
         pods: dict[TaskEntry, list[TaskEntry]] = {}
         for task in agent.tasks:
             framework = frameworks[task.framework_id]
-            if task.held and (with_services or not claimed_properties(framework.info.labels).runs_until_stopped):
+            if task.held:
                 main = is_sidecar(task.task_id) and framework.tasks.get(TaskId(task.task_id.rpartition(":")[0]))
                 if main and main.held and main.role == task.role and main in agent.tasks:
                     pods.setdefault(main, []).append(task)
@@ -457,33 +446,3 @@ class Sites:
         unreserved = resources.unreserved()
         vector = self._state.kinds.vector(usable)
         return vector, vector if usable is unreserved else self._state.kinds.vector(unreserved)
-
-
-def unplaceable_clients(state: AllocatorState, sites: Sites) -> set[RoleMember]:
-    """Return the waiting clients for which every active agent is too small, is excluded by their constraints or would
-    be declined, and those whose gang is too large for the other agents together."""
-    work_left = MAX_WORK
-
-    def has_room(client: RoleMember, demand: Demand, shape: Vector, count: int) -> bool:
-        nonlocal work_left
-        for pool in state.agents.values():
-            work_left -= 1 + len(demand.constraints)
-            fitting = (total // amount for total, amount in zip(pool.total_vector, shape, strict=True) if amount)
-            room = min(fitting, default=count) if pool.active else 0
-            if room and not (sites.unmet(demand, pool.agent_id) or sites.would_decline(client, demand, pool.agent_id)):
-                count -= 1 if demand.spread else room
-            if count <= 0 or work_left <= 0:
-                return True
-        return False
-
-    found = set()
-    for client in sorted(
-        state.waiting, key=lambda client: (-state.priority_of(client), client.framework_id, client.role)
-    ):
-        if (wanted := client.wanted) is not None and work_left > 0:
-            rooms = (
-                has_room(client, demand, shape, n if wanted.is_gang else 1) for demand, shape, n in wanted.missing()
-            )
-            if not (all if wanted.is_gang else any)(rooms):
-                found.add(client)
-    return found

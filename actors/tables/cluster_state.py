@@ -16,15 +16,17 @@ from ...protocol.decoded_size import decoded_bytes
 from ...protocol.fair_bounds import evicted
 from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, id_error, node_of
 from ...protocol.messages.hosts import MachineId, Maintenance
+from ...protocol.messages.jobs import PLAIN_FRAMEWORK, claimed_properties
 from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
 from ...protocol.ownership import TRUSTED
-from ...protocol.priorities import REVOCABLE_LABEL, priority_of
+from ...protocol.priorities import REVOCABLE_LABEL, nice_of, priority_of
 from ...protocol.resources.bundle import Resources, total
 from ...protocol.task_state import TERMINAL, Reason, TaskState
 from ...protocol.validation.hosts import canonical, machine_ids
 from ..allocator.interface import Allocator
+from ..allocator.nodes import Preferences
 from ..allocator.state import state_of
 from ..settings import MasterSettings
 from ..task_history import note
@@ -287,8 +289,7 @@ class ClusterState:
         self.framework_index.put(entry.framework_id, info)
         state = state_of(self.allocator)
         if state is not None:
-            takes_revocable = REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ())
-            state.set_preferences(entry.framework_id, info.principal, priority_of(info.labels), takes_revocable)
+            state.set_preferences(entry.framework_id, _preferences_of(entry))
 
     def connect_framework(self, entry: FrameworkEntry, address: Address) -> None:
         self.disconnect_framework(entry)
@@ -583,6 +584,20 @@ class ClusterState:
             self._count_executor(framework, entry, -1)
             self.changes.note(("executor", agent.agent_id, framework, executor))
         return entry
+
+
+def _preferences_of(framework: FrameworkEntry) -> Preferences:
+    info = framework.info
+    kind = PLAIN_FRAMEWORK if framework.job is None else framework.job.properties
+    return Preferences(
+        principal=info.principal,
+        priority=priority_of(info.labels),
+        nice=nice_of(info.labels),
+        takes_revocable=REVOCABLE_LABEL in info.labels or "REVOCABLE_RESOURCES" in (info.capabilities or ()),
+        is_queued=kind.runs_to_completion,
+        always_declares=claimed_properties(info.labels).declares_batch_demand,
+        is_service=kind.runs_until_stopped,
+    )
 
 
 def _refusal_bytes(refusal: Refusal) -> int:

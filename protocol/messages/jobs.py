@@ -51,6 +51,8 @@ class KindProperties(Struct, frozen=True, kw_only=True):
     """It keeps numbered copies running under a name in DNS, and binds them to their volumes."""
     runs_until_stopped: bool = False
     """Waiting for its tasks to end makes no room for others."""
+    declares_batch_demand: bool = False
+    """Its tasks end by themselves, and it declares its demand before it needs an offer."""
     may_fix_ports: bool = False
     """Its offers name the free ports outside an agent's resources, if its owner has the right to those."""
     polled_instruction: str = ""
@@ -61,13 +63,17 @@ class KindProperties(Struct, frozen=True, kw_only=True):
 
 PLAIN_FRAMEWORK = KindProperties()
 KINDS = {
-    "batch": KindProperties(runs_to_completion=True, may_fix_ports=True),
+    "batch": KindProperties(runs_to_completion=True, declares_batch_demand=True, may_fix_ports=True),
     "service": KindProperties(name_unique_in="team", has_copies=True, runs_until_stopped=True, may_fix_ports=True),
     "cron": KindProperties(name_unique_in="team"),
     "actors": KindProperties(
-        registry_version=4, name_unique_in="principal", polled_instruction="locate", unit=("actor", "actors")
+        registry_version=4,
+        name_unique_in="principal",
+        runs_until_stopped=True,
+        polled_instruction="locate",
+        unit=("actor", "actors"),
     ),
-    "commands": KindProperties(may_fix_ports=True),
+    "commands": KindProperties(declares_batch_demand=True, may_fix_ports=True),
     "calls": PLAIN_FRAMEWORK,
 }
 

@@ -839,6 +839,7 @@ class TaskReport(Value, frozen=True):
     unlisted_ports: Few[int] = ()
     end_cause: EndCause | None = None
     """Set while the update with that end is unacknowledged."""
+    max_completion_ms: int = 0
 
 
 class TaskSummary(msgspec.Struct, frozen=True, gc=False):
@@ -850,10 +851,19 @@ class TaskSummary(msgspec.Struct, frozen=True, gc=False):
     sidecar: bool = False
     mounts: tuple[VolumeMount, ...] = ()
     unlisted_ports: tuple[int, ...] = ()
+    max_completion_ms: int = 0
 
     @classmethod
     def of(cls, task: Task | TaskReport) -> "TaskSummary":
-        return cls(task.name, task.labels, task.discovery, task.sidecar, task.mounts, task.unlisted_ports)
+        return cls(
+            task.name,
+            task.labels,
+            task.discovery,
+            task.sidecar,
+            task.mounts,
+            task.unlisted_ports,
+            task.max_completion_ms,
+        )
 
 
 class ExecutorReport(Value, frozen=True):
@@ -885,3 +895,9 @@ class Demand(Value, frozen=True):
     """What an agent must meet (docs/work/placement.md). Agents that suit no demand of the role are rarely offered."""
     exclusive: bool = False
     """True: each task needs all cpus and memory of an agent that has at least `shape`. Set `spread` too."""
+    time_limit_ms: int = 0
+    """The longest that a task will run; 0: no limit. With one, it may use room that is kept for a later start."""
+    pack: bool = False
+    """True: offer the fullest agents on which a task fits and, without `spread`, only what the tasks need."""
+    needs_ports: bool = False
+    """With `pack`, an offer has the agent's ports only if this is set."""

@@ -420,6 +420,8 @@ def demands_error(demands: Sequence[Demand], info: FrameworkInfo) -> str | None:
             return "Demand's 'shape' has no resources"
         if problem := demand.shape.error():
             return f"Demand's 'shape' is invalid: {problem}"
+        if not 0 <= demand.time_limit_ms <= MAX_DURATION_MS:
+            return _duration_error("Demand's 'time_limit_ms'", demand.time_limit_ms)
         if not 0 <= demand.spare <= (0 if demand.gang else demand.count):
             return f"Demand's 'spare' must be from 0 to its 'count', and 0 for a gang, not {demand.spare}"
     return _gang_error(demands)

@@ -1,4 +1,4 @@
-"""Invariants of sharing: quotas hold, preemption is justified, gangs are whole, declared demand is served, and what
+"""Invariants of sharing: quotas hold, preemption is justified, gangs are whole, and what
 is lent returns."""
 
 from __future__ import annotations
@@ -10,7 +10,6 @@ from typing import ClassVar
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.allocator.agent_pool import Claim
 from ...actors.allocator.nodes import RoleMember
-from ...actors.allocator.run import STARVATION_RUNS
 from ...actors.allocator.state import AllocatorState, state_of
 from ...actors.constraints import first_unmet, parse_constraint
 from ...actors.inspection.consumption import consumed as in_use
@@ -200,7 +199,7 @@ class GangsPreemptForAll(ClusterInvariant):
     def look(self, event: Event) -> None:
         if (master := self.leader_on(event.host)) is None or (state := state_of(master.allocator)) is None:
             return
-        claims = [claim for claim in state.claims.values() if not claim.is_weak]
+        claims = list(state.claims.values())
         for client in dict.fromkeys(claim.client for claim in claims if claim not in self._judged):
             if client.wanted is None or not client.wanted.is_gang:
                 continue
@@ -235,47 +234,6 @@ class GangsKnowTheirPeers(ClusterInvariant):
             here = host_of(address(self.sim.world.hosts[event.host].node, "agent"))
             if size and not (rank < size == len(hosts) and hosts[rank] == here):
                 self.fail(f"{message.container_id} on {here} is told that it is rank {rank} of {hosts}")
-
-
-class DemandIsServed(OffersInvariant):
-    """A framework whose declared demand fits its quota is passed over in a bounded number of allocations:
-    STARVATION_RUNS + 1 for each framework that waits. It is passed over if another gets an offer that it could have
-    used."""
-
-    name = "demand-is-served"
-
-    def __init__(self, sim: SimCluster) -> None:
-        super().__init__(sim)
-        #: waiting client -> (the allocations that passed it over, the most clients that waited meanwhile)
-        self._passed: dict[RoleMember, tuple[int, int]] = {}
-
-    def judge(self, master: Master, new: list[Outstanding]) -> None:
-        if (state := state_of(master.allocator)) is None:
-            return
-        served = {(outstanding.framework_id, outstanding.offer.role) for outstanding in new}
-        known = self._passed
-        self._passed = {}
-        ranges = state.priority_ranges()
-        for client in state.waiting:
-            if (client.framework_id, client.role) not in served:
-                runs, crowd = known.get(client, (0, 0))
-                runs += not ranges.is_outranked(client) and any(
-                    self._could_use(state, client, outstanding.offer) for outstanding in new
-                )
-                crowd = max(crowd, len(state.waiting) + len(served))
-                self._passed[client] = (runs, crowd)
-                if runs > (STARVATION_RUNS + 1) * crowd:
-                    self.fail(f"{client.framework_id} was passed over {runs} times, with {crowd} frameworks waiting")
-
-    def _could_use(self, state: AllocatorState, client: RoleMember, offer: Offer) -> bool:
-        vector = state.kinds.vector(offer.resources.for_role(client.role))
-        wanted = client.wanted
-        vector = tuple(map(min, vector, state.room(client)))
-        is_open = offer.agent_id not in client.filters and state.agents[offer.agent_id] not in state.claims
-        if wanted is None or wanted.is_gang or state.offer_limit.is_set:
-            return False
-        unmet = (first_unmet(map(parse_constraint, demand.constraints), offer) for demand in wanted.demands)
-        return is_open and wanted.fits(vector) and not all(unmet)
 
 
 class OnlySpareResourcesAreLent(OffersInvariant):

@@ -258,13 +258,13 @@ def batch_from_options(
         list[str] | None, Option(metavar="RULE", help="What an agent must meet: rack==r1, hostname:UNIQUE.")
     ] = None,
     placement: Annotated[
-        str,
+        str | None,
         Option(
             metavar="spread|pack",
-            help="Several copies on as many agents as can have one, or on as few as hold them.",
+            help="On as many hosts as possible, or on the fullest that have room. Default: pack.",
             parser=choice("spread", "pack"),
         ),
-    ] = "spread",
+    ] = None,
     each: Annotated[
         bool,
         Option(
@@ -389,7 +389,6 @@ def batch_from_options(
         "max_failures": max_failures,
         "retries": retries,
         "constraints": constraint or [],
-        "placement": placement,
         "time_limit": time_limit,
         "kill_grace": kill_grace,
         "warn_before": warn_before,
@@ -403,6 +402,7 @@ def batch_from_options(
         **({"shell": command[0]} if shell else {"command": command}),
     }
     optional = {
+        "placement": placement,
         "gpus": gpus,
         "custom_resources": limit_pairs(resource, "--resource"),
         "secrets": secret,

@@ -6,11 +6,14 @@ from collections import deque
 from collections.abc import Sequence
 from functools import cached_property
 
-from ....actors.constraints import Constraint
+from msgspec.structs import replace
+
+from ....actors.constraints import Constraint, is_one_per_agent
 from ....protocol.durations import duration_ms
 from ....protocol.environment import INDEX
 from ....protocol.ids import Role, TaskId
 from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Task, TaskLimits
+from ....protocol.priorities import EXCLUSIVE_LABEL
 from ....protocol.resources.bundle import Resources
 from ..placement import fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
@@ -147,6 +150,8 @@ class Group:
     def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int) -> list[int]:
         """How many of `waiting` instances to launch on each offer, of which `free` is left."""
         room = [self._count_fitting(resources, waiting) for resources in free]
+        if self.spec.exclusive:
+            room = [count if offer.is_whole_host else 0 for offer, count in zip(offers, room, strict=True)]
         if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter
             return [0 if self.refusal(offer) else count for offer, count in zip(offers, room, strict=True)]
 
@@ -187,13 +192,26 @@ class Group:
 
     def demand(self, role: Role, waiting: int) -> Demand:
         """The demand of `waiting` instances."""
-        if self.spec.exclusive:
-            return Demand(role, self.resources, waiting, spread=True, gang=self.spec.gang, exclusive=True)
-        if self.spec.gang:
-            return Demand(role, self.resources, waiting, spread=bool(self.placement.relations), gang=True)
-        if self.placement.relations:  # the allocator does not know them, so we need offers to choose from
-            return Demand(role, self.resources, waiting + EXTRA_CANDIDATES, spread=True, spare=EXTRA_CANDIDATES)
-        return Demand(role, self.resources, waiting, spread=self.spec.placement == SPREAD)
+        spec = self.spec
+        relations = self.placement.relations
+        demand = Demand(
+            role,
+            self.resources,
+            waiting,
+            gang=spec.gang,
+            time_limit_ms=self.limit_ms,
+            # The allocator cannot check the other relations, and best fit would offer the same wrong hosts for ever.
+            pack=spec.placement != SPREAD and all(map(is_one_per_agent, relations)),
+            needs_ports=bool(spec.picked_ports or spec.fixed_ports()),
+        )
+
+        if spec.exclusive:
+            return replace(demand, spread=True, exclusive=True)
+        if spec.gang:
+            return replace(demand, spread=bool(relations))
+        if relations:  # we need offers to choose from
+            return replace(demand, count=waiting + EXTRA_CANDIDATES, spread=True, spare=EXTRA_CANDIDATES)
+        return replace(demand, spread=spec.placement == SPREAD)
 
     def task_id(self, index: int, attempt: int) -> TaskId:
         """Return the id of the task that is this attempt of an instance."""
@@ -222,6 +240,8 @@ class Group:
             limits=self.limits,
             queued=queued,
         )
+        if self.spec.exclusive:
+            task = replace(task, labels={EXCLUSIVE_LABEL: "true"})
         return self.spec.with_sidecars(self.spec.with_checks(task))
 
     def fill(self, available: Resources, most: int) -> tuple[list[Resources], Resources]:

@@ -14,6 +14,7 @@ from typing import Any, ClassVar, Literal, NamedTuple
 
 import msgspec
 
+from ..scoring import PACK
 from ....actors.constraints import is_one_per_agent
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
@@ -62,6 +63,9 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
 
     name: str
     """The name of this group of tasks, for `after`. The ids of its tasks begin with it."""
+    placement: str = PACK
+    """`pack`: on the fullest hosts that have room, which keeps others free for large jobs. `spread`: over as many zones
+    and hosts as possible."""
     instances: int = 1
     """How many tasks to run. Each finds its number, from 0, in `MESOS_ACTOR_INDEX`."""
     array: str = ""

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from mesos_actor.actors.allocator.demand import MAX_SHAPES_PER_ROLE, Wanted
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.allocator.run import STARVATION_RUNS
+from mesos_actor.actors.allocator.state import AGING_US
 from mesos_actor.actors.allocator.vectors import Kinds
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.messages.values import Demand
@@ -181,31 +181,20 @@ def test_who_waits_too_long_goes_first_once() -> None:
     allocator.set_demand(F1, [demand(SMALL, 5)])
 
     served = []
-    for _ in range(2 * STARVATION_RUNS + 2):
-        (offer,) = run(allocator)
+    allocator.state.overdue_after_us = 10 * AGING_US
+    for step in range(22):
+        (offer,) = run(allocator, step * AGING_US)
         served.append(offer.framework_id)
         allocator.recover(offer.framework_id, A2, offer.role, offer.resources)
 
-    assert [index for index, name in enumerate(served) if name == F1] == [STARVATION_RUNS, 2 * STARVATION_RUNS + 1]
-
-
-def test_runs_that_offer_nothing_are_not_waited_for() -> None:
-    allocator = cluster("cpus:100;mem:1")
-    run(allocator)
-    allocator.add_framework(F2, (OPS,), ())
-    allocator.set_demand(F1, [demand(SMALL, 5)])
-    for _ in range(3 * STARVATION_RUNS):
-        allocator.allocate_all(0, random.Random(1))
-    allocator.add_agent(A2, parse(SMALL), Attributes(), {})
-
-    assert [offer.framework_id for offer in run(allocator)] == [F2]
+    assert [index for index, name in enumerate(served) if name == F1] == [10, 20]
 
 
 @pytest.mark.slow
 @settings(max_examples=30)
 @given(st.integers(1, 4), st.integers(0, 3), st.randoms(use_true_random=False))
 def test_nobody_whose_demand_fits_waits_for_ever(waiting: int, others: int, rng: random.Random) -> None:
-    """Whatever the weights and who holds what: at most STARVATION_RUNS for each who waits, and their own turns."""
+    """Whatever the weights and who holds what: at most until it is overdue, and a turn of each who waits."""
     allocator = DrfAllocator()
     names = [FrameworkId(f"w{number}") for number in range(waiting)]
     for name in names:
@@ -222,9 +211,10 @@ def test_nobody_whose_demand_fits_waits_for_ever(waiting: int, others: int, rng:
     allocator.add_agent(A2, parse("cpus:0.5;mem:40"), Attributes(), {})
 
     last = dict.fromkeys(names, 0)
-    bound = STARVATION_RUNS * waiting + waiting
+    allocator.state.overdue_after_us = 10 * AGING_US
+    bound = 11 + waiting
     for number in range(1, 4 * bound):
-        for offer in allocator.allocate(0, rng):
+        for offer in allocator.allocate(number * AGING_US, rng):
             last[offer.framework_id] = number
             allocator.recover(offer.framework_id, offer.agent_id, offer.role, offer.resources)
         assert all(number - last[name] <= bound for name in names)

@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from mesos_actor.actors.sharing import preemption as efforts
-from mesos_actor.actors.sharing.victims import Holding, Planner, Site
+from mesos_actor.actors.sharing.victims import Holding, VictimPlanner, Site
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import KillTask
 from mesos_actor.protocol.messages.scheduler import Teardown
@@ -21,8 +21,8 @@ from tests.simulation.checks.sharing_scene import preempted, running, set_quotas
 from tests.simulation.cluster.competing_teams import among_teams
 
 
-def one_at_a_time(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:
-    """The definition of `Planner._choose`. It leaves the site and the quotas as they were."""
+def one_at_a_time(planner: VictimPlanner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:
+    """The definition of `VictimPlanner._choose`. It leaves the site and the quotas as they were."""
     mark, before = len(planner._charges), (site.free, site.reserved)
     chosen: list[Holding] = []
     for one in site.holdings:
@@ -43,15 +43,15 @@ def one_at_a_time(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[
 
 @pytest.mark.parametrize("seed", [*range(2), *thorough(range(2, 6))])
 def test_the_victims_are_those_of_one_at_a_time(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    rng, sizes, choose = random.Random(seed), list[int](), Planner._choose
+    rng, sizes, choose = random.Random(seed), list[int](), VictimPlanner._choose
 
-    def compared(planner: Planner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:
+    def compared(planner: VictimPlanner, site: Site, shape: tuple[int, ...]) -> list[Holding] | None:
         expected, found = one_at_a_time(planner, site, shape), choose(planner, site, shape)
         assert found == expected
         sizes.append(len(found or ()))
         return found
 
-    monkeypatch.setattr(Planner, "_choose", compared)
+    monkeypatch.setattr(VictimPlanner, "_choose", compared)
     sim = among_teams(1)
     submit(sim, 1, 999, "lab", by="eve", cpus=rng.choice([0.1, 1]))
     for role, owner in rng.sample([("lab", "eve"), ("web", "wendy")] * 2, 4):
@@ -81,7 +81,7 @@ def test_many_victims_are_chosen_in_few_steps_and_killed_in_several_passes(monke
     kills = Counter[int]()
     sim.world.listen(KillTask, lambda _host, _message: kills.update([sim.world.now_us]))
 
-    with patch.object(Planner, "_free", autospec=True, side_effect=Planner._free) as free:
+    with patch.object(VictimPlanner, "_free", autospec=True, side_effect=VictimPlanner._free) as free:
         wanted = submit(sim, 1, 999, "ads", by="ann", cpus=4)
         sim.until(lambda: running(wanted) == 1, 3)
 

@@ -1,4 +1,4 @@
-"""Quotas, preemption, gangs and holds in a simulated cluster, and a planted bug for each invariant of sharing."""
+"""Quotas, preemption, gangs and planned starts in a simulated cluster, and a planted bug for each invariant of sharing."""
 
 from __future__ import annotations
 
@@ -8,14 +8,14 @@ from typing import Any
 
 import pytest
 
-from mesos_actor.actors.allocator import run
+from mesos_actor.actors.allocator.demand import Wanted
 from mesos_actor.actors.allocator.quota_book import Meter
 from mesos_actor.actors.allocator.state import AllocatorState
 from mesos_actor.actors.framework import Framework, command_task, executor_task
 from mesos_actor.actors.sharing import gang_launches as gang_ranks
 from mesos_actor.actors.sharing.gang_launches import GangLaunches
 from mesos_actor.actors.sharing.preemption import Preemption
-from mesos_actor.actors.sharing.victims import Planner
+from mesos_actor.actors.sharing.victims import VictimPlanner
 from mesos_actor.features.jobs.service.scheduler import Service
 from mesos_actor.features.jobs.specs.jobs import service_spec
 from mesos_actor.protocol.ids import ExecutorId, Role
@@ -110,6 +110,22 @@ def test_a_victim_has_its_grace_period_up_to_the_limit_and_its_place_is_kept() -
     assert (preempted(quick), preempted(slow)) == (2, 2)
 
 
+@pytest.mark.parametrize("claimant_s", [1, 999])
+def test_the_limit_on_a_victims_grace_outlasts_the_claim(claimant_s: int) -> None:
+    def runs(launch: Any) -> Run:
+        return Run(duration_us=int(float(launch.command.argv[-1]) * 1e6), ignores_term=True)
+
+    sim = cluster(agents=1, runs=runs, master={"preemption_max_grace_ms": 8_000})
+    victim = submit(sim, 1, 999, "spark", kill_grace="1h")
+    sim.run(1)
+    set_quotas(sim, quota("ml", "cpus:4"))
+    claimant = submit(sim, 99, claimant_s, "ml")
+    sim.run(3)
+    claimant.crash()
+    sim.run(7)
+    assert preempted(victim) == 1
+
+
 def test_a_service_preempts_for_its_copies_only_where_they_may_run_and_is_preempted_without_failing() -> None:
     sim, flood = full("*", by="ann")
     spec = {"name": "s", "command": ["sleep", "9999"], "mem": 32, "instances": 2, "priority": 5}
@@ -173,8 +189,8 @@ def test_a_custom_executor_cannot_escape_preemption(executor_cpus: float) -> Non
     assert preempted(squatter) == 1
 
 
-def test_a_claim_ends_with_its_framework() -> None:
-    sim = cluster(agents=1, master={"demand_patience_ms": 1})
+def test_a_planned_start_ends_with_its_framework() -> None:
+    sim = cluster(agents=1)
     submit(sim, 1, 9_999, "long")
     small = submit(sim, 9_999, 0.1, "small")
     large = sim.add_framework(lambda: Tease(4), start=False)
@@ -333,29 +349,27 @@ def test_larger_tasks_reach_their_fair_share_of_gpus() -> None:
 
 
 def a_large_share_is_not_starved() -> None:
-    sim = cluster(agents=1)
+    sim = cluster(agents=1, master={"overdue_after_ms": 1_000})
     submit(sim, 3, 9_999, "big")
     sim.run(1)
-    submit(sim, 300, 0.1, "small")
+    submit(sim, 300, 0.5, "small")
     sim.run(1)
-    assert outcome(sim, submit(sim, 1, 0.1, "big"), 10) == "finished"
+    assert outcome(sim, submit(sim, 1, 0.1, "big"), 20) == "finished"
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("holds", [True, False])
-def test_small_tasks_starve_a_large_one_unless_resources_are_held_for_it(holds: bool) -> None:
-    sim = cluster(agents=1, master={} if holds else {"hold_timeout_ms": 0})
+def test_small_tasks_do_not_starve_a_large_one() -> None:
+    sim = cluster(agents=1)
     floods = [submit(sim, 200, seconds, "flood", max_running=2) for seconds in (0.7, 1.1, 1.3)]
     sim.run(2)
     large = submit(sim, 1, 1, "large", cpus=4)
-    sim.run(40)
-    assert large.ended == holds
+    sim.run(5)
+    assert large.ended
     assert all(running(flood) or preempted(flood) == 0 for flood in floods)
 
 
 @pytest.mark.parametrize(("count", "fields"), [(1, {"cpus": 5}), (1, {"constraints": ["a==b"]}), (5, {"gang": True})])
-def test_a_higher_priority_that_can_run_nowhere_prevents_no_hold(count: int, fields: dict[str, Any]) -> None:
-    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
+def test_a_higher_priority_that_can_run_nowhere_prevents_no_planned_start(count: int, fields: dict[str, Any]) -> None:
+    sim = cluster(agents=1)
     submit(sim, count, 1, "large", priority=1, by="ann", **fields)
     for seconds in (0.7, 1.1, 1.3):
         submit(sim, 200, seconds, "flood", max_running=2)
@@ -364,45 +378,8 @@ def test_a_higher_priority_that_can_run_nowhere_prevents_no_hold(count: int, fie
     sim.until(lambda: large.ended, 15)
 
 
-class Idler(Framework):
-    """Asks for a whole agent, and after `seconds` settles for a tiny task."""
-
-    def __init__(self, seconds: float) -> None:
-        self.seconds = seconds
-
-    def on_registered(self, framework_id: str) -> None:
-        self.request_demand([Demand(Role("*"), Resources.of(cpus=4), 1)])
-        self.set_timer("settle", self.seconds)
-
-    def on_timer(self, name: str) -> None:
-        self.request_demand([Demand(Role("*"), Resources.of(cpus=0.1), 1)])
-
-    def on_offers(self, offers: Sequence[Offer]) -> None:
-        self.accept(offers[0], [command_task("tiny", ["true"], Resources.of(cpus=0.1))])
-
-
-@pytest.mark.slow
-def test_a_tiny_launch_does_not_let_a_principal_hold_without_a_break() -> None:
-    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
-    submit(sim, 1, 9_999, "busy", by="ann")
-    busy = submit(sim, 999, 0.9, "busy", by="ann")
-    sim.run(1)
-    first = sim.add_framework(lambda: Idler(25), principal="eve")
-    sim.run(1)
-    sim.add_framework(lambda: Idler(999), principal="eve")
-    sim.run(22)
-    assert not running(busy)
-    sim.until(lambda: bool(first.statuses), 30)
-    sim.run(4)
-    before = len(busy.statuses)
-    sim.run(2)
-    assert len(busy.statuses) > before
-    sim.run(30)
-    assert not running(busy)  # the second framework has its hold after the pause
-
-
-def test_a_hold_and_the_tasks_of_its_role_stay_within_its_limit_together() -> None:
-    sim = cluster(agents=2, master={"demand_patience_ms": 1_000})
+def test_a_planned_start_and_the_tasks_of_its_role_stay_within_its_limit_together() -> None:
+    sim = cluster(agents=2)
     set_quotas(sim, quota("limited", limits="cpus:4"))
     submit(sim, 2, 9_999, "busy", constraints=["hostname:UNIQUE"])
     sim.run(1)
@@ -446,7 +423,7 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
     (
         a_guarantee_preempts_only_what_it_needs_and_never_another_guarantee,
         "preemption-is-justified",
-        Planner,
+        VictimPlanner,
         "_is_victim",
         lambda self, holder, by_use=False: True,
     ),
@@ -455,13 +432,13 @@ PLANTED: list[tuple[Callable[[], None], str, object, str, object]] = [
     (
         gangs_never_deadlock,
         "gangs-are-whole: .* is offered",
-        run._Run,
-        "_parts",
-        lambda s, c, pool, offer: [run.Part(pool, offer, [])],
+        Wanted,
+        "missing_counts",
+        property(lambda wanted: [1]),
     ),
     (one_invalid_task_refuses_the_gang, "gangs-are-whole: .* only", GangLaunches, "_refusal", lambda *_: None),
     (a_gang_is_told_its_ranks, "gangs-know-their-peers", GangLaunches, "_host_of", lambda *_: "elsewhere"),
-    (a_large_share_is_not_starved, "demand-is-served", run, "starving_clients", lambda state: []),
+    (a_large_share_is_not_starved, "demand-is-served", AllocatorState, "preferred", lambda state: ()),
 ]
 
 

@@ -1,0 +1,144 @@
+"""Keeps the offers of one run from delaying the planned starts of the jobs that come before them.
+
+A plan is made only when somebody behind the job could be offered anything, so a cluster that is simply full plans
+nothing. Once a plan has kept room from somebody, it is **firm**: its job goes first from then on. Otherwise the users
+that it keeps out would fall below it in the order by that very fact, and the room would have been idle for nothing.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from .agent_pool import AgentPool, Bundle, within_spare
+from .nodes import RoleMember
+from .planning import Planner
+from .plans import PlannedStart
+from .quota_book import UNLIMITED
+from .state import AllocatorState
+from .vectors import Vector
+
+MAX_WORK_PER_USER = 10_000
+MAX_WORK = 50_000
+"""After this much planning in one run, for one user or in all, no further plan begins."""
+COSTLY_WORK = 1_000
+REST_US = 50_000
+"""A search is not repeated for REST_US for each COSTLY_WORK that it took, which is about ten times its own time."""
+GUESS_AGAIN_US = 300 * 1_000_000
+"""A plan that is not certain changes with time alone."""
+
+
+def rest_us(work: int) -> int:
+    """How long the result of a search stands; 0 for a small one."""
+    return work // COSTLY_WORK * REST_US
+
+
+def binds(plan: PlannedStart, client: RoleMember, now_us: int) -> bool:
+    """Whether the client, which comes after the plan's job, may take only what is spare."""
+    if client is plan.client or not plan.is_outlasted_by(client, now_us):
+        return False
+    if client.preferences.is_service and client.has_run:  # a failed copy must not stay down for hours
+        return False
+    if client.account is None or plan.client.account is None:
+        return True
+    return not any(account.is_owed() for account in client.account.chain if account not in plan.client.account.chain)
+
+
+def beside(
+    state: AllocatorState, plan: PlannedStart, client: RoleMember, pool: AgentPool, bundle: Bundle, taken: Vector
+) -> Bundle:
+    """The part of `bundle` that the plan can spare, if the client's gang has `taken` on other hosts."""
+    meters = plan.shared_meters(client)
+    if not meters and pool not in plan.spare:
+        return bundle
+
+    spare = list(plan.spare.get(pool) or [UNLIMITED] * len(taken))
+    for meter in meters:
+        spare[meter.place] = min(spare[meter.place], plan.spare_quota[meter] - taken[meter.place])
+    return within_spare(pool, bundle, tuple(spare), plan.client, state.kinds)
+
+
+class Backfill:
+    """The jobs that a run has passed over, and their plans."""
+
+    def __init__(self, state: AllocatorState) -> None:
+        self._state = state
+        self.blocked: list[RoleMember] = []
+        """The clients whose demand fits nowhere now, in order."""
+        self._plans: dict[int, PlannedStart] = {}
+        """By position in `blocked`."""
+        self._planned_count = 0
+        self._planner: Planner | None = None
+        self._work = Counter[str]()
+
+    def cut(self, client: RoleMember, pool: AgentPool, bundle: Bundle, ahead: int, taken: Vector) -> Bundle | None:
+        """The part of `bundle` that delays none of the first `ahead` blocked clients; None if that is of no use."""
+        state = self._state
+        claim = state.claims.get(pool)
+        if not ahead or (claim is not None and claim.client is client):
+            return bundle
+
+        self.plan_all()
+        for position, plan in self._plans.items():
+            if position >= ahead or not binds(plan, client, state.now_us):
+                continue
+            part = beside(state, plan, client, pool, bundle, taken)
+            if part is bundle:
+                continue
+
+            self._keep(plan, pool)
+            if not state.is_useful_part(client, pool, part, bundle):
+                state.firm[plan.client] = None
+                return None
+            bundle = part
+        return bundle
+
+    def _keep(self, plan: PlannedStart, pool: AgentPool) -> None:
+        """Visit the host again at the next event, wherever that is, or when the plan may have changed without one."""
+        state = self._state
+        state.dirty[pool] = None
+        if plan.client in state.replan_us:
+            state.wake_at(state.replan_us[plan.client])
+        elif not plan.is_certain:
+            state.wake_at(state.now_us + GUESS_AGAIN_US)
+
+    def plan_all(self) -> None:
+        """Plan for the blocked clients that were not considered yet."""
+        if not self.blocked:
+            return
+        if self._planner is None:
+            self._planner = Planner(self._state, self._state.now_us)
+
+        while self._planned_count < len(self.blocked):
+            plan = self._plan(self._planner, self.blocked[self._planned_count])
+            if plan is not None:
+                self._planner.add(plan)
+                self._plans[self._planned_count] = plan
+            self._planned_count += 1
+
+    def _plan(self, planner: Planner, client: RoleMember) -> PlannedStart | None:
+        state = self._state
+        if not planner.may_plan(client):
+            state.plans.pop(client, None)
+            return None
+
+        # An older plan is still safe, since each offer has been deducted from it.
+        principal = client.preferences.principal
+        has_work_left = planner.work < MAX_WORK and self._work[principal] < MAX_WORK_PER_USER
+        if state.now_us < state.replan_us.get(client, 0) or not has_work_left:
+            return state.plans.get(client)
+
+        work_before = planner.work
+        plan = planner.plan(client)
+        work = planner.work - work_before
+        self._work[principal] += work
+        if not planner.plans:
+            client.is_unplaceable = plan is None
+
+        state.replan_us.pop(client, None)
+        if plan is None:
+            state.forget_plan(client)
+        else:
+            state.plans[client] = plan
+        if rest_us(work):
+            state.replan_us[client] = state.now_us + rest_us(work)
+        return plan

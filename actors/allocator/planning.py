@@ -1,0 +1,392 @@
+"""Plans the starts of the first jobs that do not fit. Planning changes no allocation, and no plan is stored.
+
+The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system", 1995):
+
+1. The running tasks are taken to end at their time limits. The job is planned for the first moment at which it fits
+   its hosts and its quota, and runs into no maintenance.
+2. A later job is planned only on hosts that no earlier planned job could use. So partitions do not block each other.
+3. If the limits do not make room, the job waits for tasks without one, the oldest first. That choice is stable, since
+   whatever starts later is younger.
+4. It never waits for a service. Another task may be one in all but name, so those that are older than half of the job's
+   wait come last, and are not waited for beyond a certain age. As the wait grows, every task that does end counts
+   again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum
+from itertools import groupby
+from operator import add, attrgetter, sub
+from typing import NamedTuple
+
+import msgspec
+
+from ...protocol.messages.values import Demand
+from ...protocol.resources.bundle import Resources
+from .agent_pool import AgentPool
+from .nodes import RoleMember
+from .plans import NEVER_US, UNLIMITED_BATCH_US, Occupant, PlannedStart
+from .quota_book import UNLIMITED, Account
+from .state import AllocatorState
+from .vectors import Vector, contains, count_fitting
+
+UNLIMITED_OTHER_US = 10 * 60 * 1_000_000
+"""The age of rule 4 for tasks of frameworks that are no batches, such as Marathon."""
+MAX_SHAPES_TRIED = 4
+"""Of a job with tasks of several sizes, the first that can ever fit is planned, if it is among this many."""
+MAX_PLACEMENTS = 32
+"""How often a plan tries to place a gang of several sizes, each of which would fit alone."""
+
+
+class Ending(IntEnum):
+    """How much is known about the end of a task. A plan relies on these in turn."""
+
+    BY_LIMIT = 0
+    LIKELY = 1
+    DOUBTFUL = 2
+
+
+class Moment(NamedTuple):
+    """A point in the expected order of events."""
+
+    ending: Ending
+    time_us: int
+    """The time of the event; for the end of a task without a limit, that of its start."""
+
+
+class Release(msgspec.Struct, eq=False):
+    """Resources that will become free. Without a holder, the beginning or end of a maintenance."""
+
+    moment: Moment
+    pool: AgentPool
+    vector: Vector
+    """The part that the planned job can use."""
+    holder: RoleMember | None = None
+    is_offer: bool = False
+    """Whether it is an unanswered offer, of which any part may come back."""
+
+
+class _Need(msgspec.Struct, eq=False):
+    """Tasks of one size that must start together, and the hosts that could hold one."""
+
+    demand: Demand
+    shape: Vector
+    count: int
+    room: dict[AgentPool, int] = {}
+    """How many fit on each of those hosts, at the moment that the search has reached."""
+    total_room: int = 0
+
+    def shape_on(self, pool: AgentPool) -> Vector:
+        return pool.whole(self.shape) if self.demand.exclusive else self.shape
+
+    def fitting(self, pool: AgentPool, free: Vector) -> int:
+        return count_fitting(free, self.shape_on(pool), 1 if self.demand.spread else self.count)
+
+
+_MOMENT = attrgetter("moment")
+
+
+class Planner:
+    """Plans for the jobs that do not fit now. Give them to `plan` and `add` in the order of the queue."""
+
+    def __init__(self, state: AllocatorState, now_us: int) -> None:
+        self._state = state
+        self._now_us = now_us
+        self._hosts = [pool for pool in state.agents.values() if pool.active]
+        self._full_accounts: set[Account | None] = set()
+        self.plans: list[PlannedStart] = []
+        self.work = 0
+        """The hosts, constraints and tasks that were examined."""
+
+    def may_plan(self, client: RoleMember) -> bool:
+        """Whether the earlier plans leave any host, and none of them waits for the client's quota."""
+        return bool(self._hosts) and client.account not in self._full_accounts
+
+    def plan(self, client: RoleMember) -> PlannedStart | None:
+        """Return the start of the client's gang or next task; None if waiting would not help."""
+        wanted = client.wanted
+        if wanted is None or (wanted.is_gang and not wanted.is_untouched):
+            return None
+
+        if wanted.is_gang:
+            choices = [[_Need(demand, shape, count) for demand, shape, count in wanted.missing()]]
+        else:
+            choices = [[_Need(demand, shape, 1)] for demand, shape, _ in wanted.missing()[:MAX_SHAPES_TRIED]]
+
+        for needs in choices:
+            search = _Search(self._state, self._now_us, client, needs)
+            plan = search.find_start(self._hosts)
+            self.work += search.work + len(self._hosts) * (len(needs) + wanted.constraint_work)
+            if plan is not None:
+                return plan
+        return None
+
+    def add(self, plan: PlannedStart) -> None:
+        """Make later plans keep out of this one's way."""
+        self.plans.append(plan)
+        if plan.hosts:
+            self._hosts = [pool for pool in self._hosts if pool not in plan.suitable]
+        else:
+            self._full_accounts.add(plan.client.account)
+
+
+class _Search:
+    """The search for one start."""
+
+    def __init__(self, state: AllocatorState, now_us: int, client: RoleMember, needs: list[_Need]) -> None:
+        self._state = state
+        self._now_us = now_us
+        self._now = Moment(Ending.BY_LIMIT, now_us)
+        self._client = client
+        self._needs = needs
+        self._releases: dict[AgentPool, list[Release]] = {}
+        self.work = 0
+
+    def find_start(self, hosts: Sequence[AgentPool]) -> PlannedStart | None:
+        for need in self._needs:
+            need.room = {pool: 0 for pool in hosts if self._suits(need, pool)}
+        suitable = list(dict.fromkeys(pool for need in self._needs for pool in need.room))
+
+        found = self._find_hosts(suitable)
+        if found is None:
+            return self._wait_for_agents(suitable)
+
+        moment, places = found
+        plan = self._plan_on(places, moment)
+        plan.suitable = set(suitable)
+        if self._client.account is None:
+            return plan
+        return self._within_quota(self._client.account, plan, moment)
+
+    def _suits(self, need: _Need, pool: AgentPool) -> bool:
+        state = self._state
+        wanted = self._client.wanted
+        if wanted is None or wanted.declined_until_us.get(pool.agent_id, 0) > self._now_us:
+            return False
+        if not contains(pool.total_vector, need.shape) or state.suitability.unmet(need.demand, pool.agent_id):
+            return False
+        return not state.hosts.has_its_one_task(self._client, need.demand, pool.agent_id)
+
+    def _wait_for_agents(self, suitable: list[AgentPool]) -> PlannedStart | None:
+        """A gang must not lose the room that the last leader kept for it, just because some hosts report sooner."""
+        if not suitable or not self._state.hosts.is_recovering(self._now_us):
+            return None
+        nothing = dict.fromkeys(suitable, self._state.kinds.zero)
+        return PlannedStart(
+            self._client, self._now_us, is_certain=False, hosts=nothing, spare=dict(nothing), suitable=set(suitable)
+        )
+
+    # -- what becomes free
+
+    def _free_now(self, pool: AgentPool) -> Vector:
+        _, free = pool.offerable(self._client)
+        claim = self._state.claims.get(pool)
+        if claim is None or claim.client is self._client:
+            return free
+        return tuple(map(sub, free, claim.vector))
+
+    def _usable(self, pool: AgentPool, resources: Resources) -> Vector:
+        if not pool.is_plain:
+            resources = Resources(tuple(entry for entry in resources if entry.role in self._client.scopes))
+        return self._state.kinds.vector(resources)
+
+    def _releases_on(self, pool: AgentPool) -> list[Release]:
+        if pool in self._releases:
+            return self._releases[pool]
+
+        # What the allocator has given out, and no task holds, is on offer.
+        releases = []
+        offered = {holder: self._usable(pool, resources) for holder, (resources, _) in pool.taken.items()}
+        for occupant in self._state.hosts.occupants(pool.agent_id):
+            self.work += 1
+            vector = self._usable(pool, occupant.resources)
+            offered[occupant.client] = tuple(map(sub, offered.get(occupant.client, vector), vector))
+            moment = self._end_of(occupant)
+            if moment is not None:
+                releases.append(Release(moment, pool, vector, occupant.client))
+
+        releases += [self._release_of_offer(pool, holder, vector) for holder, vector in offered.items() if any(vector)]
+        self._releases[pool] = releases
+        return releases
+
+    def _end_of(self, occupant: Occupant) -> Moment | None:
+        if occupant.runs_until_stopped:
+            return None
+        if occupant.time_limit_us:
+            return Moment(Ending.BY_LIMIT, max(self._now_us, occupant.since_us + occupant.time_limit_us))
+
+        age_us = self._now_us - occupant.since_us
+        if 2 * age_us <= self._now_us - self._client.waits_since_us:
+            return Moment(Ending.LIKELY, occupant.since_us)
+
+        max_age_us = UNLIMITED_BATCH_US if occupant.client.preferences.always_declares else UNLIMITED_OTHER_US
+        if age_us <= max_age_us:
+            return Moment(Ending.DOUBTFUL, occupant.since_us)
+        return None
+
+    def _release_of_offer(self, pool: AgentPool, holder: RoleMember, vector: Vector) -> Release:
+        """An offer that is cut to its tasks counts as those tasks. Any other may come back at once. The plan does not
+        move to other hosts for that hope, because it would give up the room that it has kept."""
+        wanted = holder.wanted
+        if wanted is None or not wanted.is_exact:
+            previous = self._state.plans.get(self._client)
+            if previous is None or pool in previous.hosts:
+                return Release(self._now, pool, vector, holder, is_offer=True)
+
+        if wanted is not None and wanted.time_limit_us:
+            return Release(Moment(Ending.BY_LIMIT, self._now_us + wanted.time_limit_us), pool, vector, holder)
+        return Release(Moment(Ending.LIKELY, self._now_us), pool, vector, holder)
+
+    def _expected_us(self, moment: Moment) -> int:
+        """A task without a limit is expected to run for as long again as it has run. (Harchol-Balter and Downey,
+        "Exploiting process lifetime distributions for dynamic load balancing", 1997)"""
+        if moment.ending is Ending.BY_LIMIT:
+            return moment.time_us
+        return self._now_us + (self._now_us - moment.time_us)
+
+    # -- hosts
+
+    def _events_on(self, pool: AgentPool) -> Iterator[Release]:
+        zero = self._state.kinds.zero
+        yield Release(self._now, pool, zero)
+        yield from self._releases_on(pool)
+
+        window = self._state.hosts.window(pool.agent_id)
+        if window is not None:
+            for time_us in (window.closes_us(self._client), window.end_us):
+                if self._now_us < time_us < NEVER_US:
+                    yield Release(Moment(Ending.BY_LIMIT, time_us), pool, zero)
+
+    def _find_hosts(self, suitable: list[AgentPool]) -> tuple[Moment, dict[AgentPool, Vector]] | None:
+        """Return the first moment at which all tasks fit, and what they then take of each host."""
+        if any(sum(need.fitting(pool, pool.total_vector) for pool in need.room) < need.count for need in self._needs):
+            return None
+
+        free = {pool: self._free_now(pool) for pool in suitable}
+        events = sorted((event for pool in suitable for event in self._events_on(pool)), key=_MOMENT)
+        placements = 0
+        for moment, simultaneous in groupby(events, _MOMENT):
+            for event in simultaneous:
+                free[event.pool] = tuple(map(add, free[event.pool], event.vector))
+                self._count_room(event.pool, free[event.pool], moment)
+
+            may_try = placements < MAX_PLACEMENTS or moment == events[-1].moment
+            if may_try and all(need.total_room >= need.count for need in self._needs):
+                placements += 1
+                places = self._place(free)
+                if places:
+                    return moment, places
+        return None
+
+    def _count_room(self, pool: AgentPool, free: Vector, moment: Moment) -> None:
+        time_us = moment.time_us if moment.ending is Ending.BY_LIMIT else self._now_us
+        is_closed = self._state.meets_maintenance(self._client, pool, time_us)
+        for need in self._needs:
+            if pool in need.room:
+                room = 0 if is_closed else need.fitting(pool, free)
+                need.total_room += room - need.room[pool]
+                need.room[pool] = room
+
+    def _place(self, free: dict[AgentPool, Vector]) -> dict[AgentPool, Vector]:
+        """Prefer the hosts that are fullest now, because least stays idle there. Empty if not all tasks fit."""
+        places: dict[AgentPool, Vector] = {}
+        for need in self._needs:
+            self.work += len(need.room)
+            missing = need.count
+            with_room = (pool for pool, room in need.room.items() if room)
+            for pool in sorted(with_room, key=lambda pool: pool.fit_key(need.shape)):
+                taken = places.get(pool, self._state.kinds.zero)
+                count = min(missing, need.fitting(pool, tuple(map(sub, free[pool], taken))))
+                if count:
+                    size = [count * amount for amount in need.shape_on(pool)]
+                    places[pool] = tuple(map(add, taken, size))
+                    missing -= count
+            if missing:
+                return {}
+        return places
+
+    def _plan_on(self, places: dict[AgentPool, Vector], moment: Moment) -> PlannedStart:
+        awaited = {release for pool, size in places.items() for release in self._awaited_on(pool, size, moment)}
+        start_us = max(map(self._expected_us, (moment, *map(_MOMENT, awaited))))
+        plan = PlannedStart(self._client, start_us, moment.ending is Ending.BY_LIMIT, places)
+
+        start = Moment(Ending.BY_LIMIT, start_us)
+        for pool, size in places.items():
+            spare = tuple(map(sub, self._free_now(pool), size))
+            for release in self._releases_on(pool):
+                if not release.is_offer and (release in awaited or release.moment <= start):
+                    spare = tuple(map(add, spare, release.vector))
+            plan.spare[pool] = spare
+        return plan
+
+    def _awaited_on(self, pool: AgentPool, size: Vector, moment: Moment) -> Iterator[Release]:
+        """Yield the releases until `moment` that `size` needs. Tasks without a limit count first: otherwise a long task
+        that was let into the spare room would count as one to wait for, and its room as spare again."""
+        releases = [release for release in self._releases_on(pool) if release.moment <= moment]
+        releases.sort(key=lambda release: (release.moment.ending is Ending.BY_LIMIT, release.moment))
+
+        free = self._free_now(pool)
+        for release in releases:
+            if any(freed and has < needed for freed, has, needed in zip(release.vector, free, size, strict=True)):
+                free = tuple(map(add, free, release.vector))
+                yield release
+
+    # -- quotas
+
+    def _within_quota(self, account: Account, plan: PlannedStart, moment: Moment) -> PlannedStart | None:
+        """Complete a plan whose hosts are free at `moment`. If the quotas have room only later, no host is kept: a role
+        at its limit must not take even more from the others."""
+        size = self._unreserved_size(plan)
+        pools = (pool for pool in self._state.agents.values() if pool.active)
+        releases = sorted((release for pool in pools for release in self._releases_on(pool)), key=_MOMENT)
+        quota_moment = self._find_quota_room(size, releases)
+        if quota_moment is None:
+            return None
+        if quota_moment > moment:
+            moment = quota_moment
+            plan = PlannedStart(self._client, self._expected_us(moment), moment.ending is Ending.BY_LIMIT)
+
+        ended = [
+            release
+            for release in releases
+            if release.moment <= moment and release.moment.time_us <= plan.start_us and not release.is_offer
+        ]
+        _charge(ended, -1)
+        account.charge(size)
+        meters = (outer for meter in account.meters if size[meter.place] for outer in meter.chain)
+        plan.spare_quota = {meter: meter.limit - meter.load for meter in meters if meter.limit < UNLIMITED}
+        account.charge(size, -1)
+        _charge(ended, 1)
+        return plan
+
+    def _unreserved_size(self, plan: PlannedStart) -> Vector:
+        """What the plan adds to its role's consumption. Free reservations count there already."""
+        total = self._state.kinds.zero
+        for pool, size in plan.hosts.items():
+            reserved = map(sub, pool.offerable(self._client)[1], pool.unreserved_vector())
+            added = [max(0, amount) for amount in map(sub, size, reserved)]
+            total = tuple(map(add, total, added))
+        return total
+
+    def _find_quota_room(self, size: Vector, releases: Sequence[Release]) -> Moment | None:
+        """Return the first moment at which the quotas allow `size`."""
+        moment: Moment | None = self._now
+        count = 0
+        while not contains(self._state.room(self._client), size):
+            if count == len(releases):
+                moment = None
+                break
+            _charge([releases[count]], -1)
+            moment = releases[count].moment
+            count += 1
+
+        _charge(releases[:count], 1)
+        return moment
+
+
+def _charge(releases: Iterable[Release], sign: int) -> None:
+    """Change the real meters, since only they know how guarantees add up. The caller takes the change back."""
+    for release in releases:
+        if release.holder is not None and release.holder.account is not None:
+            release.holder.account.charge(release.vector, sign)

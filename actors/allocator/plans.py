@@ -1,0 +1,110 @@
+"""A planned start, and what the master tells the allocator so that it can plan (planning.py)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from operator import sub
+
+import msgspec
+
+from ...protocol.ids import AgentId
+from ...protocol.messages.values import Demand
+from ...protocol.resources.bundle import Resources
+from .agent_pool import AgentPool
+from .nodes import RoleMember
+from .quota_book import Meter
+from .vectors import Vector
+
+NEVER_US = 1 << 100
+UNLIMITED_BATCH_US = 24 * 3600 * 1_000_000
+"""How long a batch's task without a time limit is taken to run."""
+
+
+class Occupant(msgspec.Struct, gc=False):
+    """A task or an executor that holds resources."""
+
+    client: RoleMember
+    resources: Resources
+    since_us: int
+    time_limit_us: int
+    """0: none."""
+    runs_until_stopped: bool
+
+
+class Window(msgspec.Struct, frozen=True):
+    """The time of a host's maintenance."""
+
+    start_us: int
+    end_us: int
+
+    def closes_us(self, client: RoleMember) -> int:
+        """From when a task of the client would run into the window. Services move when the host is drained, and other
+        frameworks find the window in their offers, so neither is kept away without a time limit."""
+        if client.wanted is not None and client.wanted.time_limit_us:
+            return self.start_us - client.wanted.time_limit_us
+        if client.preferences.always_declares:
+            return self.start_us - UNLIMITED_BATCH_US
+        return NEVER_US
+
+
+class HostFacts:
+    """What only the master knows of the hosts (sharing/host_facts.py). An allocator without a master knows nothing."""
+
+    def occupants(self, agent_id: AgentId) -> Iterable[Occupant]:
+        """What runs on the agent."""
+        return ()
+
+    def window(self, agent_id: AgentId) -> Window | None:
+        """The agent's scheduled maintenance."""
+        return None
+
+    def is_suspect(self, client: RoleMember, agent_id: AgentId) -> bool:
+        """Whether the agent's last tasks have failed, so that the client should prefer any other."""
+        return False
+
+    def has_exclusive_task(self, agent_id: AgentId) -> bool:
+        """Whether a task there must stay alone."""
+        return False
+
+    def has_its_one_task(self, client: RoleMember, demand: Demand, agent_id: AgentId) -> bool:
+        """Whether the demand allows one task for each agent, and the client has one there."""
+        return False
+
+    def is_recovering(self, now_us: int) -> bool:
+        """Whether a new leader still waits for agents to report."""
+        return False
+
+
+class PlannedStart(msgspec.Struct, eq=False):
+    """When and where a waiting job will fit, and what others may take without delaying it."""
+
+    client: RoleMember
+    start_us: int
+    is_certain: bool
+    """False if it waits for a task without a time limit. `start_us` is then a guess, which is not shown to users."""
+    hosts: dict[AgentPool, Vector] = {}
+    """What it will take of each. Empty if it waits longer for room in a quota than for hosts."""
+    spare: dict[AgentPool, Vector] = {}
+    """For each of `hosts`, what will be left beside it."""
+    spare_quota: dict[Meter, int] = {}
+    """The same for the limits of its role, of the roles above, and of the cluster."""
+    suitable: set[AgentPool] = set()
+    """All hosts that could hold one of its tasks. No later job is planned on them."""
+
+    def is_outlasted_by(self, client: RoleMember, now_us: int) -> bool:
+        """Whether a task that the client starts now may still run at the planned time."""
+        wanted = client.wanted
+        return wanted is None or not wanted.time_limit_us or now_us + wanted.time_limit_us > self.start_us
+
+    def shared_meters(self, client: RoleMember) -> list[Meter]:
+        """The meters of `spare_quota` on which the client's offers count."""
+        if client.account is None:
+            return []
+        return [outer for meter in client.account.meters for outer in meter.chain if outer in self.spare_quota]
+
+    def deduct(self, client: RoleMember, pool: AgentPool, vector: Vector) -> None:
+        """Count an offer to a client that outlasts the plan."""
+        if pool in self.spare:
+            self.spare[pool] = tuple(map(sub, self.spare[pool], vector))
+        for meter in self.shared_meters(client):
+            self.spare_quota[meter] -= vector[meter.place]

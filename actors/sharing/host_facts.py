@@ -1,0 +1,105 @@
+"""Gives the built-in allocator its settings, and what it needs of the master's tables to plan starts."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from msgspec.structs import replace
+
+from ...protocol.ids import AgentId, is_sidecar
+from ...protocol.messages.jobs import claimed_properties
+from ...protocol.messages.values import Demand
+from ...protocol.priorities import EXCLUSIVE_LABEL
+from ...protocol.task_state import TaskState
+from ..actor import Context
+from ..allocator.nodes import RoleMember
+from ..allocator.plans import NEVER_US, HostFacts, Occupant, Window
+from ..allocator.state import AllocatorState
+from ..settings import MasterSettings
+from ..tables.entries import TaskEntry
+from ..tables.term_tables import TermTables
+from .victims import is_unique
+
+SUSPECT_STREAK = 3
+"""After this many quick failures in a row, every job prefers other hosts. A job's own failure counts at once."""
+
+
+def running_since_us(task: TaskEntry) -> int:
+    """When the task's time limit began to count; the time of its launch, if it does not run yet."""
+    return next((time_us for time_us, state, _, _ in task.history if state == TaskState.RUNNING), task.launched_us)
+
+
+class MasterFacts(HostFacts):
+    """The facts of one term."""
+
+    def __init__(self, tables: TermTables, state: AllocatorState) -> None:
+        self._tables = tables
+        self._cluster = tables.cluster
+        self._state = state
+        self.use_settings(None, tables.settings)
+
+    def use_settings(self, _ctx: Context | None, settings: MasterSettings) -> None:
+        """Pass the settings on to the allocator."""
+        self._state.usage.half_life_us = settings.fair_share_half_life_ms * 1_000
+        self._state.overdue_after_us = settings.overdue_after_ms * 1_000
+
+    def occupants(self, agent_id: AgentId) -> Iterator[Occupant]:
+        agent = self._cluster.agents[agent_id]
+        frameworks = self._state.frameworks
+        # Executors and sidecars are taken to end with the task that they serve.
+        served: dict[tuple[str, str], Occupant] = {}
+        held = (task for task in agent.tasks if task.held and task.resources)
+        for task in sorted(held, key=lambda task: is_sidecar(task.task_id)):
+            main = served.get((task.framework_id, task.task_id.rpartition(":")[0]))
+            if main is not None:
+                yield replace(main, resources=task.resources)
+                continue
+
+            client = frameworks[task.framework_id].clients[task.role]
+            kind = claimed_properties(self._cluster.frameworks[task.framework_id].info.labels)
+            limit_us = task.summary.max_completion_ms * 1_000
+            occupant = Occupant(client, task.resources, running_since_us(task), limit_us, kind.runs_until_stopped)
+            served[task.framework_id, task.executor_id or task.task_id] = occupant
+            yield occupant
+
+        for framework_id, executors in agent.executors.items():
+            for executor_id, executor in executors.items():
+                resources = executor.info.resources
+                if not (executor.held and resources):
+                    continue
+                client = frameworks[framework_id].clients[executor.role]
+                idle = Occupant(client, resources, since_us=0, time_limit_us=0, runs_until_stopped=True)
+                newest_task = served.get((framework_id, executor_id), idle)
+                yield replace(newest_task, client=client, resources=resources, time_limit_us=0)
+
+    def window(self, agent_id: AgentId) -> Window | None:
+        agent = self._cluster.vacating.get(agent_id)
+        if agent is None or agent.unavailability is None:
+            return None
+
+        start_us = agent.unavailability.start_ns // 1_000
+        if agent.unavailability.duration_ns is None:
+            return Window(start_us, NEVER_US)
+        return Window(start_us, start_us + agent.unavailability.duration_ns // 1_000)
+
+    def is_suspect(self, client: RoleMember, agent_id: AgentId) -> bool:
+        suspect = self._cluster.suspects.get(agent_id)
+        if suspect is None or not suspect.streak:
+            return False
+        return len(suspect.streak) >= SUSPECT_STREAK or suspect.streak[-1].task.framework_id == client.framework_id
+
+    def has_exclusive_task(self, agent_id: AgentId) -> bool:
+        wishes = (holder.wanted for holder in self._state.agents[agent_id].taken if holder.wanted is not None)
+        if any(wanted.is_exclusive and agent_id in wanted.offered_counts for wanted in wishes):
+            return True
+        return any(
+            task.held and EXCLUSIVE_LABEL in task.summary.labels for task in self._cluster.agents[agent_id].tasks
+        )
+
+    def has_its_one_task(self, client: RoleMember, demand: Demand, agent_id: AgentId) -> bool:
+        runs_there = (client.framework_id, client.role) in self._cluster.agents[agent_id].used
+        return runs_there and not demand.gang and is_unique(demand)
+
+    def is_recovering(self, now_us: int) -> bool:
+        recovered_us = self._tables.term.since_us + self._tables.settings.quota_recovery_timeout_ms * 1_000
+        return bool(self._cluster.not_reregistered) and now_us < recovered_us

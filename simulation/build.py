@@ -14,7 +14,7 @@ from ..features.optional import has_feature
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
 from . import recording
-from .checks import access, agent_api, base, history, hosts, jobs, orders, sharing, tasks, updates, volumes
+from .checks import access, agent_api, base, history, hosts, jobs, orders, queue, sharing, tasks, updates, volumes
 from .checks import registry as replicas
 from .checks.base import ClusterInvariant, Watch
 from .cluster.agents import Runs
@@ -31,7 +31,21 @@ ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
 INVARIANTS: tuple[type[ClusterInvariant], ...] = tuple(
     kind
-    for module in (base, tasks, orders, replicas, history, hosts, access, jobs, updates, agent_api, sharing, volumes)
+    for module in (
+        base,
+        tasks,
+        orders,
+        replicas,
+        history,
+        hosts,
+        access,
+        jobs,
+        updates,
+        agent_api,
+        sharing,
+        queue,
+        volumes,
+    )
     for kind in vars(module).values()
     if isinstance(kind, type) and issubclass(kind, ClusterInvariant) and kind.name
 )

@@ -11,11 +11,11 @@ from ...actors.allocator.vectors import count_fitting
 from ...actors.master import Master
 from ...actors.sharing.host_facts import running_since_us
 from ...actors.tables.offer_table import Outstanding
+from ...protocol.ids import is_sidecar
 from ...protocol.messages.scheduler import Accept, AcceptGang
 from ...protocol.messages.values import Offer
 from ...protocol.priorities import EXCLUSIVE_LABEL
 from ...protocol.resources.bundle import Resources, total
-from ...protocol.ids import is_sidecar
 from ...protocol.validation.quotas import lineage
 from ..cluster.cluster import SimCluster
 from ..world.trace import Event
@@ -153,7 +153,11 @@ class BackfillDelaysNobody(OffersInvariant):
         lasting: list[Resources] = [offer.resources]
         for task in master.cluster.agents[offer.agent_id].tasks:
             limit_us = task.summary.max_completion_ms * 1_000
-            if task.held and not is_sidecar(task.task_id) and not 0 < limit_us <= plan.start_us - running_since_us(task):
+            if (
+                task.held
+                and not is_sidecar(task.task_id)
+                and not 0 < limit_us <= plan.start_us - running_since_us(task)
+            ):
                 lasting.append(task.resources)
 
         left = pool.total.without(total(lasting))
@@ -174,7 +178,11 @@ class ExclusiveMeansAlone(ClusterInvariant):
             return
 
         known = master.cluster.frameworks[message.framework_id].tasks
-        for agent_id in dict.fromkeys(known[task.task_id].agent_id for task in tasks_of(message) if task.task_id in known):
-            tasks = [task for task in master.cluster.agents[agent_id].tasks if task.held and not is_sidecar(task.task_id)]
+        for agent_id in dict.fromkeys(
+            known[task.task_id].agent_id for task in tasks_of(message) if task.task_id in known
+        ):
+            tasks = [
+                task for task in master.cluster.agents[agent_id].tasks if task.held and not is_sidecar(task.task_id)
+            ]
             if len(tasks) > 1 and any(EXCLUSIVE_LABEL in task.summary.labels for task in tasks):
                 self.fail(f"an exclusive task shares {agent_id}: {[task.task_id for task in tasks]}")

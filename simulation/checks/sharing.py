@@ -9,9 +9,7 @@ from typing import ClassVar
 
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.allocator.agent_pool import Claim
-from ...actors.allocator.nodes import RoleMember
-from ...actors.allocator.state import AllocatorState, state_of
-from ...actors.constraints import first_unmet, parse_constraint
+from ...actors.allocator.state import state_of
 from ...actors.inspection.consumption import consumed as in_use
 from ...actors.inspection.consumption import consumption
 from ...actors.master import Master
@@ -22,7 +20,6 @@ from ...protocol.ids import address, host_of
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainerUsage, LaunchContainer, Usage
 from ...protocol.messages.scheduler import AcceptGang
-from ...protocol.messages.values import Offer
 from ...protocol.ownership import PREEMPTION
 from ...protocol.priorities import REVOCABLE_LABEL, priority_of
 from ...protocol.resources.bundle import MIB, MILLI, total

@@ -14,7 +14,6 @@ from typing import Any, ClassVar, Literal, NamedTuple
 
 import msgspec
 
-from ..scoring import PACK
 from ....actors.constraints import is_one_per_agent
 from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
@@ -31,6 +30,7 @@ from ....protocol.validation.rules import command_error
 from ....protocol.validation.uris import uri_error
 from ....protocol.variables import ESCAPE
 from ..batch.output_names import DISCARD, file_name, name_values, pattern_error
+from ..scoring import PACK
 from .conversion import convert
 from .dependencies import SAME_INDEX, Dependency, parse_dependency
 from .fields import (

@@ -13,7 +13,8 @@ from mesos_actor.actors.allocator.agent_pool import AgentPool
 from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
 from mesos_actor.actors.allocator.filters import MAX_FILTERS_PER_AGENT, FilterBook
 from mesos_actor.actors.allocator.interface import Allocation
-from mesos_actor.actors.allocator.nodes import Group, RoleMember
+from mesos_actor.actors.allocator.nodes import RoleMember
+from mesos_actor.actors.allocator.role_tree import RoleTree
 from mesos_actor.actors.allocator.vectors import Kinds
 from mesos_actor.protocol.ids import AgentId, FrameworkId, Role
 from mesos_actor.protocol.resources.bundle import Attributes, Resources
@@ -186,7 +187,7 @@ def test_a_half_of_the_agents_declined_is_no_reason_to_keep_back_the_other() -> 
 
 def client(name: FrameworkId = F1, role: Role = ENG) -> RoleMember:
     kinds = Kinds()
-    return RoleMember(name, role, Group("", None, kinds.zero), kinds.zero)
+    return RoleTree(kinds).add_client(name, role)
 
 
 def test_the_oldest_filter_of_a_framework_goes_when_there_are_too_many() -> None:

@@ -170,6 +170,6 @@ def test_an_offer_leaves_a_claim_in_resources_that_the_claimant_can_use(more: st
     state = allocator.state
     (pool,) = state.agents.values()
     asker, claimant = (state.client(FrameworkId(role), Role(role)) for role in ("e/asker", "e/claimant"))
-    state.claims[pool] = Claim(claimant, (3_000, 0, 30_000), is_weak=False)
+    state.claims[pool] = Claim(claimant, (3_000, 0, 30_000))
 
     assert state.offer_for(asker, pool)[0] == Resources.parse(f"mem:400;{offered}")

@@ -24,7 +24,7 @@ def tree_of(*names: tuple[str, str], totals: Vector = (900, 700, 0)) -> tuple[Ro
 
 
 def order(tree: RoleTree) -> list[str]:
-    return [f"{client.role}:{client.name}" for client in tree.walk()]
+    return [f"{client.role}:{client.framework_id}" for client in tree.walk()]
 
 
 def test_equal_shares_of_different_kinds_are_equal() -> None:
@@ -73,7 +73,7 @@ def test_a_role_gets_and_loses_its_virtual_leaf() -> None:
     tree.remove_client(child)
     assert order(tree) == ["a:f2", "a:f1"]
     assert tree.roles["a"].own is tree.roles["a"]
-    assert f2.parent is tree.roles["a"]
+    assert f2.user.parent is tree.roles["a"]
 
 
 def test_roles_go_with_the_last_below_them() -> None:
@@ -106,8 +106,8 @@ def test_walking_some_roles_keeps_the_order_of_all() -> None:
         tree.charge(client, (amount, 0, 0))
 
     assert order(tree) == ["c/x:f4", "c:f5", "a/y:f2", "a/x:f1", "b:f3"]
-    found = tree.walk_roles(["b", "a/x", "c/x", "c", "unknown"])
-    assert [f"{client.role}:{client.name}" for client in found] == ["c/x:f4", "c:f5", "a/x:f1", "b:f3"]
+    found = [client for role in tree.outermost(["b", "a/x", "c/x", "c", "unknown"]) for client in tree.walk(role)]
+    assert [f"{client.role}:{client.framework_id}" for client in found] == ["c/x:f4", "c:f5", "a/x:f1", "b:f3"]
 
 
 def test_twice_in_a_role_is_our_bug() -> None:
@@ -155,4 +155,4 @@ def test_the_written_out_sums_agree_with_the_general_ones(totals: list[int], dat
     assert amounts == [client.amounts for client in two]
     for client in two:
         assert client.entry == tree.entry_of(client)
-        assert client.parent is not None and client.parent.entry == tree.entry_of(client.parent)
+        assert client.user.parent is not None and client.parent.entry == tree.entry_of(client.parent)

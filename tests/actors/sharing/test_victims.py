@@ -9,7 +9,7 @@ from unittest.mock import patch
 import pytest
 
 from mesos_actor.actors.sharing import preemption as efforts
-from mesos_actor.actors.sharing.victims import Holding, VictimPlanner, Site
+from mesos_actor.actors.sharing.victims import Holding, Site, VictimPlanner
 from mesos_actor.protocol.ids import FrameworkId
 from mesos_actor.protocol.messages.agents import KillTask
 from mesos_actor.protocol.messages.scheduler import Teardown

@@ -1,4 +1,5 @@
-"""Quotas, preemption, gangs and planned starts in a simulated cluster, and a planted bug for each invariant of sharing."""
+"""Quotas, preemption, gangs and planned starts in a simulated cluster, and a planted bug for each invariant of
+sharing."""
 
 from __future__ import annotations
 
@@ -390,7 +391,7 @@ def test_a_planned_start_and_the_tasks_of_its_role_stay_within_its_limit_togethe
     assert running(busy) == 3
     other = submit(sim, 9, 9_999, "limited")
     sim.run(5)
-    assert running(other) + running(busy) == 6
+    assert (running(other), running(busy)) == (0, 3)  # the planned job needs all of the limit
 
 
 @pytest.mark.slow

@@ -25,6 +25,9 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Interval between pings to an agent (Mesos: --agent_ping_timeout, 15 s)."""
     max_missed_pings: int = 5
     """Missed pings after which an agent is marked unreachable (Mesos: --max_agent_ping_timeouts, 5)."""
+    framework_heartbeat_ms: int = 15_000
+    """A framework's driver probes a leader that was silent for this long, and looks for another after the same time
+    again. It reconciles all its tasks at 60 times this interval. Not for Mesos' APIs (Mesos: a fixed 15 s)."""
     reregister_window_ms: int = 600_000
     """Time for an agent to register again after a master's start or a broken link, before it is marked unreachable
     (Mesos: --agent_reregister_timeout, 10 min)."""

@@ -11,7 +11,7 @@ import contextlib
 import os
 import signal
 import sys
-import time
+from time import monotonic  # by name: the line is also drawn during a simulation, which guards `time.monotonic`
 
 from .standard_streams import complain
 
@@ -34,7 +34,7 @@ class Activity:
     def __init__(self, text: str) -> None:
         self.text = text
         self.fraction: float | None = None
-        self.began_s = time.monotonic()
+        self.began_s = monotonic()
 
     def line(self, now_s: float, width: int) -> str:
         """Return the progress line, shorter than `width`."""
@@ -69,7 +69,7 @@ class _Line:
     def draw(self, _signal: int, frame: FrameType | None) -> None:
         if _is_importing(frame):
             return  # tqdm might need the very module that is half loaded; the next tick draws
-        now_s = time.monotonic()
+        now_s = monotonic()
         due = [waiting for waiting in self.activities if now_s - waiting.began_s >= SHOW_AFTER_S]
         with contextlib.suppress(OSError):  # the terminal has closed, or is not ours
             if due and not self.is_busy and os.tcgetpgrp(2) == os.getpgrp():

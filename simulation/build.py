@@ -11,6 +11,7 @@ from ..actors.allocator.drf_allocator import DrfAllocator
 from ..actors.allocator.interface import Allocator
 from ..actors.settings import MasterSettings
 from ..features.optional import has_feature
+from ..protocol.errors import ConfigError
 from ..protocol.resources.bundle import Resources
 from ..raft.node_settings import NodeSettings
 from . import recording
@@ -25,7 +26,7 @@ from .world.containers import run_of
 from .world.faults import RandomFaults
 from .world.kernel import WorldSettings
 from .world.plan import Plan
-from .world.world import World
+from .world.world import NEEDS_TRACE, World
 
 ALONE_US = 5_000
 """Time for a single master with a healthy disk to create its registry and become leader. Agents start after it."""
@@ -101,6 +102,9 @@ def cluster(
         ConfigError: The number of masters or a fault is invalid.
         TypeError: `master` or `agent` names no setting.
     """
+    if invariants and settings is not None and not settings.keeps_trace:
+        raise ConfigError(NEEDS_TRACE)
+
     recorded = recording.current
     if recorded is not None:
         seed = recorded.seed if seed is None or recorded.replays else seed

@@ -169,7 +169,7 @@ class FrameworkActor(CallbackActor):
         self.subscription.search.found()
         ctx.cancel_timer("subscribe")
         self.absence.finish(ctx)
-        self.subscription.start_heartbeats(ctx)
+        self.subscription.start_heartbeats(ctx, message.heartbeat_ms)
         if not returning:
             self.subscription.persist_id(ctx, message.framework_id)
 

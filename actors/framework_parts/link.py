@@ -22,6 +22,8 @@ class Link:
         self.framework_id = FrameworkId("")
         self.leader = Address("")
         """The leading master's mailbox while it answers, else empty."""
+        self.heartbeat_us = 0
+        """How long the leader may be silent before it is probed. It says so when it accepts the subscription."""
         self.teardown: Teardown | None = None
         """Set by the author's `stop`; after that, the driver only completes the teardown."""
         #: Callbacks triggered by an action; they run after the current callback has returned.

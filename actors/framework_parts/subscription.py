@@ -23,9 +23,6 @@ DEMAND = Role("")
 """A pseudo-role that represents the demands among the unconfirmed roles."""
 SUBSCRIPTION = "subscription"
 """Key of the record that holds the framework's id."""
-HEARTBEAT_US = 15 * SECOND_US
-"""A master that is silent for this long is probed, and is considered lost after the same time again (Mesos:
-DEFAULT_HEARTBEAT_INTERVAL, src/master/constants.hpp)."""
 
 
 def new_operation_id(ctx: Context) -> OperationId:
@@ -175,11 +172,12 @@ class Subscription:
         self.operation_id = new_operation_id(ctx)
         self.link.framework_id = self.link.author.framework_id = FrameworkId("")
 
-    def start_heartbeats(self, ctx: Context) -> None:
+    def start_heartbeats(self, ctx: Context, interval_ms: int) -> None:
         """Start monitoring the leader that was just found."""
+        self.link.heartbeat_us = interval_ms * 1_000
         self.heard_us = ctx.now_us
         self._probed_us = 0
-        ctx.set_timer("heartbeat", HEARTBEAT_US)
+        ctx.set_timer("heartbeat", self.link.heartbeat_us)
 
     def check_heartbeat(self, ctx: Context) -> bool:
         """Probe the leader if it has been silent. Returns False if it did not reply: it may have stepped down, and its
@@ -188,9 +186,9 @@ class Subscription:
             ctx.warn("master_silent", master=self.link.leader)
             return False
         self._probed_us = 0
-        left_us = self.heard_us + HEARTBEAT_US - ctx.now_us
+        left_us = self.heard_us + self.link.heartbeat_us - ctx.now_us
         if left_us <= 0:
-            left_us = HEARTBEAT_US
+            left_us = self.link.heartbeat_us
             self._probed_us = ctx.now_us
             ctx.send(self.link.leader, Heartbeat(self.link.framework_id))
         ctx.set_timer("heartbeat", left_us)

@@ -46,7 +46,7 @@ KILL_REPEAT_MAX_US = 300 * SECOND_US
 """The first and the longest retry interval of a kill, which is retried until its task has ended."""
 SILENCE_US = 15 * SECOND_US
 """A task that has had no update this long after its launch is reconciled."""
-RECONCILE_EVERY_US = 900 * SECOND_US
+HEARTBEATS_PER_RECONCILIATION = 60
 """(Mesos docs/reconciliation.md: about every 15 minutes.)"""
 
 
@@ -285,7 +285,8 @@ class TrackedTasks:
         """Start reconciling all non-terminal tasks, and schedule the next run."""
         self.reconciling = {name: agent for name, agent in self.reconciling.items() if name not in self.tasks}
         self._reconcile(ctx, {task_id: known.agent_id for task_id, known in self.tasks.items()})
-        ctx.set_timer("reconcile-all", SECOND_US if ctx.sometimes("framework-reconciles-soon") else RECONCILE_EVERY_US)
+        interval_us = HEARTBEATS_PER_RECONCILIATION * self.link.heartbeat_us
+        ctx.set_timer("reconcile-all", SECOND_US if ctx.sometimes("framework-reconciles-soon") else interval_us)
 
     def check_launch(self, operations: Sequence[Launch]) -> list[TaskId]:
         """Return the tasks of the operations. Raises LocalError if they cannot be tracked."""

@@ -284,7 +284,12 @@ class Frameworks(TermPart):
         """Connect the framework at `sender`. Any previous connection ends, and its offers are rescinded and made again.
         A Subscribe that was retried before the reply arrived changes nothing."""
         answer = Subscribed(
-            framework.framework_id, self.term.cluster_id, self.term.number, message.operation_id, message.attempt
+            framework.framework_id,
+            self.term.cluster_id,
+            self.term.number,
+            message.operation_id,
+            message.attempt,
+            self.settings.framework_heartbeat_ms,
         )
         attempt = (message.incarnation, message.attempt)
         known = (framework.incarnation, framework.attempt)

@@ -78,6 +78,7 @@ COMMANDS = {
     "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
     "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
     "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
+    "what-if": Entry("operators.what_if.what_if", "Replay a log of jobs with other hosts, quotas or settings."),
     "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
     "unreserve": Entry("operators.volumes.unreserve", "Undo a reservation."),
     "volume": Entry("operators.volumes.volume", "Create, resize and destroy persistent volumes."),
@@ -108,7 +109,7 @@ COMMANDS |= {
 }
 SECTIONS = {
     "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
-    "Cluster": "start stop status page hosts history task host cluster team dev",
+    "Cluster": "start stop status page hosts history what-if task host cluster team dev",
 }
 """What `--help` lists."""
 ELSEWHERE = dict.fromkeys(("ps", "ls", "list", "queue"), "jobs") | dict.fromkeys(("rm", "delete", "remove"), "cancel")

@@ -204,14 +204,14 @@ def history(
         _export(cluster, query, most, export)
         return
     rows: list[Row] = []
-    has_more = _read(cluster, query, most, rows.extend)
+    has_more = read_history(cluster, query, most, rows.extend)
     columns = sum_columns(table, groups) if groups else LISTS[table]
     print_rows(rows if groups else rows[::-1], columns, as_json, f"the history has no such {what.lower()}")
     if has_more and limit is None:
         note(f"these are the newest {most}; --limit 0 shows all")
 
 
-def _read(cluster: Connection, query: QueryHistory, most: int, take: Callable[[Sequence[Row]], None]) -> bool:
+def read_history(cluster: Connection, query: QueryHistory, most: int, take: Callable[[Sequence[Row]], None]) -> bool:
     """Pass each page to `take`, up to `most` rows (0: all). Returns whether there are more."""
 
     async def read(client: Client) -> bool:
@@ -241,7 +241,7 @@ def _export(cluster: Connection, query: QueryHistory, most: int, target: str) ->
             write(rows)
             sizes.append(len(rows))
 
-        _read(cluster, query, most, take)
+        read_history(cluster, query, most, take)
     if target != "-":
         note(f"rows written to {target}: {sum(sizes)}")
 
@@ -257,10 +257,11 @@ def trace(
     task = found["task_id"]
     match: dict[str, str] = {"task_id": task, "framework_id": found["framework_id"]}
     rows: list[Row] = []
-    has_more = _read(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)
+    has_more = read_history(cluster, QueryHistory(new_id(), "tasks", match), 1, rows.extend)
     if not rows:
         raise NotFound(f"the history has no task {task!r} yet; it learns of a launch within a few seconds")
-    row = msgspec.convert([rows[0][name] for name in TaskHistory.__struct_fields__], TaskHistory)
+    known = [name for name in TaskHistory.__struct_fields__ if name in rows[0]]  # an older master lacks the last ones
+    row = msgspec.convert([rows[0][name] for name in known], TaskHistory)
     steps = [step._asdict() for step in spans(row, row.launched_us + rows[0]["elapsed_us"])]
     if as_json:
         print_object({**rows[0], "trace_id": trace_id(row), "steps": steps}, as_json=True)

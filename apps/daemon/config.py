@@ -72,6 +72,17 @@ def load_config(
     return msgspec.structs.replace(_build(found, environ), overridden=overridden)
 
 
+def read_master_settings(given: Mapping[str, str], source: str) -> dict[str, int]:
+    """Return the fields of MasterSettings for keys of `[master]` that come from `source`. Raises ConfigError."""
+    names = _names_of("master")
+    layer: dict[str, _Given] = {}
+    for name, value in given.items():
+        if name not in names:
+            raise refused(source, name, "is not a setting of the master", nearest(name, names))
+        _put_nested(layer, "master", name, value, f"{source} {name}", source)
+    return {path.removeprefix("master."): setting.value for path, setting in layer.items()}
+
+
 def default_work_dir(environ: Mapping[str, str], *, is_root: bool) -> Path:
     """Return the default work directory: under /var/lib for root, otherwise under the XDG state directory."""
     if is_root:

@@ -9,8 +9,10 @@ from msgspec.structs import replace
 
 from ...actors.agent_parts.launches import TaskOutcome
 from ...actors.agent_parts.workload import TaskRun
+from ...protocol.environment import GANG_SIZE
 from ...protocol.messages.history import DAY_US, REQUEUED, LaunchOrigin, TaskHistory, UsageHistory
 from ...protocol.messages.values import Command, FrameworkInfo, Status
+from ...protocol.priorities import priority_of
 from ...protocol.task_state import TaskState
 from ..jobs.batch.requeues import REQUEUE_LABEL, is_unfinished
 
@@ -74,7 +76,16 @@ def task_row(
         now_us if stream.terminal else 0,
         now_us,
         "" if command is None else _line(command)[:MAX_MESSAGE_CHARS],
+        min(MAX_COUNT, task.max_completion_ms),
+        _gang_size(command),
+        priority_of(info.labels),
     )
+
+
+def _gang_size(command: Command | None) -> int:
+    """The master sets the variable for a gang. Any other task may have anything in it."""
+    text = "" if command is None else command.env.get(GANG_SIZE, "")
+    return int(text) if text.isdecimal() and len(text) < 10 else 0
 
 
 def instance_row(other: TaskHistory, run: TaskRun, status: Status) -> TaskHistory:

@@ -76,6 +76,10 @@ class TaskHistory(Value, frozen=True, array_like=True, omit_defaults=False):
     """When the agent wrote this row."""
     command: Id[str] = ""
     """The beginning of its command line. Only those who may read its job's definition get it."""
+    time_limit_ms: int = 0
+    gang_size: int = 0
+    """The number of ranks in its gang; 0: it is in none."""
+    priority: int = 0
 
 
 class UsageHistory(Value, frozen=True, array_like=True, omit_defaults=False):

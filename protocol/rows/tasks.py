@@ -85,6 +85,12 @@ class TaskAccounting(TypedDict, total=False):
     """When its agent last reported it."""
     elapsed_us: int
     """The time from its launch to its end, or until now."""
+    time_limit_ms: int
+    """Its time limit; 0: none."""
+    gang_size: int
+    """The number of ranks in its gang; 0: it is in none."""
+    priority: int
+    """Its job's priority."""
 
 
 class PastTask(TaskBasics, TaskAccounting):

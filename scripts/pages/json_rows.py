@@ -8,6 +8,7 @@ from types import ModuleType, NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
 from mesos_actor.protocol.rows import Amounts, JsonObject, cluster, explanations, hosts, jobs, tasks
+from mesos_actor.simulation.what_if import report
 from scripts.pages.source import NOTE, fields_of, table, tree
 
 PRINTED: dict[str, Any] = {
@@ -19,6 +20,7 @@ PRINTED: dict[str, Any] = {
     "why JOB": list[explanations.Explanation],
     "history jobs": list[jobs.PastJob],
     "history tasks": list[tasks.PastTask],
+    "what-if --history": report.ReplayReport,
     "frameworks": list[jobs.JobRow],
     "offers": list[cluster.OfferRow],
     "roles": list[cluster.RoleRow],
@@ -95,6 +97,7 @@ def page() -> str:
     commands = [(f"`{command}`", _type_text(kind)) for command, kind in PRINTED.items()]
     lines = [NOTE, OPENING, *table(("command", "prints"), *commands)]
     subjects = {"Jobs": jobs, "Tasks": tasks, "Hosts": hosts, "The cluster": cluster, "Explanations": explanations}
+    subjects["Replays"] = report
     for title, module in subjects.items():
         lines += [f"## {title}", "", *_sections(module)]
     return "\n".join(lines)

@@ -199,7 +199,8 @@ class SimMaster:
         return port
 
     def _observe(self, index: int, term: int, data: bytes) -> None:
-        self.applied.append((index, term, data))
+        if self.host.kernel.settings.keeps_trace:
+            self.applied.append((index, term, data))
         self.newest_term = max(self.newest_term, term)
 
     @property

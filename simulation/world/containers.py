@@ -560,9 +560,11 @@ class FakeSandbox:
             del self._survivors.ended_us[container_id]
             self._survivors.written_bytes.pop(container_id, None)
             self._survivors.written_files.pop(container_id, None)
-            for key in [key for key in self._survivors.files if key[1] == container_id]:
-                del self._survivors.files[key]
-                self._survivors.kept_from.pop(key, None)
+
+        gone = set(removed)
+        for key in [key for key in self._survivors.files if key[1] in gone]:
+            del self._survivors.files[key]
+            self._survivors.kept_from.pop(key, None)
         return GarbageCollected(tuple(removed), self._survivors.free_permille, 0, len(self._survivors.ended_us))
 
     def _expired(self, message: CollectGarbage) -> list[ContainerId]:

@@ -33,6 +33,7 @@ FREE = frozenset(
         "pdb",
         "pluggy",
         "pytest",
+        "tqdm",
         "warnings",
     }
 )

@@ -23,6 +23,8 @@ class WorldSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Time to sync one batch to disk."""
     restart_us: int = 100_000
     """Delay before a host restarts after a planned disk fault killed its process."""
+    keeps_trace: bool = True
+    """If false, events are only counted, so a long run needs less time and memory. Invariants need the trace."""
 
 
 class ActorFailed(AssertionError):
@@ -39,7 +41,7 @@ class Kernel:
         self.seed = seed
         self.settings = settings
         self.schedule = Schedule()
-        self.trace = Trace(self.schedule, watchers)
+        self.trace = Trace(self.schedule, watchers, is_kept=settings.keeps_trace)
         self.network = Network(self.schedule, plan, seed, settings.network)
         self.network.on_fault = self._frame_struck
         self.nodes: dict[str, str] = {}

@@ -84,7 +84,7 @@ def abbreviated(message: Message | None) -> Sequence[Message]:
 class Trace:
     """The events of a world so far. While there are `watchers`, events are also kept in `fresh` for them."""
 
-    def __init__(self, schedule: Schedule, watchers: Sized) -> None:
+    def __init__(self, schedule: Schedule, watchers: Sized, *, is_kept: bool) -> None:
         self.events = 0
         """The number of events so far."""
         self.newest: deque[Event] = deque(maxlen=TRACE_EVENTS)
@@ -94,6 +94,7 @@ class Trace:
         """What actors and ports logged, with `time_us`, `host`, `actor`, `level` and `event`."""
         self._schedule = schedule
         self._watchers = watchers
+        self._is_kept = is_kept
         self._digest = hashlib.blake2b(digest_size=8)
         #: hashed only on demand or when they are many, since most runs are never asked for their digest
         self._unhashed: list[Event] = []
@@ -122,6 +123,9 @@ class Trace:
     ) -> None:
         """Record an event that happens now."""
         self.events += 1
+        if not self._is_kept:
+            return
+
         event = Event(self.events, self._schedule.now_us, kind, host, actor, sender, cause, message, detail)
         self.newest.append(event)
         self._unhashed.append(event)
@@ -132,5 +136,8 @@ class Trace:
 
     def log(self, host: str, level: str, event: str, fields: Mapping[str, Any], actor: str, cause: str) -> None:
         """Record a log line of an actor or a port."""
+        if not self._is_kept:
+            return
+
         line = {"time_us": self._schedule.now_us, "host": host, "actor": actor, "level": level, "event": event}
         self.logs.append({**fields, **line, "cause": cause})

@@ -32,6 +32,7 @@ SNAPSHOT = "snapshot-"
 MAX_STEPS_AT_ONCE = 1_000_000
 """Maximum steps without virtual time advancing. More indicates a bug in the simulated code; raise instead of
 hanging."""
+NEEDS_TRACE = "keeps_trace: invariants would see no event without the trace; keep it, or switch them off"
 TAIL = 3
 TAIL_COLUMNS = 110
 """Number of recent informative events in the text of NotReached."""
@@ -78,6 +79,8 @@ class World:
             plan or Plan(), seed, settings or WorldSettings(), self.invariants, tolerate_failures=tolerate_failures
         )
         """The state shared with the hosts. World's attributes of the same names refer to the kernel's."""
+        if self.invariants and not self.kernel.settings.keeps_trace:
+            raise ConfigError(NEEDS_TRACE)
         self.plan = self.kernel.plan
         self.seed = seed
         self.schedule = self.kernel.schedule

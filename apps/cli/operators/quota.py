@@ -71,12 +71,12 @@ def set_quota(
     """
     if guarantee is None and limit is None:
         raise BadParameter("give --guarantee, --limit or both")
-    guarantees = _parse("--guarantee", guarantee or "none")
-    limits = _parse("--limit", limit or "none")
+    guarantees = parse_amounts("--guarantee", guarantee or "none")
+    limits = parse_amounts("--limit", limit or "none")
     if guarantee is None or limit is None:
         for row in cluster.query("quotas", {"role": role}):
-            guarantees = _milli(row["guarantees"]) if guarantee is None else guarantees
-            limits = _milli(row["limits"]) if limit is None else limits
+            guarantees = to_milli(row["guarantees"]) if guarantee is None else guarantees
+            limits = to_milli(row["limits"]) if limit is None else limits
     cluster.order(UpdateQuotas(new_id(), (Quota(Role(role), guarantees, limits),), force))
     shown = [amounts_text(amounts, ";") if amounts else "none" for amounts in (guarantees, limits)]
     print(f"{role}: guarantee {shown[0]}, limit {shown[1]}")
@@ -91,11 +91,12 @@ def remove(role: RoleName, cluster: Connection = CLUSTER) -> None:
     print(f"{role}: no quota")
 
 
-def _milli(numbers: dict[str, float]) -> dict[str, int]:
+def to_milli(numbers: dict[str, float]) -> dict[str, int]:
+    """Return the amounts of a row in thousandths."""
     return {name: round(amount * 1_000) for name, amount in numbers.items()}
 
 
-def _parse(option: str, text: str) -> dict[str, int]:
+def parse_amounts(option: str, text: str) -> dict[str, int]:
     """Thousandths by name, from `cpus:8,mem:16GiB` or `none`. Unlike resources, an amount may be 0."""
     amounts: dict[str, int] = {}
     for part in () if text == "none" else text.replace(",", ";").split(";"):
@@ -109,6 +110,17 @@ def _parse(option: str, text: str) -> dict[str, int]:
     return amounts
 
 
+def parse_weight(text: str) -> int:
+    """Return a role's weight in thousandths. Raises BadParameter."""
+    try:
+        weight_milli = Resources.parse(f"weight:{text}").scalar("weight")
+    except InvalidInput:
+        weight_milli = 0
+    if weight_milli <= 0:
+        raise BadParameter(f"{text} is no weight; give a number above 0 with at most three decimals")
+    return weight_milli
+
+
 def weight(
     role: Annotated[str, Argument(help="The role.")],
     value: Annotated[str, Argument(help="Its weight; 1 is the default, 2 gets twice as much.")],
@@ -117,13 +129,7 @@ def weight(
     """Set how much a role counts when roles compete."""
     if problem := role_error(role):
         raise BadParameter(problem)
-    try:
-        weight_milli = Resources.parse(f"weight:{value}").scalar("weight")
-    except InvalidInput:
-        weight_milli = 0
-    if weight_milli <= 0:
-        raise BadParameter(f"{value} is no weight; give a number above 0 with at most three decimals")
-    cluster.order(SetRoleWeight(new_id(), Role(role), weight_milli))
+    cluster.order(SetRoleWeight(new_id(), Role(role), parse_weight(value)))
     print(f"{role}: weight {value}")
 
 

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from mesos_actor.actors.actor import SECOND_US
 from mesos_actor.actors.framework_parts.requests import ANSWER_LIMIT_US
-from mesos_actor.actors.framework_parts.subscription import CHANGE_REPEAT_US, HEARTBEAT_US
+from mesos_actor.actors.framework_parts.subscription import CHANGE_REPEAT_US
 from mesos_actor.actors.framework_parts.tracked_tasks import KILL_REPEAT_US, SILENCE_US
 from mesos_actor.protocol.ids import Address, ClusterId, ContainerId, OperationId, Role, TaskId, Term, UpdateId
 from mesos_actor.protocol.messages.containers import FileData
@@ -33,6 +33,8 @@ from mesos_actor.protocol.task_state import Reason, Source, TaskState
 from tests.actors.framework_parts.driver_bench import AGENT, FRAMEWORK, Bench, offer, sent, status, task, update
 
 ONE = Demand(Role("*"), Resources.of(cpus=1), 3)
+
+HEARTBEAT_US = 15_000_000
 
 
 def later(bench: Bench, delay_us: int) -> list[Any]:

@@ -1,0 +1,243 @@
+"""Submits a workload to a simulated cluster, each job as its user, and records when its tasks run.
+
+The replay acts only as users and an operator can: by messages and settings. The cluster never learns a run time.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping, Sequence
+from typing import NamedTuple
+
+import msgspec
+
+from ...actors.actor import SECOND_US
+from ...features.jobs.batch.scheduler import Batch
+from ...features.jobs.hosting.submission import Submission
+from ...features.jobs.specs.jobs import batch_spec
+from ...protocol.environment import INDEX
+from ...protocol.errors import InvalidInput
+from ...protocol.ids import Address, ContainerId, OperationId, Principal
+from ...protocol.messages.base import Message
+from ...protocol.messages.clients import Order, Query, QueryResult
+from ...protocol.messages.containers import ContainerExited, LaunchContainer
+from ...protocol.messages.scheduler import OperationResult, Refused
+from ...protocol.ports import Outlet
+from ...protocol.resources.bundle import MILLI
+from ..build import cluster
+from ..world.containers import Run
+from ..world.kernel import WorldSettings
+from .workload import Job, Workload
+
+DAY_MS = 86_400_000
+QUIET_MASTER = {
+    "ping_interval_ms": DAY_MS,
+    "framework_heartbeat_ms": DAY_MS,
+    "allocation_interval_ms": DAY_MS,
+    "registry_max_age_ms": DAY_MS,
+}
+QUIET_AGENT = {"gc_interval_ms": DAY_MS, "gc_delay_ms": 0, "max_completed_tasks": 0}
+"""Nothing fails in a replay, so the checks for failures can be rare, and what has ended can be forgotten."""
+OPERATOR = "cluster"
+STEP_S = 3_600
+"""Progress is reported after each step. If the cluster is empty for a whole one, what still waits will never start."""
+ANSWER_WITHIN_S = 600
+LAST_MOMENT_US = 100
+"""Taken off each run, so that a job that uses all of its time limit ends just before it would be killed."""
+
+
+class Period(NamedTuple):
+    """When a task or a whole gang ran, in seconds since the first submission."""
+
+    start_s: float
+    end_s: float
+
+
+class Outcome(msgspec.Struct):
+    """What became of a job."""
+
+    job: Job
+    framework_id: str = ""
+    """Empty if it was refused."""
+    start_s: float | None = None
+    """When its first task started."""
+    periods: list[Period] = []
+    was_killed: bool = False
+
+    @property
+    def wait_s(self) -> float:
+        assert self.start_s is not None
+        return self.start_s - self.job.submit_s
+
+
+class _Client:
+    """The port through which one principal asks the master."""
+
+    def __init__(self) -> None:
+        self.answers: list[Message] = []
+
+    def start(self, outlet: Outlet) -> None:
+        self.outlet = outlet
+
+    def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
+        self.answers.append(message)
+
+    def close(self) -> None:
+        """There is nothing to release."""
+
+
+class Replay:
+    """One replay of a prepared workload, to whose oddities it adds the jobs that did not run as they should.
+
+    `settings` are fields of MasterSettings. Raises InvalidInput if the master refuses one of the operator's `orders`.
+    """
+
+    def __init__(
+        self, workload: Workload, settings: Mapping[str, int] | None = None, orders: Sequence[Order] = (), seed: int = 0
+    ) -> None:
+        self._workload = workload
+        self._outcomes = [Outcome(job) for job in workload.jobs]
+        self._clients: dict[str, _Client] = {}
+        #: user -> principal. A log's names need not be valid ones, and must not be the operator's.
+        self._principals: dict[str, str] = {}
+        #: container -> its job and its start. The first rank stands for a gang.
+        self._running: dict[ContainerId, tuple[Outcome, float]] = {}
+        self._started_count = 0
+        self._last_end_s = 0.0
+
+        self.sim = cluster(
+            agents=0,
+            seed=seed,
+            master={**QUIET_MASTER, **(settings or {})},
+            runs=self._start_task,
+            settings=WorldSettings(keeps_trace=False),
+            invariants=False,
+        )
+        self.sim.world.listen(ContainerExited, self._end_task)
+        self._add_hosts()
+        for order in orders:
+            self._order(OPERATOR, order)
+        self._origin_s = self.sim.now_s
+
+    def run(self, report_progress: Callable[[int, float], None] = lambda _started, _now_s: None) -> list[Outcome]:
+        """Play all jobs to their ends. `report_progress` gets the number of started jobs and the virtual time."""
+        for number, outcome in enumerate(self._outcomes):
+            self.sim.run(max(0, outcome.job.submit_s - self._now_s))
+            self._submit(number, outcome)
+            report_progress(self._started_count, self._now_s)
+
+        self.sim.run(STEP_S)
+        while self._running or self._now_s < self._last_end_s + STEP_S:
+            self.sim.run(STEP_S)
+            report_progress(self._started_count, self._now_s)
+
+        self._count_failures()
+        return self._outcomes
+
+    @property
+    def _now_s(self) -> float:
+        return self.sim.now_s - self._origin_s
+
+    def _add_hosts(self) -> None:
+        for group in self._workload.hosts:
+            size = group.size
+            resources = f"cpus:{size.cpus_milli / MILLI};mem:{size.mem_mib};gpus:{size.gpus};ports:[10000-60000]"
+            for _ in range(group.count):
+                self.sim.add_agent(resources, settings=QUIET_AGENT)
+
+        for _ in range(ANSWER_WITHIN_S):
+            self.sim.run(1)
+            if all(agent.agent_id for agent in self.sim.agents):
+                return
+        raise InvalidInput("the simulated master does not admit all hosts; check its settings, such as max_agents")
+
+    # -- requests ---------------------------------------------------------------------------------------------------
+
+    def _ask(self, principal: str, request: Message) -> Message:
+        """Wait for the answer, so that the jobs of one second get their numbers in the log's order."""
+        if principal not in self._clients:
+            self._clients[principal] = _Client()
+            host = self.sim.world.add_host(f"client-{principal}", principal=principal)
+            host.add_port("client", lambda: self._clients[principal]).start()
+
+        client = self._clients[principal]
+        client.outlet.send(self.sim.masters[0].address, request)
+        self.sim.until(lambda: bool(client.answers), ANSWER_WITHIN_S)
+        return client.answers.pop()
+
+    def _order(self, principal: str, request: Message) -> OperationResult:
+        answer = self._ask(principal, request)
+        assert isinstance(answer, OperationResult | Refused), answer
+        if isinstance(answer, Refused) or not answer.ok:
+            raise InvalidInput(answer.text)
+        return answer
+
+    def _submit(self, number: int, outcome: Outcome) -> None:
+        job = outcome.job
+        principal = self._principals.setdefault(job.user, f"user{len(self._principals)}")
+        spec = _make_spec(number, job)
+        try:
+            request = Submission("batch", spec).message(f"job{number}", Batch(batch_spec(spec)))
+            outcome.framework_id = self._order(principal, request).data.decode()
+        except InvalidInput as refusal:
+            self._workload.count_oddity("refused", f"{job.source}: {refusal}")
+
+    def _count_failures(self) -> None:
+        for outcome in self._outcomes:
+            source = outcome.job.source
+            if outcome.was_killed:
+                self._workload.count_oddity("killed", source)
+            elif outcome.framework_id and outcome.start_s is None:
+                if "never_started" not in self._workload.oddities:  # only the first is shown
+                    source += f": {self._ask_why(outcome)}"
+                self._workload.count_oddity("never_started", source)
+
+    def _ask_why(self, outcome: Outcome) -> str:
+        answer = self._ask(OPERATOR, Query(OperationId("why"), "why", {"framework_id": outcome.framework_id}))
+        assert isinstance(answer, QueryResult), answer
+        rows = [json.loads(row) for row in answer.rows]
+        reasons = [row["limit"] for row in rows if row.get("limit")]
+        reasons += [row["text"] for row in rows if row["kind"] == "agent"]
+        reasons += [row["text"] for row in rows if row["kind"] == "framework"]
+        return next(iter(reasons), "the master has removed it")
+
+    # -- tasks ------------------------------------------------------------------------------------------------------
+
+    def _start_task(self, launch: LaunchContainer) -> Run:
+        outcome = self._outcomes[int(launch.command.argv[-1])]
+        if outcome.start_s is None:
+            outcome.start_s = self._now_s
+            self._started_count += 1
+
+        index = int(launch.command.env.get(INDEX, 0))
+        if outcome.job.ranks > 1 and index > 0:
+            index = 0
+        else:
+            self._running[launch.container_id] = (outcome, self._now_s)
+
+        run_us = round(outcome.job.run_times_s[index] * SECOND_US)
+        return Run(duration_us=max(0, run_us - LAST_MOMENT_US))
+
+    def _end_task(self, _host: str, message: Message) -> None:
+        assert isinstance(message, ContainerExited)
+        if message.container_id in self._running:
+            outcome, start_s = self._running.pop(message.container_id)
+            outcome.periods.append(Period(start_s, self._now_s))
+            outcome.was_killed |= message.killed
+            self._last_end_s = self._now_s
+
+
+def _make_spec(number: int, job: Job) -> dict[str, object]:
+    """The batch file that the job's user would have written."""
+    group = {
+        "name": "task",
+        "command": ["job", str(number)],
+        "instances": job.ranks * len(job.run_times_s),
+        "gang": job.ranks > 1,
+        "max_failures": len(job.run_times_s) - 1,  # an array goes on when a task meets its time limit
+        "cpus": job.size.cpus_milli / MILLI,
+        "mem": job.size.mem_mib,
+        "gpus": job.size.gpus,
+        "time_limit": job.limit_s,
+    }
+    return {"name": f"job{number}", "role": job.role, "priority": job.priority, "task": [group]}

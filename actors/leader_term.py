@@ -12,6 +12,7 @@ from ..protocol.ids import Address, Node
 from ..protocol.messages.base import Message
 from ..protocol.messages.registry import Leading, ProposalRefused
 from ..protocol.messages.scheduler import Refused
+from ..protocol.ownership import SCHEDULERS_PRINCIPAL
 from ..protocol.senders import Sender
 from .access.auditor import Auditor
 from .access.authorizer import Authorizer
@@ -190,7 +191,12 @@ class LeaderTerm:
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
         self.metrics.received[type(message)] += 1
-        self.composition.on_message(ctx, sender, message)
+        if ctx.principal.startswith(SCHEDULERS_PRINCIPAL):
+            self.authorizer.dispatch_as_owner(ctx, sender, message)
+        else:
+            self.composition.on_message(ctx, sender, message)
+        if self.cluster.changed_frameworks:
+            self._announce_frameworks(ctx)
         if self.auditor.open:
             self.auditor.find_answers(ctx)
         if self.tables.changes.notes:  # as `_wake_watchers`, without a call for every message
@@ -201,9 +207,17 @@ class LeaderTerm:
     def on_timer(self, ctx: Context, name: str) -> None:
         self.tables.timers.fired(name)
         self.composition.on_timer(ctx, name)
+        if self.cluster.changed_frameworks:
+            self._announce_frameworks(ctx)
         if self.auditor.open:
             self.auditor.find_answers(ctx)
         self._wake_watchers(ctx)
+
+    def _announce_frameworks(self, ctx: Context) -> None:
+        changed = self.cluster.changed_frameworks
+        self.cluster.changed_frameworks = {}
+        for framework in changed:
+            self.extensions.emit("framework_changed", ctx, framework)
 
     def _wake_watchers(self, ctx: Context) -> None:
         if self.tables.changes.notes:
@@ -229,5 +243,5 @@ class LeaderTerm:
         for framework_id, framework in self.cluster.frameworks.items():
             is_being_written = self.registry.pending.about(("framework", framework_id)) is not None
             is_awaited = is_being_written or self.tables.timers.is_armed(f"failover:{framework_id}")
-            if not (framework.connected or is_awaited or self.portions.is_under_way(("remove", framework_id))):
+            if not (framework.is_active or is_awaited or self.portions.is_under_way(("remove", framework_id))):
                 raise InternalError(f"framework {framework_id} is away, and nobody waits for it")

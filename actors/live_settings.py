@@ -25,6 +25,8 @@ LIVE = {
         "max_agents",
         "max_completed_frameworks",
         "max_completed_tasks_per_framework",
+        "max_batches",
+        "max_batches_per_principal",
         "max_frameworks",
         "max_frameworks_per_principal",
         "max_missed_pings",

@@ -62,10 +62,14 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     max_agents: int = 100_000
     """At this many agents, new ones are refused. An unreachable agent does not count, and may always return."""
     max_frameworks: int = 10_000
-    """At this many frameworks, new ones are refused. Batches, services and cron jobs count."""
+    """At this many frameworks, new ones are refused. Services and cron jobs count; submitted batches do not."""
     max_frameworks_per_principal: int = 2_000
     """Limit on concurrent frameworks per client key. It does not apply to the cluster key."""
-    max_registry_bytes_per_principal: int = 32 << 20
+    max_batches: int = 50_000
+    """At this many submitted batches that wait or run, new ones are refused. The registry takes at most 100,000."""
+    max_batches_per_principal: int = 20_000
+    """The same for each client key. It does not apply to the cluster key."""
+    max_registry_bytes_per_principal: int = 64 << 20
     """Limit on the size of one client key's framework records in the registry. Records of removed frameworks are
     deleted to make room."""
     max_tasks_per_principal: int = 200_000

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from .history.recorder import Recorder
+from .jobs.hosting.dormancy import DormantJobs
 from .jobs.hosting.pools import SchedulerPools
 from .jobs.hosting.requests import Jobs
 from .optional import has_feature
 
 
 def _master_extensions() -> tuple[type, ...]:
-    parts: list[type] = [SchedulerPools, Jobs, Recorder]
+    parts: list[type] = [SchedulerPools, Jobs, DormantJobs, Recorder]
     if has_feature("slurm"):
         from .slurm.query import JobQuery
 

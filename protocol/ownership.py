@@ -18,6 +18,9 @@ INVITED_PRINCIPAL = "invited:"
 """With an invitation's id, the principal of its holder. The transport delivers nothing from it but Join."""
 JOB_PRINCIPAL = "job:"
 """With its owner, the principal of a job's key. See job_keys.py."""
+SCHEDULERS_PRINCIPAL = "/schedulers/"
+"""With a number, the principal of a scheduler process for users' jobs. It has no rights: each scheduler in it counts as
+the owner of the job that the leader has assigned to its mailbox."""
 EXECUTOR_PRINCIPAL = "executor:"
 """With a container id, the principal of a custom executor at its agent."""
 DRAIN = Principal("/drain")

@@ -12,6 +12,11 @@ PREFIX = "passed-variables."
 SECRET_LABEL = "passed-variables-secret"
 
 
+def is_passed(path: str) -> bool:
+    """Whether the secret `ROLE/NAME` holds passed variables."""
+    return path.rpartition("/")[2].startswith(PREFIX)
+
+
 def encode(variables: Mapping[str, str]) -> bytes:
     """Return the secret's value, in the format of `env -0`. Raises UnicodeEncodeError."""
     return "".join(f"{name}={value}\0" for name, value in variables.items()).encode()

@@ -12,6 +12,7 @@ import msgspec
 from msgspec import Struct
 
 from ..protocol.ids import FrameworkId, Principal
+from ..protocol.messages.jobs import is_batch
 from ..protocol.messages.registry import FrameworkRecord
 
 ENCODER = msgspec.msgpack.Encoder()
@@ -34,6 +35,8 @@ class Account(Struct, eq=False):
 
     live: int = 0
     """Frameworks that are subscribed or may resubscribe."""
+    batches: int = 0
+    """How many of those are batches."""
     live_bytes: int = 0
     removed: list[tuple[int, FrameworkId]] = []
     """(removal time, framework), oldest first."""
@@ -49,6 +52,7 @@ class Accounts:
 
     def __init__(self) -> None:
         self.of: dict[Principal, Account] = {}
+        self.batches = 0
         self.live_bytes = 0
         self.removed_bytes = 0
 
@@ -69,6 +73,8 @@ class Accounts:
             self.removed_bytes += size
         else:
             account.live += 1
+            account.batches += is_batch(record.job)
+            self.batches += is_batch(record.job)
             account.live_bytes += size
             self.live_bytes += size
         return size
@@ -83,6 +89,8 @@ class Accounts:
             self.removed_bytes -= size
         else:
             account.live -= 1
+            account.batches -= is_batch(record.job)
+            self.batches -= is_batch(record.job)
             account.live_bytes -= size
             self.live_bytes -= size
         if not account.live and not account.removed:

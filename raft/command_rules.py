@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from ..protocol.access import ORDER_RIGHTS
 from ..protocol.ids import Principal, dns_name
-from ..protocol.messages.jobs import MAX_CHUNKS, Job
+from ..protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
 from ..protocol.messages.registry import (
     FIRST_VERSION,
     AddInvitation,
@@ -120,6 +120,8 @@ MAX_KEPT_SUBMISSION_BYTES = 4 << 10
 """Less than a chunk, so a first chunk of this size is a whole submission."""
 ADMISSION_PERCENT = 75
 """The part of a principal's space that new jobs may fill. The rest is for the state of its running jobs."""
+BATCH_ADMISSION_PERCENT = 70
+"""From version 7 on, batches stop here, in a principal's space and in everybody's, so that a service still fits."""
 
 
 def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | None:
@@ -163,7 +165,14 @@ def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
 def job_admission_error(state: RegistryState, command: CreateJob) -> str | None:
     """Why the principal has no room for the whole submission, or None."""
     principal = command.admit.info.principal
-    max_bytes = command.admit.max_bytes * ADMISSION_PERCENT // 100
+    percent = ADMISSION_PERCENT
+    if state.version >= 7 and is_batch(command.job):
+        percent = BATCH_ADMISSION_PERCENT
+        taken_bytes = state.accounts.live_bytes
+        if taken_bytes + command.size_bytes > state.max_bytes // 2 * percent // 100:
+            return f"All jobs take {taken_bytes} bytes of the registry, which leaves none for batches: let some end"
+
+    max_bytes = command.admit.max_bytes * percent // 100
     used_bytes = sum(account.live_bytes for account in state.team_accounts(principal))
     if used_bytes + command.size_bytes <= max_bytes:
         return None
@@ -186,13 +195,17 @@ def job_with_chunk(job: Job, command: AppendToJob) -> Job | str:
     chunks = (*job.chunks[: job.submitted_chunks], *job.chunks[start:], command.chunk)
     if len(chunks) > MAX_CHUNKS:
         return f"The job's log has {MAX_CHUNKS} chunks, the most it may; compact it"
-    return replace(job, chunks=chunks, next_index=job.next_index + 1)
+    return replace(job, chunks=chunks, next_index=job.next_index + 1, wait=None)
 
 
 def job_after_removal(job: Job | None, outcome: str) -> Job | None:
     """Return the job of a removed framework. Only an unfinished batch keeps its log, for `submit --again`. A finished
     one keeps its submission, for `show`, if that is small."""
-    if job is None or (job.properties.runs_to_completion and outcome != "finished"):
+    if job is None:
+        return None
+
+    job = replace(job, wait=None)
+    if job.properties.runs_to_completion and outcome != "finished":
         return job
     if job.properties.runs_to_completion and job.chunks and len(job.chunks[0]) <= MAX_KEPT_SUBMISSION_BYTES:
         return replace(job, chunks=job.chunks[:1])

@@ -5,6 +5,7 @@ Only the commands in registry_state.py change them.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable
 from typing import Any
 
@@ -25,23 +26,29 @@ from ..protocol.messages.registry import (
     KeyRecord,
     MemberRecord,
     QuotaRecord,
+    SecretRecord,
     WeightRecord,
     key_of,
     name_in_key,
 )
 from ..protocol.messages.values import FrameworkInfo
 from ..protocol.ownership import LOCAL
+from ..protocol.passed_variables import is_passed
 from .accounts import Account, Accounts, size_of
 
-VERSION = 6
+VERSION = 7
 """The version of the rules for applying commands; all masters apply a command with the same version. 1: any proposer
 may change anything, and ids are sequential. 2: clients may change only their own records, framework ids are
 unguessable, and each principal's frameworks are limited. 3: cordons, maintenance, jobs and the event journal. 4
-and 5: see docs/internals/registry.md. 6: a job may reserve numbers, and small passed variables count less."""
+and 5: see docs/internals/registry.md. 6: a job may reserve numbers, and small passed variables count less. 7: dormant
+jobs; batches and passed variables have limits of their own."""
 MAX_AGENTS = 100_000
 """Agents of every state; when full, the longest unreachable one is forgotten (Mesos: --registry_max_agent_count)."""
 MAX_FRAMEWORKS = 10_000
-"""Live frameworks; at the limit, a new one is refused."""
+"""Live frameworks; at the limit, a new one is refused. From version 7 on, batches do not count."""
+MAX_BATCHES = 100_000
+MIN_PASSED_BYTES = 1 << 10
+"""Smaller passed variables count as this much, which limits their number."""
 MAX_STATE_BYTES = 512 << 20
 """The encoded size of all records, which must fit in a snapshot. Frameworks may use half; the rest is for agents. At
 the limit nothing new is admitted, but known agents that re-register may exceed it by half."""
@@ -76,6 +83,8 @@ class RegistryState:
         self.access = Access()
         self.live_frameworks = 0
         self.accounts = Accounts()
+        #: principal -> the sum of `passed_bytes` of its secrets
+        self.passed_bytes: Counter[str] = Counter()
         self.size_bytes = 0
         """The encoded size of all agents, frameworks and weights."""
         #: registration -> the agent that has it
@@ -140,6 +149,11 @@ class RegistryState:
             self.by_registration[record.registration] = record.agent_id
         elif isinstance(record, AccessRecord):
             self.access.load(record.table)
+        elif isinstance(record, SecretRecord):
+            replaced = self.tables[SecretRecord].get(name)
+            if replaced is not None:
+                self.passed_bytes[replaced.principal] -= passed_bytes(replaced)
+            self.passed_bytes[record.principal] += passed_bytes(record)
         elif isinstance(record, KeyRecord | InvitationRecord):
             self.principals[record.public.encode()] = principal_of(record)
             self.has_new_principals = True
@@ -164,6 +178,8 @@ class RegistryState:
             self.by_operation.pop(self.operation(record.info, record.operation_id), None)
         elif isinstance(record, AgentRecord) and self.by_registration.get(record.registration) == record.agent_id:
             del self.by_registration[record.registration]
+        elif isinstance(record, SecretRecord):
+            self.passed_bytes[record.principal] -= passed_bytes(record)
         elif isinstance(record, KeyRecord | InvitationRecord):
             del self.principals[record.public.encode()]
             self.has_new_principals = True
@@ -231,6 +247,11 @@ class RegistryState:
         next_one = self.accounts.next_evicted(by_bytes=by_bytes)
         assert next_one is not None
         return self.drop(self.frameworks[next_one])
+
+
+def passed_bytes(secret: SecretRecord) -> int:
+    """What a secret counts towards the limits on passed variables."""
+    return max(len(secret.sealed), MIN_PASSED_BYTES) if is_passed(secret.path) else 0
 
 
 def _age(name: AgentId | FrameworkId) -> tuple[int, str]:

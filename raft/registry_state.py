@@ -21,7 +21,7 @@ from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ..protocol.messages.events import EVENT_KINDS, newest_events
 from ..protocol.messages.hosts import Maintenance
-from ..protocol.messages.jobs import Job
+from ..protocol.messages.jobs import Job, is_batch
 from ..protocol.messages.registry import (
     AccessRecord,
     AddInvitation,
@@ -56,6 +56,7 @@ from ..protocol.messages.registry import (
     SecretRecord,
     SetAccess,
     SetCordon,
+    SetJobWait,
     SetMaintenance,
     SetQuotas,
     SetSecret,
@@ -80,7 +81,7 @@ from .command_rules import (
     ownership_error,
     size_error,
 )
-from .registry_records import RegistryState
+from .registry_records import MAX_BATCHES, RegistryState, passed_bytes
 
 MAX_REMOVED_FRAMEWORKS = 10_000
 """Records of removed frameworks. At the limit, the principal with the most loses its oldest."""
@@ -89,6 +90,9 @@ MAX_WEIGHTS = 10_000
 MAX_JOB_KEYS = 2_000
 MAX_SECRETS = 500
 """Secrets that the principals of one team have set last."""
+MAX_PASSED_BYTES = 64 << 20
+MAX_ALL_PASSED_BYTES = 192 << 20
+"""The passed variables of one team's jobs, and of all."""
 MAX_INVITATIONS = 1_000
 """When full, a spent one is forgotten."""
 MAX_USER_KEYS = 10_000
@@ -257,8 +261,8 @@ def _admit_framework(
     if known is not None:
         record = state.frameworks[known]
         return NotApplied("removed", "Framework has been removed") if record.removed else Applied((record,))
-    if state.live_frameworks >= state.max_frameworks:
-        return NotApplied("full", f"The registry holds {state.live_frameworks} frameworks, the most it may")
+    if problem := _count_error(state, job):
+        return NotApplied("full", problem)
     reserved = command.numbers if state.version >= 6 else 0
     number = max(cluster.next_framework, 1 if reserved else 0)
     new = FrameworkRecord(
@@ -276,14 +280,32 @@ def _admit_framework(
     return Applied((new, cluster), state.make_room(new.info.principal, command.max_bytes))
 
 
+def _count_error(state: RegistryState, job: Job | None) -> str | None:
+    """Why the registry takes no further framework with this job, or None."""
+    batches = state.accounts.batches if state.version >= 7 else 0
+    if state.version >= 7 and is_batch(job):
+        return f"The registry holds {batches} batches, the most it may" if batches >= MAX_BATCHES else None
+
+    others = state.live_frameworks - batches
+    return f"The registry holds {others} frameworks, the most it may" if others >= state.max_frameworks else None
+
+
 def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFramework) -> str | None:
     """Why this framework would exceed its principal's limits, or None."""
-    live = sum(account.live for account in state.team_accounts(new.info.principal))
-    if 0 < command.max_frameworks <= live:
-        return (
-            f"{state.access.holder_text(new.info.principal)} has {live} frameworks; the bound is"
-            f" {command.max_frameworks} (max_frameworks_per_principal): tear some down"
-        )
+    accounts = state.team_accounts(new.info.principal)
+    holder = state.access.holder_text(new.info.principal)
+    bound = command.max_frameworks
+    batches = sum(account.batches for account in accounts) if state.version >= 7 else 0
+    others = sum(account.live for account in accounts) - batches
+
+    if state.version >= 7 and is_batch(new.job):
+        if 0 < bound <= batches:
+            return (
+                f"{holder} has {batches} batches; the bound is {bound} (max_batches_per_principal): let some end, or"
+                " submit many tasks as one array"
+            )
+    elif 0 < bound <= others:
+        return f"{holder} has {others} frameworks; the bound is {bound} (max_frameworks_per_principal): tear some down"
     return state.account_error(new, command.max_bytes)
 
 
@@ -396,6 +418,13 @@ def _append_to_job(state: RegistryState, _cluster: ClusterRecord, command: Appen
         return NotApplied("removed", f"Job {command.framework_id} has been removed")
     job = job_with_chunk(record.job, command)
     return NotApplied("invalid", job) if isinstance(job, str) else _put_job(state, record, job, command.max_bytes)
+
+
+def _set_job_wait(state: RegistryState, _cluster: ClusterRecord, command: SetJobWait) -> Applied | NotApplied:
+    record = state.frameworks.get(command.framework_id)
+    if record is None or record.removed or record.job is None or record.job.next_index != command.next_index:
+        return Applied()  # the wait is over already
+    return _put_job(state, record, replace(record.job, wait=command.wait), command.max_bytes)
 
 
 def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes: int) -> Applied | NotApplied:
@@ -547,28 +576,42 @@ def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: Append
 
 def _weight(state: RegistryState, secret: SecretRecord) -> int:
     """The bytes that a secret counts as. Each waiting job may have passed variables, so those count by their size."""
+    if state.version >= 7:  # they have their own limit
+        return 0 if passed_variables.is_passed(secret.path) else MAX_SECRET_BYTES
     is_passed = state.version >= 6 and f"/{passed_variables.PREFIX}" in secret.path
     return min(MAX_SECRET_BYTES, max(len(secret.sealed), MAX_SECRET_BYTES // 16)) if is_passed else MAX_SECRET_BYTES
+
+
+def _secrets_error(state: RegistryState, secret: SecretRecord, replaced: SecretRecord | None) -> str | None:
+    """Why the team may not set this secret, or None."""
+    team = set(state.access.teammates(Principal(secret.principal)))
+    holder = state.access.holder_text(secret.principal)
+    if state.version >= 7 and passed_variables.is_passed(secret.path):
+        advice = "let some jobs end, or pass on fewer variables"
+        if sum(state.passed_bytes[name] for name in team) + passed_bytes(secret) > MAX_PASSED_BYTES:
+            return f"{holder} has jobs with {MAX_PASSED_BYTES >> 20} MiB of variables, the most it may; {advice}"
+        if state.passed_bytes.total() + passed_bytes(secret) > MAX_ALL_PASSED_BYTES:
+            return f"All jobs have {MAX_ALL_PASSED_BYTES >> 20} MiB of variables, the most they may; {advice}"
+        return None
+
+    others = (other for other in state.tables[SecretRecord].values() if other is not replaced)
+    if sum(_weight(state, other) for other in others if other.principal in team) >= MAX_SECRETS * MAX_SECRET_BYTES:
+        return f"{holder} has set {MAX_SECRETS} secrets, the most it may; remove some"
+    return None
 
 
 def _set_secret(state: RegistryState, _cluster: ClusterRecord, command: SetSecret) -> Applied | NotApplied:
     records: dict[str, SecretRecord] = state.tables[SecretRecord]
     before = records.get(command.path)
-    team = set(state.access.teammates(Principal(command.principal)))
     record = SecretRecord(command.path, command.sealed, command.principal, command.now_us)
-    most = MAX_SECRETS * MAX_SECRET_BYTES
     if before is None and (command.replaces or not command.sealed):
         return NotApplied("invalid", f"There is no secret {command.path!r}; see: mesos-actor secret list")
     if before is not None and not command.sealed:
         return Applied((), (state.drop(before),))
     if before is not None and command.replaces:
         record = replace(before, sealed=command.sealed) if before.sealed == command.replaces else before
-    elif (
-        sum(_weight(state, record) for record in records.values() if record.principal in team and record is not before)
-        >= most
-    ):
-        holder = state.access.holder_text(record.principal)
-        return NotApplied("full", f"{holder} has set {MAX_SECRETS} secrets, the most it may; remove some")
+    elif problem := _secrets_error(state, record, before):
+        return NotApplied("full", problem)
     if problem := state.room_error(record):
         return NotApplied("full", problem)
     state.put(record)
@@ -596,6 +639,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     RemoveFramework: _remove_framework,
     CreateJob: _create_job,
     AppendToJob: _append_to_job,
+    SetJobWait: _set_job_wait,
     SetWeight: _set_weight,
     SetQuotas: _set_quotas,
     CollectRecords: _collect,

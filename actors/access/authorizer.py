@@ -12,7 +12,7 @@ from ...protocol.messages.access import ChangeAccess
 from ...protocol.messages.agents import RegisterAgent, RegistrationPart
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, OnBehalf
-from ...protocol.messages.jobs import SubmitJob
+from ...protocol.messages.jobs import PollJobs, SubmitJob
 from ...protocol.messages.registry import AccessRecord, Committed, SetAccess
 from ...protocol.messages.scheduler import Subscribe, Teardown
 from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
@@ -179,6 +179,21 @@ class Authorizer(TermPart):
         finally:
             ctx.principal = own
             self._client = ""
+
+    def dispatch_as_owner(self, ctx: Context, sender: Address, message: Message) -> None:
+        """Handle a message from a shared scheduler process as if the owner of the sender's job had sent it."""
+        own = ctx.principal
+        owner = self.cluster.scheduler_owners.get((own, sender))
+        if owner is not None:
+            ctx.principal = owner
+            try:
+                self.dispatch(ctx, sender, message)
+            finally:
+                ctx.principal = own
+        elif isinstance(message, PollJobs):
+            self.dispatch(ctx, sender, message)
+        else:
+            self.replies.refuse(ctx, sender, message, "failed-over", "No job is assigned to this scheduler", fatal=True)
 
     @handles(ChangeAccess, sender=Sender.OPERATOR)
     def on_change_access(self, ctx: Context, sender: Address, message: ChangeAccess) -> None:

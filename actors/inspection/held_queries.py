@@ -113,7 +113,7 @@ class HeldQueries(TermPart):
             removed = self.cluster.removed.get(name)
             is_stopping = any(name in some for some in self.cluster.stopping.values())
             has_finished = removed is not None and removed.outcome == "finished" and not is_stopping
-            if has_finished or (query.until == "started" and live is not None and live.connected):
+            if has_finished or (query.until == "started" and live is not None and live.is_active):
                 found.append(f"a query still waits until {name} is {query.until}")
         return found
 

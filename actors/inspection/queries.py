@@ -287,7 +287,7 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Jo
 
 
 def _add_live_state(view: View, framework: FrameworkEntry, row: JobRow) -> None:
-    if framework.connected:
+    if framework.is_active:
         row["state"] = "active"
     else:
         row["state"] = "disconnected"
@@ -465,7 +465,7 @@ def status_row(view: View, problems: list[JsonObject], problem_count: int) -> St
     agents.update(record.state for record in cluster.inactive_agents.values())
     ordered = (agent for agent in cluster.agents.values() if agent.cordon or agent.agent_id in cluster.vacating)
     modes = Counter(agent_mode(cluster, agent) for agent in ordered)
-    connected = sum(map(attrgetter("connected"), cluster.frameworks.values()))
+    connected = sum(map(attrgetter("is_active"), cluster.frameworks.values()))
     tasks: Counter[str] = Counter()
     for framework in view.viewer.frameworks():
         tasks.update(map(attrgetter("state"), framework.tasks.values()))

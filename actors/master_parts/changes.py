@@ -204,11 +204,11 @@ class Rows:
         return FrameworkRow(
             framework_id,
             entry.info,
-            entry.connected,
+            entry.is_active,
             entry.registered_us,
             entry.reregistered_us,
             entry.unregistered_us,
-            0 if entry.connected or entry.unregistered_us else entry.deadline_us,
+            0 if entry.is_active or entry.unregistered_us else entry.deadline_us,
             entry.suppressed,
             "" if record is None else record.outcome,
             progress=entry.progress,

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from ...protocol.ids import Address, FrameworkId, Node, Principal, node_of
 from ...protocol.messages.agents import ShutdownFramework
 from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
-from ...protocol.messages.jobs import KIND_LABEL
+from ...protocol.messages.jobs import KIND_LABEL, is_batch
 from ...protocol.messages.registry import (
     AdmitFramework,
     Committed,
@@ -93,7 +93,8 @@ class Frameworks(TermPart):
         if entry.deadline_us == 0:
             grace_ms = max(record.info.failover_timeout_ms, self.settings.reregister_window_ms)
             entry.deadline_us = ctx.now_us + grace_ms * 1_000
-            self.timers.arm(ctx, f"recovered:{entry.framework_id}", RECORD_AFTER_US)
+            if not _is_hosted(entry):
+                self.timers.arm(ctx, f"recovered:{entry.framework_id}", RECORD_AFTER_US)
         else:
             timeout_us = record.info.failover_timeout_ms * 1_000
             left_us = entry.deadline_us + self.term.ahead_us - ctx.now_us
@@ -108,7 +109,7 @@ class Frameworks(TermPart):
         """Persist the deadline of a framework that has not reconnected soon after a leader change, so that the deadline
         survives the next leader change."""
         framework = self.cluster.frameworks.get(FrameworkId(rest))
-        if framework is None or framework.connected or framework.recorded_deadline_us:
+        if framework is None or framework.is_active or framework.recorded_deadline_us:
             return
         subject = ("framework", framework.framework_id)
         if self.registry.pending.about(subject) is None:
@@ -168,15 +169,31 @@ class Frameworks(TermPart):
         own = self.cluster.frameworks_of.get(owner, ())
         return bool(operation_id) and any(status.operation_id == operation_id for status in own)
 
-    def room_error(self, subject: Hashable, owner: Principal, operation_id: str) -> str | None:
-        """Why `max_frameworks` forbids a new framework, or None. Admissions that are being written count. The retry
-        of an admission is never refused, because its framework may have taken the last place."""
+    def room_error(
+        self, subject: Hashable, owner: Principal, operation_id: str, *, for_batch: bool = False
+    ) -> str | None:
+        """Why `max_frameworks` or `max_batches` forbids a new one, or None. Admissions that are being written count.
+        The retry of an admission is never refused, because its framework may have taken the last place."""
+        if for_batch:
+            what = "batches"
+            limit = self.settings.max_batches
+            count = self.cluster.batch_count
+        else:
+            what = "frameworks"
+            limit = self.settings.max_frameworks
+            count = len(self.cluster.frameworks) - self.cluster.batch_count
+
         pending = self.registry.pending
-        count = len(self.cluster.frameworks) + pending.count(AdmitFramework, CreateJob)
-        is_full = count >= self.settings.max_frameworks
-        if not is_full or pending.about(subject) is not None or self._is_admitted(owner, operation_id):
+        admissions = pending.count(AdmitFramework, CreateJob)
+        if count + admissions < limit:
             return None
-        return f"This cluster has {count} frameworks, its limit (max_frameworks): tear one down, or raise the limit"
+
+        commands = (operation.command for operation in pending.all())
+        batches = sum(isinstance(command, CreateJob) and is_batch(command.job) for command in commands)
+        count += batches if for_batch else admissions - batches
+        if count < limit or pending.about(subject) is not None or self._is_admitted(owner, operation_id):
+            return None
+        return f"This cluster has {count} {what}, its limit (max_{what}): tear one down, or raise the limit"
 
     def _subscribe_again(self, ctx: Context, request: Request, message: Subscribe) -> None:
         """Resubscribe an existing framework. A changed deadline or info is written to the registry first."""
@@ -242,7 +259,7 @@ class Frameworks(TermPart):
             else:
                 again = replace(request.message, framework_id=record.framework_id)
                 self._subscribe_again(ctx, request, again)
-        if not framework.connected and self.registry.pending.about(("framework", record.framework_id)) is None:
+        if not framework.is_active and self.registry.pending.about(("framework", record.framework_id)) is None:
             self._start_failover(ctx, framework)  # the requester has disconnected meanwhile
 
     @after_commit(UpdateFramework)
@@ -262,7 +279,7 @@ class Frameworks(TermPart):
             if isinstance(request.message, Subscribe):
                 self._subscribe_again(ctx, request, replace(request.message, framework_id=record.framework_id))
         busy = self.registry.pending.about(("framework", record.framework_id)) is not None
-        if not framework.connected and record.deadline_us == 0 and not busy:
+        if not framework.is_active and record.deadline_us == 0 and not busy:
             self._start_failover(ctx, framework)  # it disconnected during the write
 
     @after_refusal(AdmitFramework, UpdateFramework)
@@ -299,7 +316,11 @@ class Frameworks(TermPart):
         other = self.cluster.framework_at.get(sender)
         if other is not None and other is not framework:
             self.disconnect(ctx, other)
-        self.offers.rescind_silently(ctx, framework)
+        was_dormant = framework.is_dormant
+        mail = framework.mail
+        if not was_dormant:
+            self.offers.rescind_silently(ctx, framework)
+            self.backoff.joined(framework.framework_id, framework.info.principal)
         if framework.connected and framework.address != sender:
             refused = Refused(_replacement(framework, message), "Framework failed over", fatal=True, about="Subscribe")
             ctx.send(framework.address, refused)
@@ -314,15 +335,33 @@ class Frameworks(TermPart):
             framework.registered_us = ctx.now_us
         self.timers.cancel(ctx, f"failover:{framework.framework_id}")
         self.offers.update_roles(ctx, framework)
-        self.backoff.joined(framework.framework_id, framework.info.principal)
         self.offers.update_eligibility(ctx, framework)
         ctx.send(sender, answer)
         self.reconciling.backlog.replay(framework)
         self.reconciling.schedule_answers(ctx)
         self.offers.schedule_allocation(ctx)
+
+        if was_dormant:
+            for kept in mail:  # first, since an instruction may be to start nothing
+                ctx.send(sender, kept)
+            self.offers.send_outstanding(ctx, framework)
+            return
+
         cause = f"{framework.info.name} is active, for the user {framework.info.principal!r}"
         self.journal.add(ctx, "framework-subscribed", cause, framework_id=framework.framework_id)
         ctx.log("framework_subscribed", framework=framework.framework_id, sender=sender, name=framework.info.name)
+
+    def make_dormant(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """End the job's connection, if it has one, but let the allocator go on serving it."""
+        self.cluster.disconnect_framework(framework)
+        self._end_connection(ctx, framework)
+        self.timers.cancel(ctx, f"failover:{framework.framework_id}")
+
+        framework.is_dormant = True
+        framework.deadline_us = 0
+        framework.registered_us = framework.registered_us or ctx.now_us
+        self.offers.update_roles(ctx, framework)
+        self.offers.update_eligibility(ctx, framework)
 
     @handles(Unsubscribe, sender=Sender.FRAMEWORK)
     def on_unsubscribe(self, ctx: Context, framework: FrameworkEntry, _message: Unsubscribe) -> None:
@@ -363,7 +402,8 @@ class Frameworks(TermPart):
         framework.deadline_us = ctx.now_us + timeout_us
         self.cluster.changes.note(("framework", framework.framework_id))
         subject = ("framework", framework.framework_id)
-        if framework.info.failover_timeout_ms > 0 and self.registry.pending.about(subject) is None:
+        must_persist = framework.info.failover_timeout_ms > 0 and not _is_hosted(framework)
+        if must_persist and self.registry.pending.about(subject) is None:
             command = UpdateFramework(framework.framework_id, framework.info, framework.deadline_us)
             self.registry.propose(ctx, subject, command)
         self._arm_failover(ctx, framework)
@@ -374,8 +414,11 @@ class Frameworks(TermPart):
     @timer("failover")
     def failover_timed_out(self, ctx: Context, rest: str) -> None:
         framework = self.cluster.frameworks.get(FrameworkId(rest))
-        if framework is None or framework.connected:
+        if framework is None or framework.is_active:
             return
+        if _is_hosted(framework) and not framework.is_at_fault:  # the cluster owes it a scheduler
+            framework.deadline_us = ctx.now_us + max(RECORD_AFTER_US, framework.info.failover_timeout_ms * 1_000)
+            self.cluster.changes.note(("framework", framework.framework_id))
         if framework.deadline_us > ctx.now_us:
             self._arm_failover(ctx, framework)
             return
@@ -495,12 +538,18 @@ class Frameworks(TermPart):
 
     def _end_connection(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Clean up after a framework's connection: it can no longer receive messages or reply."""
+        self.offers.stop_awaiting(ctx, framework)
         self.sessions.postponed.forget(framework.framework_id)
         self.backoff.left(framework.framework_id, framework.info.principal)
         self.reconciling.backlog.forget(framework.framework_id)
         text = f"Framework {framework.framework_id} went away before it answered"
         for operation_id, asker in self.operators.instructions.pop(framework.framework_id, {}).items():
             ctx.send(asker, OperationResult(operation_id, ok=False, reason="unavailable", text=text))
+
+
+def _is_hosted(framework: FrameworkEntry) -> bool:
+    """Whether the cluster starts its scheduler. Each leader tries that anew, so no deadline is persisted."""
+    return framework.job is not None and framework.job.is_complete
 
 
 def _owner(request: Request, message: Subscribe) -> Principal:

@@ -61,6 +61,9 @@ LEFTOVER_REFUSE_US = 100_000
 would go back and forth ten times after every launch. A filter does not delay resources that are freed meanwhile."""
 CLAIMS_PASS_US = 100_000
 """Time from a declaration of demand to the pass of sharing/preemption.py, and between passes while there are claims."""
+RETURN_PATIENCE_US = 3_000_000
+MAX_RETURN_US = 15_000_000
+"""A new leader waits for the demand of running batches this long after the latest has come, and this long in all."""
 ALLOCATION_LATE_US = 500_000
 """Delay that a simulation may add to an allocation; no code may rely on getting offers sooner."""
 
@@ -80,6 +83,29 @@ class Offers(TermPart):
         self._claimants = 0
         #: the first two principals with a framework in this term; with only one, first offers need no checks
         self._principals: set[Principal] = set()
+        #: the batches whose schedulers this leader restarts, until they have declared their demand
+        self._returning: set[FrameworkId] = set()
+
+    def await_demand(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """At the start of a term: offer nothing until the job has said what it wants, so that nobody overtakes it."""
+        self._returning.add(framework.framework_id)
+        self.timers.arm(ctx, "returning", RETURN_PATIENCE_US)
+
+    def stop_awaiting(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """The job has said what it wants, or will not do so soon."""
+        if framework.framework_id not in self._returning:
+            return
+
+        self._returning.remove(framework.framework_id)
+        if not self._returning:
+            self.timers.reset(ctx, "returning", 0)
+        elif ctx.now_us + RETURN_PATIENCE_US < self.term.since_us + MAX_RETURN_US:
+            self.timers.reset(ctx, "returning", RETURN_PATIENCE_US)
+
+    @timer("returning")
+    def begin_offering(self, ctx: Context, _rest: str) -> None:
+        self._returning.clear()
+        self.schedule_allocation(ctx)
 
     def rescind(self, ctx: Context, offer_ids: Iterable[OfferId], reason: str, refuse_until_us: int = 0) -> None:
         """Rescind offers, and notify their frameworks if connected."""
@@ -126,16 +152,16 @@ class Offers(TermPart):
             self.rescind(ctx, forbidden, "quota")
 
     def apply_access(self, ctx: Context) -> None:
-        """Apply a new access table to the roles of the connected frameworks."""
+        """Apply a new access table to the roles of the active frameworks."""
         for framework in self.cluster.frameworks.values():
-            if framework.connected:
+            if framework.is_active:
                 self.update_roles(ctx, framework)
         self.schedule_allocation(ctx)
 
     def update_eligibility(self, ctx: Context, framework: FrameworkEntry) -> None:
         """Let the allocator know whether anything may be offered to this framework now."""
         is_eligible = self.backoff.is_eligible(framework.framework_id, framework.info.principal)
-        self.allocator.set_framework_active(framework.framework_id, framework.connected and is_eligible)
+        self.allocator.set_framework_active(framework.framework_id, framework.is_active and is_eligible)
         if len(self._principals) < 2:
             self._principals.add(framework.info.principal)
             self._schedule_first_offer_check(ctx)
@@ -182,7 +208,8 @@ class Offers(TermPart):
     def allocate(self, ctx: Context, _rest: str) -> None:
         """Make the offers that the previous turn's changes allow."""
         self.cluster.flush()
-        self._send_offers(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
+        if not self._returning:
+            self._send_offers(ctx, self.allocator.allocate(ctx.now_us, ctx.rng))
 
     @timer("batch")
     def allocate_all(self, ctx: Context, _rest: str) -> None:
@@ -190,7 +217,8 @@ class Offers(TermPart):
         self._rescind_wanted(ctx)
         self.timers.arm(ctx, "batch", self.settings.allocation_interval_ms * 1_000)
         self.cluster.flush()
-        self._send_offers(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
+        if not self._returning:
+            self._send_offers(ctx, self.allocator.allocate_all(ctx.now_us, ctx.rng))
         self.schedule_preemption(ctx)
 
     def schedule_preemption(self, ctx: Context) -> None:
@@ -205,12 +233,12 @@ class Offers(TermPart):
         for allocation in self._filter_allocations(ctx, allocations):
             framework = self.cluster.frameworks.get(allocation.framework_id)
             agent = self.cluster.agents.get(allocation.agent_id)
-            if framework is None or agent is None or not (framework.connected and agent.connected):
+            if framework is None or agent is None or not (framework.is_active and agent.connected):
                 self.allocator.recover(
                     allocation.framework_id, allocation.agent_id, allocation.role, allocation.resources
                 )
                 continue
-            offer = self._issue_offer(ctx, framework, agent, allocation)
+            offer = self._issue_offer(ctx, agent, allocation)
             by_framework.setdefault(allocation.framework_id, []).append(offer)
 
         for framework_id, offers in by_framework.items():
@@ -239,7 +267,7 @@ class Offers(TermPart):
                 self._defer(ctx, allocation)
         return allocations
 
-    def _issue_offer(self, ctx: Context, framework: FrameworkEntry, agent: AgentEntry, allocation: Allocation) -> Offer:
+    def _issue_offer(self, ctx: Context, agent: AgentEntry, allocation: Allocation) -> Offer:
         executors = tuple(agent.executors.get(allocation.framework_id, ()))
         shared_volumes = NOTHING
         if agent.ledger is not None:
@@ -249,28 +277,43 @@ class Offers(TermPart):
         if self._may_fix_ports(allocation.framework_id):
             ports = agent.unlisted_ports()[:MAX_FEW]
 
-        offer = self.outstanding.issue(
+        return self.outstanding.issue(
             allocation, agent.info, executors, ctx.now_us, agent.unavailability, shared_volumes, unlisted_ports=ports
         )
-        if framework.demands and framework.demands[0].exclusive:
-            regular = offer.resources - offer.resources.revocable()
-            is_whole = all(regular.scalar(name) >= agent.info.resources.scalar(name) for name in ("cpus", "mem"))
-            offer = replace(offer, is_whole_host=is_whole)
-        return offer
+
+    def _mark_whole_host(self, offer: Offer) -> Offer:
+        regular = offer.resources - offer.resources.revocable()
+        whole = self.cluster.agents[offer.agent_id].info.resources
+        is_whole = all(regular.scalar(name) >= whole.scalar(name) for name in ("cpus", "mem"))
+        return replace(offer, is_whole_host=is_whole)
+
+    def send_outstanding(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """Send the offers that were made while the job was dormant."""
+        entries = filter(None, map(self.outstanding.get, self.outstanding.of_framework(framework.framework_id)))
+        offers = [entry.offer for entry in entries]
+        if offers:
+            self._send_to_framework(ctx, framework.framework_id, offers)
 
     def _send_to_framework(self, ctx: Context, framework_id: FrameworkId, offers: list[Offer]) -> None:
+        framework = self.cluster.frameworks[framework_id]
+        if framework.is_dormant:
+            self.cluster.wake(framework)
+            return
+
+        if framework.demands and framework.demands[0].exclusive:
+            offers = [self._mark_whole_host(offer) for offer in offers]
         contended = self.outstanding.contended_agents(framework_id)
         if contended:
             contended -= self._unsuitable_on_offer(framework_id, offers[0].role)
             offers[0] = replace(offers[0], contended_agents=max(0, contended))
 
-        address = self.cluster.frameworks[framework_id].address
         per_message = MAX_RESERVED_OFFERS_PER_MESSAGE if self.cluster.has_ledgers else MAX_OFFERS_PER_MESSAGE
         for start in range(0, len(offers), per_message):
-            ctx.send(address, scheduler.Offers(tuple(offers[start : start + per_message])))
+            ctx.send(framework.address, scheduler.Offers(tuple(offers[start : start + per_message])))
 
         self.backoff.offered(framework_id)
-        if not self.backoff.has_answered(framework_id):
+        # A job's scheduler is our own program, and its first answer waits for the registry.
+        if framework.job is None and not self.backoff.has_answered(framework_id):
             self._first_offers.extend(offer.offer_id for offer in offers)
             self._schedule_first_offer_check(ctx)
 
@@ -372,6 +415,8 @@ class Offers(TermPart):
         holder = self.cluster.frameworks[outstanding.framework_id]
         if self.backoff.is_backed_off(holder.framework_id, holder.info.principal):
             return True
+        if holder.is_dormant or ctx.now_us < holder.reregistered_us + self.settings.offer_patience_ms * 1_000:
+            return False  # the time until its scheduler has the offer does not count
         return any(self._waiting_frameworks(ctx, outstanding, self.settings.offer_patience_ms))
 
     def _waiting_frameworks(self, ctx: Context, outstanding: Outstanding, patience_ms: int) -> Iterator[FrameworkEntry]:
@@ -416,8 +461,9 @@ class Offers(TermPart):
     def _pause_new_frameworks(self, ctx: Context, principal: Principal) -> None:
         """Rescind and pause the offers of the principal's frameworks that have never answered. This starts no back-off,
         whose turns would be too short for a framework that is only slow."""
-        for framework_id, framework in self.cluster.frameworks.items():
-            is_own = framework.connected and framework.info.principal == principal
+        for framework in self.cluster.framework_at.values():
+            framework_id = framework.framework_id
+            is_own = framework.job is None and framework.info.principal == principal
             if is_own and not self.backoff.has_answered(framework_id):
                 held = self.outstanding.of_framework(framework_id)[:DECLINES_PER_TURN]
                 self.backoff.pause(framework_id, ctx.now_us, had_offers=bool(held))
@@ -434,18 +480,17 @@ class Offers(TermPart):
             return
 
         silent: dict[Principal, dict[FrameworkId, None]] = {}
-        for offer_id in offer_ids:
-            outstanding = self.outstanding.get(offer_id)
-            if outstanding is not None:
-                principal = self.cluster.frameworks[outstanding.framework_id].info.principal
-                silent.setdefault(principal, {})[outstanding.framework_id] = None
+        for outstanding in filter(None, map(self.outstanding.get, offer_ids)):
+            holder = self.cluster.frameworks[outstanding.framework_id]
+            if holder.is_dormant:  # it has not seen the offer, and keeps its place
+                self.rescind(ctx, [outstanding.offer.offer_id], "timed-out")
+            else:
+                silent.setdefault(holder.info.principal, {})[holder.framework_id] = None
 
         self.rescind(ctx, offer_ids, "timed-out", ctx.now_us + DEFAULT_REFUSE_MS * 1_000)
         for principal, frameworks in silent.items():
             own = [
-                framework
-                for framework in self.cluster.frameworks.values()
-                if framework.connected and framework.info.principal == principal
+                framework for framework in self.cluster.framework_at.values() if framework.info.principal == principal
             ]
             own_ids = [framework.framework_id for framework in own]
             for framework_id in frameworks:
@@ -530,6 +575,7 @@ class Offers(TermPart):
         framework.suppressed = tuple(dict.fromkeys((*framework.suppressed, *roles)))
         self.cluster.changes.note(("framework", framework.framework_id))
         self.allocator.suppress(framework.framework_id, message.roles)
+        self.stop_awaiting(ctx, framework)
         self.schedule_allocation(ctx)
         self._confirm(ctx, framework.address, message)
 
@@ -540,18 +586,24 @@ class Offers(TermPart):
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
 
-        problem = take_demand_room(self.cluster, framework, message.demands)
-        framework.demands = () if problem else message.demands  # outdated demands could keep all offers from it
-        if framework.job is None:
-            self.cluster.changes.note(("framework", framework.framework_id))
-
-        self.allocator.set_demand(framework.framework_id, framework.demands)
-        self.schedule_preemption(ctx)
-        self.schedule_allocation(ctx)
+        problem = self.set_demand(ctx, framework, message.demands)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "full", problem)
         else:
             self._confirm(ctx, framework.address, message)
+
+    def set_demand(self, ctx: Context, framework: FrameworkEntry, demands: tuple[Demand, ...]) -> str | None:
+        """Replace the framework's demands with valid ones. If its team has no room, it has none; returns why."""
+        problem = take_demand_room(self.cluster, framework, demands)
+        framework.demands = () if problem else demands  # outdated demands could keep all offers from it
+        if framework.job is None:
+            self.cluster.changes.note(("framework", framework.framework_id))
+
+        self.allocator.set_demand(framework.framework_id, framework.demands)
+        self.stop_awaiting(ctx, framework)
+        self.schedule_preemption(ctx)
+        self.schedule_allocation(ctx)
+        return problem
 
     def _confirm(self, ctx: Context, sender: Address, message: Revive | Suppress | RequestDemand) -> None:
         if message.operation_id:

@@ -30,6 +30,8 @@ from .offers import Offers
 
 MAX_INSTRUCTIONS = 1_000
 """Limit on pending instructions per framework; further ones are refused."""
+MAX_KEPT_BYTES = 1 << 10
+"""Of an instruction that waits for the scheduler of a dormant job."""
 FEW_INSTRUCTIONS = 16
 MAX_OWNER_INSTRUCTIONS = 10_000
 """A framework with the first number takes no more while all of its owner's frameworks together have the second."""
@@ -88,7 +90,7 @@ class Operators(TermPart):
         framework = self.cluster.frameworks.get(message.framework_id)
         asked = self.instructions.get(message.framework_id, {})
         text = ""
-        if framework is None or not framework.connected:
+        if framework is None or not framework.is_active:
             state = "has ended, or is not known" if framework is None else "is not connected"
             reason = "unavailable"
             text = f"Framework {message.framework_id} {state}"
@@ -101,11 +103,22 @@ class Operators(TermPart):
         elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
             reason = "full"
             text = f"{len(asked)} instructions wait for this framework; ask again later"
-        else:
+        elif self._deliver(ctx, framework, Instruction(message.operation_id, sender, message.data)):
             self.instructions.setdefault(message.framework_id, {})[message.operation_id] = sender
-            ctx.send(framework.address, Instruction(message.operation_id, sender, message.data))
             return
+        else:
+            reason = "unavailable"
+            text = f"The scheduler of job {message.framework_id} is starting; ask again"
         ctx.send(sender, OperationResult(message.operation_id, ok=False, reason=reason, text=text))
+
+    def _deliver(self, ctx: Context, framework: FrameworkEntry, instruction: Instruction) -> bool:
+        """Send the instruction, or wake the job for it. Returns False if it cannot be kept meanwhile."""
+        if framework.connected:
+            ctx.send(framework.address, instruction)
+            return True
+
+        self.cluster.wake(framework)
+        return len(instruction.data) <= MAX_KEPT_BYTES and self.cluster.post(framework, instruction)
 
     def _is_full(self, framework: FrameworkEntry, count: int) -> bool:
         if not FEW_INSTRUCTIONS <= count < MAX_INSTRUCTIONS:

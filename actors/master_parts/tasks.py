@@ -77,6 +77,9 @@ class Tasks(TermPart):
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is not None and framework.connected:
             ctx.send(framework.address, replace(message, agent_address=agent.info.address))
+        elif framework is not None and framework.is_dormant and not framework.tasks:
+            # An acknowledgement was lost. Updates of known tasks are replayed at the subscription.
+            self.cluster.post(framework, replace(message, agent_address=agent.info.address))
 
     def _record(self, ctx: Context, agent: AgentEntry, message: Update, ran_us: int | None = None) -> Status | None:
         """Apply an agent's update, and return what to forward. `ran_us`: how long the task has run without a report."""

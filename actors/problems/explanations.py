@@ -394,7 +394,7 @@ def _add_details(view: View, framework: FrameworkEntry, agent: AgentEntry, row: 
 
 def _standing(view: View, framework: FrameworkEntry) -> str:
     """One sentence on what blocks all offers to the framework."""
-    if not framework.connected:
+    if not framework.is_active:
         return "It is not connected: nothing is offered until it subscribes again"
     if not framework.info.roles:
         return "It has no roles: nothing can be offered to it"

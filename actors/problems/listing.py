@@ -263,7 +263,7 @@ def _slow_drains(view: View) -> Iterator[Problem]:
 
 def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique: bool) -> Iterator[Problem]:
     """Yield the problems of one framework. Commands use its name if that is enough, and otherwise its id."""
-    if not framework.connected:
+    if not framework.is_active:
         since_us = framework.deadline_us - framework.info.failover_timeout_ms * 1_000
         if framework.scheduler_problem or view.now_us - since_us >= FRAMEWORK_GRACE_US:
             yield _away(framework, max(0, since_us), view.now_us)
@@ -465,27 +465,29 @@ def problems(view: View) -> list[Problem]:
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     fit = Fit(view)
     for framework in live:
-        if framework.faults_since_us or framework.demands or not framework.connected:
+        if framework.faults_since_us or framework.demands or not framework.is_active:
             found += of_framework(view, fit, framework, names[framework.info.name] == 1)
     return sorted(found, key=lambda problem: problem.severity != "critical")
 
 
 def _of_limits(view: View) -> Iterator[Problem]:
-    """Yield a problem for each limit at which the cluster refuses new frameworks or agents."""
+    """Yield a problem for each limit at which the cluster refuses new frameworks, batches or agents."""
     cluster = view.cluster
     settings = view.cluster.settings
-    for what, count, limit in (
-        ("framework", len(cluster.frameworks), settings.max_frameworks),
-        ("agent", len(cluster.agents), settings.max_agents),
+    others = len(cluster.frameworks) - cluster.batch_count
+    for what, plural, listing, count, limit in (
+        ("framework", "frameworks", "frameworks", others, settings.max_frameworks),
+        ("batch", "batches", "jobs", cluster.batch_count, settings.max_batches),
+        ("agent", "agents", "agents", len(cluster.agents), settings.max_agents),
     ):
         if count >= limit:
             yield Problem(
                 kind=f"{what}-limit",
                 severity="critical" if what == "framework" else "warning",
-                title=f"The cluster refuses new {what}s",
-                text=f"It has {counted(count, what)}, and max_{what}s is {limit:,}.",
-                remedy=f"Remove some, or raise max_{what}s on every master and reload.",
-                command=command(f"{what}s"),
+                title=f"The cluster refuses new {plural}",
+                text=f"It has {count:,} {what if count == 1 else plural}, and max_{plural} is {limit:,}.",
+                remedy=f"Remove some, or raise max_{plural} on every master and reload.",
+                command=command(listing),
             )
 
 

@@ -10,15 +10,19 @@ from ..tables.term_tables import TermPart
 
 
 class ProgressReports(TermPart):
-    """Keeps the latest report of each job in memory. A new leader starts the schedulers anew, and they report again."""
+    """Keeps the latest report of each job in memory. Only that of a dormant job outlives the leader."""
 
     @handles(ReportProgress, sender=Sender.FRAMEWORK)
     def on_report(self, ctx: Context, framework: FrameworkEntry, message: ReportProgress) -> None:
-        """Store the report, and note since when each kind of fault has lasted. Only our own schedulers are believed."""
+        """Only our own schedulers are believed."""
         if framework.job is None:
             ctx.warn("unexpected_message", kind="ReportProgress", sender=framework.address)
             return
-        new = message.progress
+        self.store(ctx, framework, message.progress)
+
+    def store(self, ctx: Context, framework: FrameworkEntry, new: Progress) -> None:
+        """Store a job's progress, and note since when each kind of fault has lasted."""
+        assert framework.job is not None
         if framework.job.properties.has_copies and framework.progress and (text := _change(framework.progress, new)):
             self.journal.add(ctx, "service-changed", text, framework_id=framework.framework_id)
         if new.running and not framework.first_report[0]:

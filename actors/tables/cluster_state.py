@@ -15,8 +15,9 @@ from ...protocol.access import Access
 from ...protocol.decoded_size import decoded_bytes
 from ...protocol.fair_bounds import evicted
 from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, id_error, node_of
+from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import MachineId, Maintenance
-from ...protocol.messages.jobs import PLAIN_FRAMEWORK, claimed_properties
+from ...protocol.messages.jobs import PLAIN_FRAMEWORK, claimed_properties, is_batch
 from ...protocol.messages.quotas import Quota
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import AgentInfo, FrameworkInfo, Unavailability
@@ -53,6 +54,8 @@ at the next reconciliation."""
 TaskKey = tuple[FrameworkId, TaskId]
 MAX_KILLS = 10_000
 """Limit on pending kills of still unknown tasks on a silent agent. Further ones are dropped: the framework retries."""
+MAX_MAIL = 4
+"""Messages that wait for the scheduler of a dormant job. The senders of further ones repeat them."""
 ENTRY_BYTES = 1_000
 """The memory of a plain task or a refused launch."""
 Key = tuple[FrameworkId, AgentId, Role]
@@ -117,6 +120,12 @@ class ClusterState:
         self.stopping: dict[AgentId, set[FrameworkId]] = {}
         self.on_framework_state: Callable[[FrameworkId], None] = lambda _framework_id: None
         """Is told of each framework that may have connected, left, ended, or stopped its last task."""
+        #: the frameworks that have subscribed, ended, or been woken by this handler, for the event `framework_changed`
+        self.changed_frameworks: dict[FrameworkEntry, None] = {}
+        self.batch_count = 0
+        self.task_count = 0
+        #: (the principal of its process, the mailbox of an assigned scheduler) -> its job's owner
+        self.scheduler_owners: dict[tuple[Principal, Address], Principal] = {}
         #: agents that have not reported their tasks yet
         self.not_reregistered: dict[AgentId, None] = {}
         self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
@@ -276,6 +285,7 @@ class ClusterState:
             if record.info.principal not in TRUSTED:
                 entry.usage = self.usages.setdefault(record.info.principal, PrincipalUsage())
             self.frameworks[record.framework_id] = entry
+            self.batch_count += is_batch(entry.job)
             self.allocator.add_framework(entry.framework_id, record.info.roles, ())
             self.allocator.set_framework_active(entry.framework_id, active=False)
             self.frameworks_of.setdefault(record.info.principal, {})[entry] = None
@@ -296,6 +306,8 @@ class ClusterState:
         entry.address = address
         entry.connected = True
         entry.deadline_us = 0
+        entry.is_at_fault = False
+        self.changed_frameworks[entry] = None
         self.framework_at[address] = entry
         self.frameworks_on.setdefault(node_of(address), {})[entry] = None
         self.changes.note(("framework", entry.framework_id))
@@ -306,8 +318,22 @@ class ClusterState:
         _discard(self.frameworks_on, node_of(entry.address), entry)
         entry.address = Address("")
         entry.connected = False
+        entry.is_dormant = False
+        entry.mail = ()
         self.changes.note(("framework", entry.framework_id))
         self.on_framework_state(entry.framework_id)
+
+    def wake(self, entry: FrameworkEntry) -> None:
+        """Ask for the scheduler of a dormant job."""
+        self.changed_frameworks[entry] = None
+
+    def post(self, entry: FrameworkEntry, message: Message) -> bool:
+        """Wake a dormant job, and keep a message for its scheduler. Returns False if there is no room for that."""
+        self.wake(entry)
+        if len(entry.mail) >= MAX_MAIL:
+            return False
+        entry.mail += (message,)
+        return True
 
     def take_stopping(self, agent_id: AgentId) -> set[FrameworkId]:
         """Remove and return an agent's entry in `stopping`."""
@@ -329,6 +355,8 @@ class ClusterState:
             self.pop_unreachable(entry, task_id)
 
         del self.frameworks[entry.framework_id]
+        self.batch_count -= is_batch(entry.job)
+        self.changed_frameworks[entry] = None
         _discard(self.frameworks_of, entry.info.principal, entry)
         self.removed[entry.framework_id] = record
         self.framework_index.put(entry.framework_id, record.info)
@@ -364,8 +392,11 @@ class ClusterState:
             task.resources = framework.last_resources
 
         framework.last_resources = task.resources
+        self.task_count += task.task_id not in framework.tasks
         framework.tasks[task.task_id] = task
         agent.tasks[task] = None
+        if framework.is_dormant:  # a lost agent has returned with it
+            self.wake(framework)
         if task.summary.unlisted_ports:
             agent.port_holders[task] = None
 
@@ -445,6 +476,7 @@ class ClusterState:
             return
         if framework.tasks.get(task.task_id) is task:
             del framework.tasks[task.task_id]
+            self.task_count -= 1
             usage = framework.usage
             if usage is not None:
                 usage.tasks -= 1

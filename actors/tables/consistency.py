@@ -123,5 +123,5 @@ def _offers(cluster: ClusterState, offers: OfferTable) -> Iterator[str]:
             yield f"offer {offer.offer_id} outlived agent {offer.agent_id}"
         elif not agent.ready:
             yield f"offer {offer.offer_id} is of agent {offer.agent_id}, which launches nothing: {agent.conditions}"
-        if framework is None or not framework.connected:
+        if framework is None or not framework.is_active:
             yield f"offer {offer.offer_id} outlived framework {outstanding.framework_id}"

@@ -29,6 +29,7 @@ from ...protocol.ids import (
     UpdateId,
 )
 from ...protocol.messages.agents import UpdateAccess
+from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import Cordon, Drain
 from ...protocol.messages.jobs import Job, Progress
 from ...protocol.messages.registry import FrameworkRecord
@@ -427,6 +428,12 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     #: for a job: the address of its assigned scheduler, and why the previous scheduler ended
     scheduler: Address = Address("")
     scheduler_problem: str = ""
+    #: whether the job itself is to blame for that. Otherwise its failover timeout does not end it.
+    is_at_fault: bool = False
+    #: Whether the master keeps the place of a job that only waits. This lasts until its next scheduler has subscribed,
+    #: which then gets the job's outstanding offers and `mail`.
+    is_dormant: bool = False
+    mail: tuple[Message, ...] = ()
     #: for a job: its scheduler's latest report, and since when each kind of fault in it has lasted
     progress: Progress | None = None
     faults_since_us: dict[str, int] = {}
@@ -448,6 +455,11 @@ class FrameworkEntry(msgspec.Struct, eq=False):
             self.completed.pop().shrink()
         self.refusals.clear()
         self.declines.clear()
+
+    @property
+    def is_active(self) -> bool:
+        """Whether it takes offers and instructions."""
+        return self.connected or self.is_dormant
 
     @property
     def wants_gang(self) -> bool:

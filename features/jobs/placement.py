@@ -32,6 +32,10 @@ class HostPorts:
             if len(self._until_s) > MAX_AVOIDED:
                 del self._until_s[next(iter(self._until_s))]
 
+    def avoids_any(self, now_s: float) -> bool:
+        """Whether a port is still avoided."""
+        return any(until_s > now_s for until_s in self._until_s.values())
+
     def usable(self, offers: Sequence[Offer], now_s: float, unlisted: bool = True) -> Sequence[Offer]:
         """Return the offers without the ports in use and, if asked, with their unlisted ports as a resource. Pass each
         task's part of these resources through `listed`."""

@@ -1,7 +1,8 @@
 """Messages about jobs: the batches, services, cron jobs and namespaces of actors whose schedulers the cluster runs.
 
 A job is a framework with a log in its registry record. The log is a sequence of chunks, which the masters do not
-interpret. The leading master runs the schedulers in child processes, one per principal and kind of job.
+interpret. The leading master runs the schedulers in a few child processes. A batch that only waits has none: it is
+*dormant*, and the master keeps its place in the queue.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from ..ids import FrameworkId, OperationId, Principal
 from ..resources.bundle import Resources
 from .base import Message, Value
 from .bounds import Few, Id, Many
-from .values import FrameworkInfo
+from .values import Demand, FrameworkInfo
 
 if TYPE_CHECKING:
     from ..rows.jobs import ProgressCounts
@@ -95,6 +96,8 @@ class Job(Value, frozen=True):
     chunks: tuple[bytes, ...] = ()
     next_index: int = 0
     """The number of chunks written so far, including dropped ones."""
+    wait: JobWait | None = None
+    """Set if the job was dormant at this end of its log."""
 
     @property
     def properties(self) -> KindProperties:
@@ -110,6 +113,11 @@ class Job(Value, frozen=True):
     def first_index(self) -> int:
         """The index at which `chunks[0]` is read. A compaction moves the submission up to the chunks that remain."""
         return self.next_index - len(self.chunks)
+
+
+def is_batch(job: Job | None) -> bool:
+    """Whether a framework with this job waits in the queue, and so counts towards the limits on batches."""
+    return job is not None and job.properties.runs_to_completion
 
 
 # -- between a client and the master --------------------------------------------------------------------------------
@@ -167,6 +175,8 @@ class PollJobs(Message, frozen=True):
     """As in StartSchedulers."""
     ended: Few[tuple[int, Id[str]]] = ()
     """(epoch, reason) of the assigned schedulers that have ended."""
+    refused: Few[int] = ()
+    """Those of these epochs that ended because the cluster refused to read or write the log."""
 
 
 class AssignJobs(Message, frozen=True):
@@ -175,6 +185,8 @@ class AssignJobs(Message, frozen=True):
     sequence: int
     """Increases with each message, so that a delayed list is ignored."""
     jobs: Many[tuple[int, Id[FrameworkId]]] = ()
+    poll_interval_ms: int = 0
+    """When to poll next; 0: as before."""
 
 
 def scheduler_mailbox(epoch: int) -> str:
@@ -214,6 +226,8 @@ class SchedulerEnded(Message, frozen=True):
     """The sender, the actor of a scheduler, has ended for this reason."""
 
     text: Id[str]
+    was_refused: bool = False
+    """See `PollJobs.refused`."""
 
 
 # -- progress, which a scheduler reports to the leader for `status` and the web page -----------------------------------
@@ -287,3 +301,28 @@ class ReportProgress(Message, frozen=True):
 
     framework_id: Id[FrameworkId]
     progress: Progress
+
+
+# -- dormant jobs ------------------------------------------------------------------------------------------------------
+
+
+class JobWait(Value, frozen=True):
+    """All that the master must know of a job while it has no scheduler."""
+
+    progress: Progress
+    demands: Few[Demand] = ()
+    """Empty: it wants no offers."""
+    until_us: int = 0
+    """When it needs its scheduler again; 0: at no set time."""
+    awaited: Few[Id[FrameworkId]] = ()
+    """It also does when one of these has ended."""
+
+
+class ReportWait(Message, frozen=True):
+    """From the scheduler of a job that runs nothing. If the master agrees, it stops the scheduler. There is no
+    answer."""
+
+    framework_id: Id[FrameworkId]
+    next_index: int
+    """The end of the log from which the wait follows."""
+    wait: JobWait

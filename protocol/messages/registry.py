@@ -14,7 +14,7 @@ from .access import AccessRule, AccessTable, AuditLine
 from .base import Message, Record
 from .events import ClusterEvent
 from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
-from .jobs import Job
+from .jobs import Job, JobWait
 from .quotas import Quota
 from .values import AgentInfo, FrameworkInfo
 
@@ -298,7 +298,8 @@ class AdmitFramework(Message, frozen=True):
     token: str = ""
     """The unguessable part of the id."""
     max_frameworks: int = 0
-    """The limit on frameworks per principal, from the leader's settings; 0: no per-principal limit."""
+    """The limit on frameworks per principal, from the leader's settings; 0: no per-principal limit. From version 7
+    on, batches and other frameworks are counted apart."""
     max_bytes: int = 0
     """The limit on the total size of that principal's framework records."""
     numbers: int = 0
@@ -341,6 +342,16 @@ class AppendToJob(Message, frozen=True):
     index: int
     chunk: bytes
     first_index: int
+    max_bytes: int
+    """As in AdmitFramework."""
+
+
+class SetJobWait(Message, frozen=True):
+    """Stores what a dormant job waits for, if its log still ends at `next_index`. The next chunk deletes that."""
+
+    framework_id: FrameworkId
+    next_index: int
+    wait: JobWait
     max_bytes: int
     """As in AdmitFramework."""
 
@@ -460,6 +471,7 @@ Command = (
     | RemoveFramework
     | CreateJob
     | AppendToJob
+    | SetJobWait
     | SetWeight
     | SetQuotas
     | CollectRecords
@@ -489,6 +501,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     RemoveKeys: 5,
     AddJobKey: 5,
     ChangeMembers: 5,
+    SetJobWait: 7,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
 NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, SetQuotas, AppendAudit, AppendEvents, AddInvitation)

@@ -8,6 +8,7 @@ from typing import ClassVar
 
 import msgspec
 
+from ...features.jobs.hosting.hosted import HostedScheduler
 from ...protocol.ids import Address, FrameworkId, Principal, Role, node_of
 from ...protocol.messages.access import AccessRule, AccessTable, PutSecret
 from ...protocol.messages.agents import AcknowledgeUpdate, KillTask, RunTasks
@@ -45,7 +46,7 @@ from ...protocol.messages.scheduler import (
 )
 from ...protocol.messages.values import FrameworkInfo
 from ...protocol.messages.watching import Changes
-from ...protocol.ownership import LOCAL, TRUSTED, may_act_for
+from ...protocol.ownership import LOCAL, SCHEDULERS_PRINCIPAL, TRUSTED, may_act_for
 from ..cluster.cluster import SimCluster
 from ..cluster.intruder import INTRUDER, MARK, MARK_BYTES, MARK_NUMBER
 from ..cluster.masters import SimMaster
@@ -155,7 +156,9 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
         message = event.message
         if not isinstance(message, QueryResult | Changes) or len(self.tables) == 1:
             return
-        reader = self.sim.world.hosts[event.host].principal
+        reader = self._reader_of(event)
+        if reader is None:
+            return
         if isinstance(message, QueryResult):
             text = "".join(row for row in message.rows if f'"principal":"{reader}","source"' not in row)
         elif reader in TRUSTED:
@@ -168,6 +171,18 @@ class TeamsSeeOnlyTheirOwn(KnowsTheRules):
                 may_view = self.has(reader, "view", since) or self.has(reader, "audit", since)
                 if not (may_view or self.is_in_team(reader, info, since)):
                     self.fail(f"{reader!r} was told of framework {name}, which is {info.principal}'s")
+
+    def _reader_of(self, event: Event) -> Principal | None:
+        """In a shared scheduler process, that is the owner of the receiver's job; None if the receiver has ended."""
+        host = self.sim.world.hosts[event.host]
+        if not host.principal.startswith(SCHEDULERS_PRINCIPAL):
+            return host.principal
+
+        cell = host.process.cells.get(event.actor) if host.process else None
+        if cell is None or not isinstance(cell.actor, HostedScheduler):
+            return None
+        _, info = self.frameworks[cell.actor.framework_id]
+        return info.principal
 
     def _judge_rows(self, reader: str, changes: Changes) -> None:
         named = {row.framework_id for rows in (changes.tasks, changes.executors, changes.offers) for row in rows}

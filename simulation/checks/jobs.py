@@ -5,11 +5,15 @@ from __future__ import annotations
 
 from ...actors.agent_parts.workload import TaskRun
 from ...actors.constraints import Operator, Site, site_of
+from ...actors.leader_term import LeaderTerm
+from ...actors.tables.entries import FrameworkEntry
 from ...features.commands.runs import CommandRun
 from ...features.jobs.batch.attempts import LOST
 from ...features.jobs.batch.scheduler import Batch
 from ...features.jobs.cron import SCHEDULED_TIME
+from ...features.jobs.hosting.dormancy import DormantJobs
 from ...features.jobs.hosting.log import JobLog
+from ...features.jobs.hosting.pools import SchedulerPools
 from ...features.jobs.hosting.submission import read_state
 from ...features.jobs.service.scheduler import Service
 from ...features.jobs.specs.dependencies import ENDED, FAILED, FINISHED, SAME_INDEX, Dependency
@@ -447,6 +451,40 @@ class OneSchedulerPerJob(ClusterInvariant):
         entry = None if master is None else master.cluster.frameworks.get(event.message.framework_id)
         if entry is not None and entry.job is not None and entry.connected and entry.address != entry.scheduler:
             self.fail(f"{entry.address} acts for {entry.framework_id}, which is assigned to {entry.scheduler!r}")
+
+
+class DormantJobsMissNothing(ClusterInvariant):
+    """A job is without a scheduler only while there is nothing for one to do."""
+
+    name = "dormant-jobs-miss-nothing"
+    looks_at = ("timer batch",)
+
+    def look(self, event: Event) -> None:
+        master = self.leader_on(event.host)
+        if master is None or not master.cluster.batch_count:
+            return
+
+        assignments = master.led.extensions.get(SchedulerPools).assignments
+        for framework_id, framework in master.cluster.frameworks.items():
+            if framework.job is not None and framework.job.is_complete and framework_id not in assignments:
+                missed = self._missed(master.led, framework)
+                if missed:
+                    self.fail(f"{framework_id} gets no scheduler, although {missed}")
+
+    def _missed(self, term: LeaderTerm, framework: FrameworkEntry) -> str:
+        framework_id = framework.framework_id
+        wait = term.extensions.get(DormantJobs).waits.get(framework_id)
+        if wait is None or not framework.is_dormant:
+            return "it is not dormant"
+        if framework.tasks or term.tables.outstanding.count_of(framework_id):
+            return "it has a task or an offer"
+        if term.operators.instructions.get(framework_id):
+            return "it has an instruction"
+        if not term.cluster.frameworks.keys() >= set(wait.awaited):
+            return "a job that it awaits has ended"
+        if wait.until_us and not term.tables.timers.is_armed(f"wake:{framework_id}"):
+            return "nothing will wake it at its start time"
+        return ""
 
 
 class JobsRepeatNothing(ClusterInvariant):

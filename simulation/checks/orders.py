@@ -176,7 +176,9 @@ class SilenceStarvesNobody(ClusterInvariant):
             self._offered_us = {}
             self._without_us = {}  # there was no leader to rescind offers
         self._next_us = now_us + SECOND_US
-        offers = [outstanding.offer.offer_id for outstanding in master.offers.all()]
+        frameworks = master.cluster.frameworks
+        sent = (made for made in master.offers.all() if not frameworks[made.framework_id].is_dormant)
+        offers = [outstanding.offer.offer_id for outstanding in sent]
         self._offered_us = {offer_id: self._offered_us.get(offer_id, now_us) for offer_id in offers}
         self._without_us = {
             framework_id: self._without_us.get(framework_id, now_us)

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
-from mesos_actor.protocol.messages.jobs import Job
+from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
 from mesos_actor.protocol.messages.registry import (
     AddInvitation,
     AddJobKey,
@@ -36,6 +36,7 @@ from mesos_actor.protocol.messages.registry import (
     ReplaceMember,
     SetAccess,
     SetCordon,
+    SetJobWait,
     SetMaintenance,
     SetQuotas,
     SetSecret,
@@ -70,6 +71,7 @@ ANY: tuple[Any, ...] = (
     SetAccess((), (), False),
     AppendAudit("alice", ()),
     AddJobKey(F0, "j" * 40, 1),
+    SetJobWait(F0, 1, JobWait(Progress()), 0),
     AddInvitation("k" * 40, "ann", 1, 2, "alice", 1),
     RedeemInvitation("i", "k" * 40, "h", 1),
     RemoveKeys("ann"),
@@ -574,6 +576,7 @@ def test_passed_variables_count_by_their_size(
 ) -> None:
     monkeypatch.setattr("mesos_actor.raft.registry_state.MAX_SECRETS", 2)
     s = state()
+    s.version = 6
     outcomes = [apply(s, SetSecret(f"*/{name}{at}", bytes(size_bytes), ALICE)) for at in range(40)]
 
     assert most == sum(isinstance(one, Applied) for one in outcomes)

@@ -144,7 +144,7 @@ class AgentFailures(TermPart):
 
     def _recovery_ms(self) -> int:
         """Return the value of `Ping.recovery_ms`."""
-        tasks = sum([len(framework.tasks) for framework in self.cluster.frameworks.values()])
+        tasks = self.cluster.task_count
         recovery_ms = (AGENT_RECOVERY_US * len(self.cluster.agents) + TASK_RECOVERY_US * tasks) // 1_000
         return recovery_ms if recovery_ms >= MIN_RECOVERY_MS else 0
 

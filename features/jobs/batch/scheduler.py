@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from ....protocol.durations import duration_ms
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.clients import QueryResult
-from ....protocol.messages.values import FrameworkInfo
+from ....protocol.messages.values import Demand, FrameworkInfo
 from ....protocol.priorities import NICE_LABEL
 from ..specs.conversion import convert
 from ..specs.fields import Duration
@@ -170,6 +170,18 @@ class Batch(Engine):
         self.state.record_outcome_of(other, outcome)
         self._persist_changes()
         self._proceed()
+
+    def idle_demands(self, now_s: float) -> list[Demand] | None:
+        """Return the demands if the batch only waits, and a new scheduler would know as much; otherwise None."""
+        state = self.state
+        if state.outcome or state.running or state.away or self._host_ports.avoids_any(now_s):
+            return None
+
+        waiting = state.waiting()
+        demands = self._demands_of(waiting)
+        if waiting and not demands:  # it has too many shapes to declare, and must see every offer
+            return None
+        return demands
 
     def pause_reason(self) -> str:
         """Why the batch starts nothing now, if that is its own wish."""

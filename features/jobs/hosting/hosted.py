@@ -21,14 +21,16 @@ from ....actors.framework_parts.subscription import SUBSCRIPTION
 from ....protocol.errors import MesosActorError, Unavailable
 from ....protocol.ids import Address, FrameworkId, Node, OperationId
 from ....protocol.messages.base import Message
-from ....protocol.messages.bounds import MAX_ID_CHARS
+from ....protocol.messages.bounds import MAX_FEW, MAX_ID_CHARS
 from ....protocol.messages.jobs import (
     Fault,
     JobPage,
+    JobWait,
     Pending,
     Progress,
     ReadJob,
     ReportProgress,
+    ReportWait,
     SchedulerEnded,
     StopScheduler,
     WriteJob,
@@ -37,6 +39,7 @@ from ....protocol.messages.records import SubscriptionRecord, UserRecord
 from ....protocol.messages.scheduler import (
     Acknowledge,
     Instruction,
+    Offers,
     OperationResult,
     Refused,
     RequestDemand,
@@ -196,11 +199,15 @@ SHOW = b'{"do": "show"}'
 REPORT_DELAY_US = SECOND_US
 """Events within this time share one report of the job's progress."""
 REPORT_AGAIN_US = 10 * SECOND_US
-"""Interval of reports while there are faults, some of which end by time alone."""
+"""Interval of reports while a job other than a batch has faults, some of which end by time alone."""
+IDLE_PER_GROUP_US = 1_000
+IDLE_PER_INSTANCE_US = 10
+"""A batch becomes dormant after REPORT_DELAY_US without work, and a large one later, since its restart costs more."""
 _RETRY = "log-retry"
 _FLUSH = "log-flush"
 _REQUEST = "log-"
 _REPORT = "job-report"
+_IDLE = "job-idle"
 
 MakeScheduler = Callable[[Submission], Framework]
 """Returns the scheduler for a submission. Raises InvalidInput."""
@@ -231,11 +238,17 @@ class HostedScheduler(Actor):
         #: The last report on this connection, and whether the timer for the next one is set.
         self._reported: Progress | None = None
         self._will_report = False
+        #: When it last had an offer, an instruction or something to write.
+        self._busy_us = 0
 
     def on_start(self, ctx: Context) -> None:
+        self._busy_us = ctx.now_us
         self._read(ctx)
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
+        if isinstance(message, Offers | Instruction):
+            self._busy_us = ctx.now_us
+
         if sender != self._master:
             super().on_message(ctx, sender, message)
         elif isinstance(message, OperationResult | Refused) and message.operation_id.startswith(_REQUEST):
@@ -254,6 +267,8 @@ class HostedScheduler(Actor):
             self._flush(ctx)
         elif name == _REPORT:
             self._report(ctx)
+        elif name == _IDLE:
+            self._report_wait(ctx)
         else:
             self._drive(ctx, lambda driver: driver.on_timer(ctx, name))
 
@@ -264,8 +279,8 @@ class HostedScheduler(Actor):
     def on_stop_scheduler(self, ctx: Context, _sender: Address, _message: StopScheduler) -> None:
         ctx.stop("no longer assigned")
 
-    def _end(self, ctx: Context, text: str) -> None:
-        ctx.send(self._parent, SchedulerEnded(text[:MAX_ID_CHARS]))
+    def _end(self, ctx: Context, text: str, *, was_refused: bool = False) -> None:
+        ctx.send(self._parent, SchedulerEnded(text[:MAX_ID_CHARS], was_refused))
         ctx.stop(text)
 
     # -- the driver ---------------------------------------------------------------------------------------------------
@@ -350,8 +365,33 @@ class HostedScheduler(Actor):
         if progress != self._reported:
             self._reported = progress
             ctx.send(self._master, ReportProgress(self.framework_id, progress))
-        if progress.faults:
+        if isinstance(self.driver.author, Batch):
+            self._report_wait(ctx)
+        elif progress.faults:
             ctx.set_timer(_REPORT, REPORT_AGAIN_US)
+
+    def _report_wait(self, ctx: Context) -> None:
+        """If the batch has only waited for a while, tell the master what for, until that stops this scheduler."""
+        assert self.driver is not None
+        batch = self.driver.author
+        assert isinstance(batch, Batch)
+        demands = batch.idle_demands(ctx.now_us / 1e6)
+        if demands is None or not batch.connected:
+            return
+
+        idle_us = ctx.now_us - self._busy_us
+        restart_us = len(batch.state.groups) * IDLE_PER_GROUP_US + batch.state.size * IDLE_PER_INSTANCE_US
+        ctx.set_timer(_IDLE, max(REPORT_DELAY_US, idle_us))
+        if idle_us < max(REPORT_DELAY_US, restart_us) or self._requests or self._changes:
+            return
+
+        awaited = tuple(batch.state.awaited())
+        until_us = 0
+        if batch.state.is_paused and not batch.spec.hold:
+            until_us = batch.spec.start_at * SECOND_US
+        if len(awaited) <= MAX_FEW:
+            wait = JobWait(_batch_progress(batch), tuple(demands), until_us, awaited)
+            ctx.send(self._master, ReportWait(self.framework_id, self._next_index, wait))
 
     def _send(self, ctx: Context, send: Send) -> None:
         """Send a message of the driver, or hold it until the records before it are committed."""
@@ -383,6 +423,7 @@ class HostedScheduler(Actor):
         if self._requests or not self._changes:
             return
 
+        self._busy_us = ctx.now_us
         chunks, compacts = self._log.write(self._changes)
         self._changes = {}
         self._held = self._held_next
@@ -408,7 +449,7 @@ class HostedScheduler(Actor):
     def _on_answer(self, ctx: Context, answer: OperationResult | Refused) -> None:
         if isinstance(answer, Refused):
             if answer.reason != "unavailable":
-                self._end(ctx, answer.text)
+                self._end(ctx, answer.text, was_refused=True)
             return
 
         ctx.cancel_timer(_RETRY)

@@ -10,7 +10,7 @@ from ....actors.leader_term import LeaderTerm
 from ....actors.registry_client import Operation, Request, request_of
 from ....protocol.ids import Address, Principal
 from ....protocol.messages.bounds import MAX_ALL
-from ....protocol.messages.jobs import MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
+from ....protocol.messages.jobs import KINDS, MAX_CHUNK_BYTES, Job, JobPage, ReadJob, SubmitJob, WriteJob
 from ....protocol.messages.registry import AdmitFramework, AppendToJob, Committed, CreateJob, FrameworkRecord
 from ....protocol.messages.scheduler import OperationResult
 from ....protocol.ownership import TRUSTED, id_token
@@ -47,6 +47,8 @@ class Jobs:
 
         owner = request.principal
         max_frameworks = self.tables.settings.max_frameworks_per_principal
+        if KINDS[message.kind].runs_to_completion:
+            max_frameworks = self.tables.settings.max_batches_per_principal
         if owner in TRUSTED:
             max_frameworks = 0  # no limit
 
@@ -56,7 +58,7 @@ class Jobs:
             ctx.now_us,
             id_token(self.tables.term.id_key, self.registry.proposals),
             max_frameworks,
-            self._max_bytes(owner),
+            self.max_bytes(owner),
             message.numbers,
         )
 
@@ -83,7 +85,8 @@ class Jobs:
         if problem:
             return "unauthorized", problem
 
-        problem = self.frameworks.room_error(subject, request.principal, message.operation_id)
+        for_batch = KINDS[message.kind].runs_to_completion
+        problem = self.frameworks.room_error(subject, request.principal, message.operation_id, for_batch=for_batch)
         if problem:
             return "full", problem
         if _size_bytes(message) > SMALL_BYTES and self._pending_bytes(request.principal) > MAX_PENDING_BYTES:
@@ -96,7 +99,8 @@ class Jobs:
         messages = (request.message for operation in own for request in operation.requests)
         return sum(_size_bytes(message) for message in messages if isinstance(message, SubmitJob))
 
-    def _max_bytes(self, owner: Principal) -> int:
+    def max_bytes(self, owner: Principal) -> int:
+        """Return how much of the registry the frameworks of `owner` may take."""
         max_bytes = self.tables.settings.max_registry_bytes_per_principal
         if owner in TRUSTED:
             return max_bytes * OPERATOR_FACTOR
@@ -110,7 +114,8 @@ class Jobs:
                 self.frameworks.framework_recovered(ctx, record)
             framework = self.cluster.frameworks[record.framework_id]
             framework.job = record.job
-            self.pools.add(ctx, framework)
+            if not framework.is_dormant:  # a submission may be repeated at any time
+                self.pools.add(ctx, framework)
 
         for request in operation.requests:
             if isinstance(request.message, SubmitJob):
@@ -130,7 +135,7 @@ class Jobs:
             self.replies.refuse(ctx, request.sender, message, "invalid", text)
         else:
             chunk = message.chunks[job.next_index]
-            max_bytes = self._max_bytes(record.info.principal)
+            max_bytes = self.max_bytes(record.info.principal)
             command = AppendToJob(record.framework_id, message.digest, job.next_index, chunk, 0, max_bytes)
             self.registry.propose(ctx, _subject(request, message), command, request)
 
@@ -144,7 +149,7 @@ class Jobs:
             ctx.send(sender, OperationResult(message.operation_id, ok=True))  # a retry: there is only one writer
         else:
             framework_id = framework.framework_id
-            max_bytes = self._max_bytes(framework.info.principal)
+            max_bytes = self.max_bytes(framework.info.principal)
             command = AppendToJob(
                 framework_id, framework.job.digest, message.index, message.chunk, message.first_index, max_bytes
             )

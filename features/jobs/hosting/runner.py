@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from itertools import islice
 from typing import Any
 
 from ....actors.actor import SECOND_US, Actor, Context, handles
@@ -23,6 +24,7 @@ from .hosted import HostedScheduler
 from .submission import Submission
 
 POLL_INTERVAL_US = 2 * SECOND_US
+"""Until the master has named another, and while there are ends to report."""
 
 OtherKinds = Mapping[str, Callable[[Any], Framework]]
 """For each kind of job or `Submission.scheduler` of another feature, the function that returns it for a spec."""
@@ -64,15 +66,24 @@ class SchedulerRunner(Actor):
         self._sequence = 0
         #: mailbox -> epoch, for all assigned schedulers
         self._assigned: dict[str, int] = {}
-        #: epoch -> reason, for the assigned schedulers that have ended
-        self._ended: dict[int, str] = {}
+        #: by epoch, the assigned schedulers that have ended
+        self._ended: dict[int, SchedulerEnded] = {}
+        self._interval_us = POLL_INTERVAL_US
+        self._next_poll_us = 0
 
     def on_start(self, ctx: Context) -> None:
         self.on_timer(ctx, "poll")
 
     def on_timer(self, ctx: Context, name: str) -> None:
-        ctx.send(self._master, PollJobs(self._token, tuple(self._ended.items())[:MAX_FEW]))
-        ctx.set_timer(name, POLL_INTERVAL_US)
+        ends = list(islice(self._ended.items(), MAX_FEW))
+        reasons = tuple((epoch, end.text) for epoch, end in ends)
+        refused = tuple(epoch for epoch, end in ends if end.was_refused)
+        ctx.send(self._master, PollJobs(self._token, reasons, refused))
+        self._poll_in(ctx, POLL_INTERVAL_US if ends else self._interval_us)
+
+    def _poll_in(self, ctx: Context, delay_us: int) -> None:
+        self._next_poll_us = ctx.now_us + delay_us
+        ctx.set_timer("poll", delay_us)
 
     @handles(AssignJobs, sender=Sender.ANYBODY)
     def on_assign(self, ctx: Context, sender: Address, message: AssignJobs) -> None:
@@ -80,6 +91,7 @@ class SchedulerRunner(Actor):
             return
 
         self._sequence = message.sequence
+        self._interval_us = message.poll_interval_ms * 1_000 or self._interval_us
         before = self._assigned
         self._assigned = {}
         for epoch, framework_id in message.jobs:
@@ -100,6 +112,8 @@ class SchedulerRunner(Actor):
             return
 
         if isinstance(message, SchedulerEnded):
-            self._ended[epoch] = message.text
+            self._ended[epoch] = message
         else:
-            self._ended[epoch] = "the scheduler crashed; see actor_failed in the leading master's log"
+            self._ended[epoch] = SchedulerEnded("the scheduler crashed; see actor_failed in the leading master's log")
+        if self._next_poll_us > ctx.now_us + POLL_INTERVAL_US:
+            self._poll_in(ctx, POLL_INTERVAL_US)

@@ -27,7 +27,7 @@ def test_agents_that_register_together_stay_within_the_limit() -> None:
 
 
 def test_frameworks_and_jobs_that_arrive_together_stay_within_the_limit() -> None:
-    sim = cluster(agents=1, masters=3, master={"max_frameworks": 2})
+    sim = cluster(agents=1, masters=3, master={"max_frameworks": 2, "max_batches": 3})
     sim.run(3)
     for number in range(4):
         sim.add_framework(Framework)
@@ -35,12 +35,12 @@ def test_frameworks_and_jobs_that_arrive_together_stay_within_the_limit() -> Non
         sim.world.add_host(f"c{number}", principal="ann").spawn("c", partial(Requester, sim, request)).start()
     sim.run(5)
 
-    assert len(sim.leader.cluster.frameworks) == 2
+    assert (len(sim.leader.cluster.frameworks), sim.leader.cluster.batch_count) == (5, 3)
     assert titles(sim) == [("critical", "framework-limit", "The cluster refuses new frameworks")]
 
 
 def test_the_retry_of_the_submission_that_took_the_last_place_gets_its_id_from_the_next_leader() -> None:
-    sim = cluster(agents=1, master={"max_frameworks": 1})
+    sim = cluster(agents=1, master={"max_batches": 1})
     request = submission(sim, "batch", BATCH)
     job = data_of(ask(sim, request))
     sim.master.crash()

@@ -200,6 +200,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "no-command-twice",
         "no-volume-is-lost",
         "invitations-are-not-overused",
+        "dormant-jobs-miss-nothing",
         "one-scheduler-per-job",
         "only-spare-resources-are-lent",
         "orders-are-authorized-and-audited",

@@ -8,12 +8,15 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from mesos_actor.actors.access.authorizer import Authorizer
+from mesos_actor.actors.actor import Context
 from mesos_actor.actors.tables.entries import FrameworkEntry
 from mesos_actor.features.jobs.hosting.hosted import HostedScheduler
 from mesos_actor.features.jobs.hosting.log import JobLog, chunks_of
-from mesos_actor.features.jobs.hosting.pools import MAX_STARTING, SchedulerPools
+from mesos_actor.features.jobs.hosting.pools import MAX_STARTING, SHARED_POOLS, SchedulerPools
 from mesos_actor.protocol.environment import INDEX
-from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.ids import Address, FrameworkId, OperationId, Principal
+from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import MAX_CHUNK_BYTES, PollJobs, ReadJob, WriteJob
 from mesos_actor.protocol.messages.scheduler import Subscribe, Teardown
@@ -26,6 +29,7 @@ from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, pro
 from tests.repetitions import thorough
 
 SERVICE = {"name": "web", "command": ["sleep", "1000000"], "instances": 2, "cpus": 1, "mem": 64}
+CRON = {"schedule": "0 0 1 1 *", "task": [{"name": "t", "command": ["true"]}]}
 LARGE = {"padding": bytes(2 * MAX_CHUNK_BYTES - 100)}
 OPERATION = OperationId("o")
 
@@ -101,8 +105,14 @@ def test_a_replaced_scheduler_is_fenced(loses_link: bool) -> None:
     replace_a_hung_process_that_wakes_up(loses_link)
 
 
+def dispatch_as_ann(self: Authorizer, ctx: Context, sender: Address, message: Message) -> None:
+    ctx.principal = Principal("ann")
+    self.dispatch(ctx, sender, message)
+
+
 def test_planted_bug_no_fencing(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(FrameworkEntry, "is_run_by", lambda *_: True)
+    monkeypatch.setattr(Authorizer, "dispatch_as_owner", dispatch_as_ann)
     with pytest.raises(InvariantViolation, match="one-scheduler-per-job"):
         replace_a_hung_process_that_wakes_up(loses_link=True)
 
@@ -156,7 +166,7 @@ def test_a_job_belongs_to_its_submitter_and_only_its_scheduler_acts_for_it() -> 
 
     assert ask(sim, Subscribe(FrameworkInfo("web"), job, force=True)).reason == "failed-over"
     assert (ask(sim, again).reason, data_of(ask(sim, again))) == ("exists", job)
-    assert [host.principal for host in processes(sim)] == ["ann"]
+    assert list(sim.leader.cluster.scheduler_owners.values()) == ["ann"]
 
 
 def test_a_malformed_job_is_explained_and_hurts_no_other() -> None:
@@ -265,6 +275,7 @@ def test_a_new_leader_starts_a_few_scheduler_processes_at_a_time() -> None:
     sim = cluster(agents=1, masters=3)
     for number in range(8):
         submit(sim, "service", SERVICE | {"name": f"web{number}", "instances": 0}, f"user{number}")
+        submit(sim, "cron", CRON | {"name": f"cron{number}"}, f"user{number}")
     old = sim.leading_host()
     assert old is not None
     old.crash()
@@ -276,4 +287,4 @@ def test_a_new_leader_starts_a_few_scheduler_processes_at_a_time() -> None:
         return all(pool.address for pool in pools)
 
     sim.until(have_all_started, within_s=0.5)
-    assert (len(pools), max(starting)) == (8, MAX_STARTING)
+    assert (len(pools), max(starting)) == (2 * SHARED_POOLS, MAX_STARTING)

@@ -1,0 +1,185 @@
+"""Dormant jobs: a batch that only waits is a record, and gets a scheduler when there is something for one to do.
+
+Its demand stays in the allocator. An offer, an instruction, a returning task, its start time or the end of a job that
+it awaits wakes it. What it waits for follows from its log, so the copy in the registry only saves the next leader from
+starting a scheduler to find out.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+
+from ....actors.actor import SECOND_US, Context, handles
+from ....actors.composition import after_commit, after_refusal, on_event, timer
+from ....actors.leader_term import LeaderTerm
+from ....actors.master_parts.offers import constraints_error
+from ....actors.registry_client import Operation
+from ....actors.tables.entries import FrameworkEntry
+from ....protocol.ids import FrameworkId
+from ....protocol.messages.jobs import JobWait, ReportWait, is_batch
+from ....protocol.messages.registry import ClusterRecords, Committed, FrameworkRecord, ProposalRefused, SetJobWait
+from ....protocol.senders import Sender
+from ....protocol.validation.rules import demands_error
+from .pools import SchedulerPools
+from .requests import Jobs
+
+MAX_WRITES = 32
+"""Waits that are being written at one time."""
+RETRY_US = 60 * SECOND_US
+"""The pause after the registry has refused a wait, as it does until all masters are upgraded."""
+MAX_TIMER_US = 30 * 86_400 * SECOND_US
+"""A job with a later start time is woken in between."""
+
+
+class DormantJobs:
+    """Decides which jobs have a scheduler."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        self._term = term
+        self._cluster = term.cluster
+        self._timers = term.tables.timers
+        self._registry = term.registry
+        self._pools = term.extensions.get(SchedulerPools)
+        self._jobs = term.extensions.get(Jobs)
+        self.waits: dict[FrameworkId, JobWait] = {}
+        """Of the dormant jobs that nothing has woken."""
+        #: a framework -> those of them that await its end
+        self._dependents: dict[FrameworkId, dict[FrameworkEntry, None]] = {}
+        #: those of them whose wait is not in the registry
+        self._unstored: OrderedDict[FrameworkId, None] = OrderedDict()
+
+    @on_event("term_began")
+    def begin(self, ctx: Context, _records: ClusterRecords) -> None:
+        """Put the dormant jobs back in the queue, and start the schedulers of the others."""
+        for framework in self._cluster.frameworks.values():
+            job = framework.job
+            if job is None or not job.is_complete:
+                continue
+
+            if job.wait is not None and self._is_unmet(ctx, framework, job.wait):
+                self._make_dormant(ctx, framework, job.wait)
+                continue
+
+            self._pools.add(ctx, framework)
+            if is_batch(job):
+                self._term.offers.await_demand(ctx, framework)
+
+    @handles(ReportWait, sender=Sender.FRAMEWORK)
+    def on_report_wait(self, ctx: Context, framework: FrameworkEntry, message: ReportWait) -> None:
+        """Stop the job's scheduler, unless something has happened that it did not know of. It then reports again."""
+        job = framework.job
+        wait = message.wait
+        if job is None or demands_error(wait.demands, framework.info) or constraints_error(wait.demands):
+            ctx.warn("unexpected_message", kind="ReportWait", sender=framework.address)
+            return
+        if message.next_index != job.next_index or self._is_busy(framework) or not self._is_unmet(ctx, framework, wait):
+            return
+
+        self._pools.remove(ctx, framework)
+        self._make_dormant(ctx, framework, wait)
+        if wait != job.wait:
+            self._unstored[framework.framework_id] = None
+            self._timers.arm(ctx, "store-waits", 0)
+
+    def _is_busy(self, framework: FrameworkEntry) -> bool:
+        framework_id = framework.framework_id
+        return bool(
+            framework.tasks
+            or self._term.tables.outstanding.count_of(framework_id)
+            or self._term.operators.instructions.get(framework_id)
+            or framework_id in self._term.sessions.postponed
+            or self._registry.pending.about(("job", framework_id))
+            or self._registry.pending.about(("framework", framework_id))
+        )
+
+    def _is_unmet(self, ctx: Context, framework: FrameworkEntry, wait: JobWait) -> bool:
+        """Whether its time is still to come, and all that it awaits still exists for its owner."""
+        if 0 < wait.until_us <= ctx.now_us:
+            return False
+
+        owner = framework.info.principal
+        awaited = map(self._cluster.frameworks.get, wait.awaited)
+        return all(other is not None and self._cluster.access.may_see(owner, other.info) for other in awaited)
+
+    def _make_dormant(self, ctx: Context, framework: FrameworkEntry, wait: JobWait) -> None:
+        framework.suppressed = () if wait.demands else framework.info.roles
+        self._term.frameworks.make_dormant(ctx, framework)
+        self._term.progress_reports.store(ctx, framework, wait.progress)
+        if wait.demands:
+            self._term.offers.set_demand(ctx, framework, wait.demands)
+
+        self.waits[framework.framework_id] = wait
+        for other_id in wait.awaited:
+            self._dependents.setdefault(other_id, {})[framework] = None
+        if wait.until_us:
+            self._timers.reset(ctx, f"wake:{framework.framework_id}", min(wait.until_us - ctx.now_us, MAX_TIMER_US))
+
+    # -- waking -------------------------------------------------------------------------------------------------------
+
+    @on_event("framework_changed")
+    def on_framework_changed(self, ctx: Context, framework: FrameworkEntry) -> None:
+        if framework.is_dormant:
+            self._wake(ctx, framework)
+        elif framework.framework_id not in self._cluster.frameworks:
+            self._forget_wait(ctx, framework)
+            self._wake_dependents(ctx, framework)
+
+    def _wake_dependents(self, ctx: Context, ended: FrameworkEntry) -> None:
+        for dependent in sorted(self._dependents.get(ended.framework_id, ()), key=lambda job: job.number):
+            self._wake(ctx, dependent)
+
+    @timer("wake")
+    def on_start_time(self, ctx: Context, framework_id: str) -> None:
+        self._wake(ctx, self._cluster.frameworks[FrameworkId(framework_id)])
+
+    def _wake(self, ctx: Context, framework: FrameworkEntry) -> None:
+        self._forget_wait(ctx, framework)
+        self._pools.add(ctx, framework)
+
+    def _forget_wait(self, ctx: Context, framework: FrameworkEntry) -> None:
+        wait = self.waits.pop(framework.framework_id, None)
+        if wait is None:
+            return
+
+        self._unstored.pop(framework.framework_id, None)
+        if wait.until_us:
+            self._timers.cancel(ctx, f"wake:{framework.framework_id}")
+        for other_id in dict.fromkeys(wait.awaited):
+            del self._dependents[other_id][framework]
+            if not self._dependents[other_id]:
+                del self._dependents[other_id]
+
+    # -- the registry -------------------------------------------------------------------------------------------------
+
+    @timer("store-waits")
+    def store_waits(self, ctx: Context, _rest: str) -> None:
+        while self._unstored and self._registry.pending.count(SetJobWait) < MAX_WRITES:
+            framework_id = next(iter(self._unstored))
+            framework = self._cluster.frameworks[framework_id]
+            assert framework.job is not None
+            max_bytes = self._jobs.max_bytes(framework.info.principal)
+            command = SetJobWait(framework_id, framework.job.next_index, self.waits[framework_id], max_bytes)
+
+            if not self._registry.propose(ctx, ("job-wait", self._registry.proposals), command):
+                self._timers.reset(ctx, "store-waits", RETRY_US)
+                return
+            del self._unstored[framework_id]
+
+    @after_commit(SetJobWait)
+    def wait_stored(self, ctx: Context, _operation: Operation, committed: Committed) -> None:
+        for record in committed.records:
+            if isinstance(record, FrameworkRecord) and record.framework_id in self._cluster.frameworks:
+                self._cluster.frameworks[record.framework_id].job = record.job
+        if self._unstored:
+            self._timers.advance(ctx, "store-waits", 0)
+
+    @after_refusal(SetJobWait)
+    def wait_refused(self, ctx: Context, operation: Operation, refused: ProposalRefused) -> bool:
+        assert isinstance(operation.command, SetJobWait)
+        if refused.reason == "invalid":
+            if operation.command.framework_id in self.waits:
+                self._unstored[operation.command.framework_id] = None
+            self._timers.reset(ctx, "store-waits", RETRY_US)
+        elif refused.reason not in ("not-leading", "stale-term"):  # one owner's full space must not hold up the others
+            self._timers.arm(ctx, "store-waits", 0)
+        return True

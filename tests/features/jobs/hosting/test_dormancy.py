@@ -1,0 +1,174 @@
+"""Waiting batches have no scheduler, and lose neither their place nor an event."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+
+from mesos_actor.actors.tables.cluster_state import ClusterState
+from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
+from mesos_actor.features.jobs.hosting.pools import SchedulerPools
+from mesos_actor.protocol.ids import FrameworkId, OperationId
+from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.jobs import ReadJob
+from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.raft.node_settings import NodeSettings
+from mesos_actor.simulation.world.containers import run_of
+from mesos_actor.testing import InvariantViolation, Run, cluster
+from tests.features.jobs.job_cluster import ask, instruct, outcome, processes, rows, submission, submit
+from tests.repetitions import thorough
+
+
+def batch(seconds: int = 1, instances: int = 1, cpus: int = 4, **more: Any) -> dict[str, Any]:
+    task = {"name": "t", "command": ["sleep", str(seconds)], "instances": instances, "cpus": cpus}
+    return {"name": "b", "task": [task], **more}
+
+
+class Queue:
+    """A cluster with one host, which a task of `batch` fills."""
+
+    def __init__(self, **options: Any) -> None:
+        self.started: list[FrameworkId] = []
+        self.sim = cluster(agents=1, resources="cpus:4;mem:4096", runs=self._run, **options)
+
+    def _run(self, launch: LaunchContainer) -> Run:
+        self.started.append(launch.framework_id)
+        return run_of(launch)
+
+    def submit(self, **keys: Any) -> FrameworkId:
+        job = submit(self.sim, "batch", batch(**keys))
+        self.sim.run(0.1)
+        return job
+
+    def with_scheduler(self) -> list[FrameworkId]:
+        self.sim.run(4)
+        return list(self.sim.leader.led.extensions.get(SchedulerPools).assignments)
+
+    def restart_leader(self) -> None:
+        leader = self.sim.leading_host()
+        assert leader is not None
+        leader.crash()
+        leader.start()
+        self.sim.until(lambda: self.sim.leading() is not None)
+
+
+def test_every_kind_of_wait_is_a_record_that_a_new_leader_only_reads() -> None:
+    queue = Queue()
+    sim = queue.sim
+    running = queue.submit(seconds=20)
+    for_room = queue.submit()
+    for_job = queue.submit(after=[for_room])
+    for_time = queue.submit(start_at=sim.world.now_us // 1_000_000 + 40)
+    held = queue.submit(hold=True)
+    assert queue.with_scheduler() == [running]
+
+    reads: list[Any] = []
+    sim.world.listen(ReadJob, lambda _host, message: reads.append(message))
+    queue.restart_leader()
+    assert queue.with_scheduler() == [read.framework_id for read in reads] == [running]
+
+    listed = rows(sim, "frameworks")
+    assert {row["state"] for row in listed} == {"active"}
+    assert [row.get("paused") for row in listed] == [None, None, "waits for job 1", "starts later", "held"]
+    assert rows(sim, "status")[0]["frameworks"]["disconnected"] == 0
+    assert rows(sim, "problems") == []
+
+    assert outcome(sim, for_time) == "finished"
+    instruct(sim, held, "update", hold=False)
+    assert outcome(sim, held) == "finished"
+    assert queue.started == [running, for_room, for_job, for_time, held]
+    sim.check()
+
+
+def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:
+    queue = Queue()
+    held = queue.submit(hold=True)
+    running = queue.submit(seconds=10)
+    assert queue.with_scheduler() == [running]
+
+    instruct(queue.sim, held, "update", hold=False)
+    queue.restart_leader()
+
+    assert outcome(queue.sim, held) == "finished"
+
+
+def test_jobs_are_dormant_also_while_the_registry_cannot_store_that() -> None:
+    queue = Queue(registry=NodeSettings(max_version=6))
+    jobs = [queue.submit(seconds=15), queue.submit(), queue.submit()]
+    assert queue.with_scheduler() == jobs[:1]
+    stored = queue.sim.masters[0].replica.machine.state.frameworks[jobs[1]].job
+    assert stored is not None and stored.wait is None
+
+    queue.restart_leader()
+
+    assert queue.with_scheduler() == jobs[:1]
+    assert {outcome(queue.sim, job) for job in jobs} == {"finished"}
+
+
+@pytest.mark.parametrize("seed", [0, 1, *thorough(list(range(2, 30)))])
+def test_each_job_runs_once_while_processes_and_links_fail(seed: int) -> None:
+    queue = Queue(masters=3, seed=seed)
+    sim = queue.sim
+    rng = random.Random(seed)
+    jobs = [queue.submit(seconds=2) for _ in range(5)]
+    jobs += [queue.submit(after=[job]) for job in jobs[2:]]
+    reads: list[object] = []
+    sim.world.listen(ReadJob, lambda _host, message: reads.append(message))
+    for _ in range(6):
+        reads.clear()
+        deadline_us = sim.world.now_us + 3_000_000
+        while not reads and sim.world.now_us < deadline_us:  # the fault is to strike while a job wakes
+            sim.world.step()
+        for _ in range(rng.randrange(20)):
+            sim.world.step()
+
+        leader = sim.leading_host()
+        fault = rng.randrange(4)
+        if leader is None or not processes(sim):
+            continue
+        if fault == 0:
+            queue.restart_leader()
+        elif fault == 1:
+            rng.choice(processes(sim)).crash()
+        elif fault == 2:
+            rng.choice(processes(sim)).pause(2_000_000)
+        else:
+            sim.world.kernel.network.break_links(rng.choice(processes(sim)).name, leader.name)
+        sim.run(1.5)
+
+    assert {outcome(sim, job) for job in jobs} == {"finished"}
+    assert sorted(queue.started) == sorted(jobs)
+    sim.run(2)
+    sim.check()
+
+
+@pytest.mark.parametrize(("owner", "method"), [(ClusterState, "wake"), (DormantJobs, "_wake_dependents")])
+def test_planted_bug_a_job_is_not_woken(monkeypatch: pytest.MonkeyPatch, owner: type, method: str) -> None:
+    monkeypatch.setattr(owner, method, lambda *_: None)
+    queue = Queue()
+    first = queue.submit(seconds=5)
+    queue.submit()
+    queue.submit(after=[first])
+
+    with pytest.raises(InvariantViolation, match="dormant-jobs-miss-nothing"):
+        queue.sim.run(15)
+
+
+def test_a_full_queue_shuts_out_no_service() -> None:
+    limits = {"max_frameworks": 1, "max_frameworks_per_principal": 1, "max_batches": 3, "max_batches_per_principal": 2}
+    queue = Queue(master=limits)
+    sim = queue.sim
+    first = queue.submit(hold=True)
+    queue.submit(hold=True)
+
+    assert "(max_batches_per_principal)" in ask(sim, submission(sim, "batch", batch())).text
+    submit(sim, "batch", batch(hold=True), "bob")
+    assert "(max_batches)" in ask(sim, submission(sim, "batch", batch()), "bob").text
+    assert [problem["kind"] for problem in rows(sim, "problems")] == ["batch-limit"]
+
+    service = submit(sim, "service", {"name": "web", "command": ["sleep", "100"]})
+    assert queue.with_scheduler() == queue.started == [service]
+    ask(sim, Teardown(first, OperationId("cancel")))
+    queue.submit()

@@ -36,7 +36,10 @@ def test_frameworks_and_jobs_that_arrive_together_stay_within_the_limit() -> Non
     sim.run(5)
 
     assert (len(sim.leader.cluster.frameworks), sim.leader.cluster.batch_count) == (5, 3)
-    assert titles(sim) == [("critical", "framework-limit", "The cluster refuses new frameworks")]
+    assert titles(sim) == [
+        ("critical", "framework-limit", "The cluster refuses new frameworks"),
+        ("warning", "batch-limit", "The cluster refuses new batches"),
+    ]
 
 
 def test_the_retry_of_the_submission_that_took_the_last_place_gets_its_id_from_the_next_leader() -> None:

@@ -43,6 +43,9 @@ OVERTIME_SHARES = {0: 0.69, 60 * SECOND_US: 0.3, 750 * SECOND_US: 0.01}
 of pings and executors; the longest also outlasts the ten minutes in which agents and frameworks may return."""
 ENABLING_CHANCE = {"crash": 0.8, "lose": 0.2}
 """Every other kind of fault is enabled in half of the runs. A host that is lost for good makes a run long."""
+MAX_REGISTRY_CALLS = 1_000
+"""About how many calls the registry's users make in a drawn run at most. Each call copies the audit log of the earlier
+writes into a message that the trace keeps, so ten thousand take minutes and gigabytes."""
 
 
 # Scenarios: combinations of faults and workload steps that independent random draws rarely produce.
@@ -327,7 +330,16 @@ def draw_trial(seed: int) -> tuple[Trial, SeededPlan]:
     timed.sort(key=lambda fault: fault.at_us)
 
     plan = SeededPlan(seed, _draw_chances(rng), timed)
-    return replace(trial, bad_us=bad_us, faults=tuple(timed)), plan
+    work = tuple(_spread_calls(step, bad_us) for step in trial.work)
+    return replace(trial, bad_us=bad_us, work=work, faults=tuple(timed)), plan
+
+
+def _spread_calls(step: AnyStep, bad_us: int) -> AnyStep:
+    """Slow the registry's users down until MAX_REGISTRY_CALLS last as long as the faults."""
+    if not isinstance(step, workload.UseRegistry):
+        return step
+    min_pace_us = step.users * bad_us // MAX_REGISTRY_CALLS
+    return replace(step, pace_us=max(step.pace_us, min_pace_us))
 
 
 def _with_steps(trial: Trial, *steps: AnyStep) -> Trial:

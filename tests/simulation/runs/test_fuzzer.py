@@ -269,3 +269,16 @@ def test_random_runs_have_jobs_checks_and_drains_and_find_an_ignored_cordon(monk
 
     draining = (seed for seed, work in steps.items() if any(isinstance(step, workload.DrainAgent) for step in work))
     assert next(filter(None, (play_seed(seed).broken for seed in draining))).what == "cordons-are-respected"
+
+
+def test_the_calls_of_registry_users_do_not_grow_with_the_length_of_a_run() -> None:
+    trials = [draw_trial(seed)[0] for seed in range(150)]
+
+    calls = [
+        step.users * trial.bad_us // step.pace_us
+        for trial in trials
+        for step in trial.work
+        if isinstance(step, workload.UseRegistry)
+    ]
+
+    assert min(calls) < max(calls) == 1_000

@@ -15,7 +15,7 @@ from types import MappingProxyType
 from msgspec.structs import replace
 
 from ...protocol.errors import ConfigError, LocalError, PeerError
-from ...protocol.ids import Address, Node, OperationId, node_of
+from ...protocol.ids import Address, Node, OperationId, TaskId, node_of
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import QueryResult
 from ...protocol.messages.containers import FileData
@@ -131,6 +131,7 @@ class FrameworkActor(CallbackActor):
                 self.link.framework_id = record.framework_id
                 self.subscription.operation_id = record.operation_id
                 self.subscription.incarnation = record.incarnation
+                self.subscription.may_be_removed = record.may_be_removed
                 if record.ending:
                     ending = record
 
@@ -170,7 +171,7 @@ class FrameworkActor(CallbackActor):
         ctx.cancel_timer("subscribe")
         self.absence.finish(ctx)
         self.subscription.start_heartbeats(ctx, message.heartbeat_ms)
-        if not returning:
+        if not returning or self.subscription.may_be_removed:
             self.subscription.persist_id(ctx, message.framework_id)
 
         self.author.connected = True
@@ -224,11 +225,16 @@ class FrameworkActor(CallbackActor):
     def _resume(self, ctx: Context, returning: bool) -> None:
         """Resend the state that the master, possibly a new one, cannot know."""
         self.roles.send_pending(ctx)
-        for kill in self.known.kills.values():
-            ctx.send(self.link.leader, kill)
+        for task_id in self.known.kills:
+            self._resend_kill(ctx, task_id)
         if returning:
             ctx.send(self.link.leader, Reconcile(self.link.framework_id))
         self.known.reconcile_all(ctx)
+
+    def _resend_kill(self, ctx: Context, task_id: TaskId) -> None:
+        """A kill from `on_start` may be older than the framework's id."""
+        kill = replace(self.known.kills[task_id], framework_id=self.link.framework_id)
+        ctx.send(self.link.leader, kill)
 
     def _link_lost(self, ctx: Context, node: Node) -> None:
         lost_reads = [read_id for read_id, (agent_node, _) in self.requests.reads.items() if agent_node == node]
@@ -319,6 +325,12 @@ class FrameworkActor(CallbackActor):
             ctx.set_timer("subscribe", self.subscription.search.retry_us(ctx.rng))
 
     def _on_fatal_refusal(self, ctx: Context, message: Refused) -> None:
+        if self.subscription.is_about_predecessor(message):
+            return
+        if message.reason == "removed" and self.subscription.may_be_removed and self.link.teardown is None:
+            self._subscribe_as_new(ctx)
+            return
+
         if message.reason == "removed":
             ctx.persist(SUBSCRIPTION, None)
         if self.link.teardown is not None:
@@ -327,6 +339,13 @@ class FrameworkActor(CallbackActor):
         if self.call(ctx, "on_error", message.reason, message.text):
             self.failure = PeerError(f"{message.reason}: {message.text}")
             self._end(ctx, message.reason)
+
+    def _subscribe_as_new(self, ctx: Context) -> None:
+        """Go on as if the earlier run had seen its teardown confirmed."""
+        ctx.log("teardown_confirmed", framework=self.link.framework_id)
+        self.subscription.start_over(ctx)
+        self.subscription.persist_id(ctx, self.link.framework_id)
+        self.subscription.subscribe(ctx)
 
     @handles(FromExecutor, sender=Sender.LEADER)
     def on_from_executor(self, ctx: Context, sender: Address, message: FromExecutor) -> None:
@@ -389,7 +408,7 @@ class FrameworkActor(CallbackActor):
     @timer("teardown-limit")
     def on_teardown_limit(self, ctx: Context, _rest: str) -> None:
         ctx.warn("teardown_unconfirmed", framework=self.link.framework_id)
-        ctx.persist(SUBSCRIPTION, replace(self.subscription.record(), ending=False))
+        ctx.persist(SUBSCRIPTION, replace(self.subscription.record(), ending=False, may_be_removed=True))
         self._end(ctx, "stopped; no master confirmed the teardown")
 
     @timer("deferred")
@@ -441,7 +460,7 @@ class FrameworkActor(CallbackActor):
         if self.link.leader and self.link.teardown is None:
             self.known.reconcile_silent(ctx)
             for task_id in self.known.kill_times.due(ctx.now_us):
-                ctx.send(self.link.leader, self.known.kills[task_id])
+                self._resend_kill(ctx, task_id)
             self.roles.repeat(ctx)
         self.requests.expire_operations(ctx)
         self.requests.expire_reads(ctx)

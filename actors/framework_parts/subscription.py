@@ -9,7 +9,7 @@ from ...protocol.backoff import Repeats
 from ...protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
 from ...protocol.message_sizes import encoded
 from ...protocol.messages.records import SubscriptionRecord
-from ...protocol.messages.scheduler import Heartbeat, RequestDemand, Revive, Subscribe, Suppress
+from ...protocol.messages.scheduler import Heartbeat, Refused, RequestDemand, Revive, Subscribe, Suppress
 from ...protocol.messages.values import Demand, FrameworkInfo
 from ...protocol.senders import Sender
 from ..actor import SECOND_US, Context, handles
@@ -135,6 +135,8 @@ class Subscription:
         self.info = FrameworkInfo(name="")
         self.operation_id = OperationId("")
         self.incarnation = 0
+        self.may_be_removed = False
+        """Whether no master has said yet what became of an earlier run's teardown."""
         #: the number of the latest Subscribe, and its suppressed roles
         self.attempt = 1
         self._asked_suppressed = tuple[Role, ...]()
@@ -147,7 +149,13 @@ class Subscription:
         teardown = self.link.teardown
         ending = teardown is not None
         outcome = "" if teardown is None else teardown.outcome
-        return SubscriptionRecord(self.link.framework_id, self.operation_id, ending, outcome, self.incarnation)
+        return SubscriptionRecord(
+            self.link.framework_id, self.operation_id, ending, outcome, self.incarnation, self.may_be_removed
+        )
+
+    def is_about_predecessor(self, refused: Refused) -> bool:
+        """Whether this answers a Subscribe from before `start_over`."""
+        return refused.about == Subscribe.__name__ and refused.operation_id not in ("", self.operation_id)
 
     def subscribe(self, ctx: Context) -> None:
         """Send Subscribe to the current candidate; a timer retries if there is no reply."""
@@ -165,6 +173,7 @@ class Subscription:
     def persist_id(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Persist the framework id, before anything that depends on it is sent."""
         self.link.framework_id = self.link.author.framework_id = framework_id
+        self.may_be_removed = False
         ctx.persist(SUBSCRIPTION, self.record())
 
     def start_over(self, ctx: Context) -> None:

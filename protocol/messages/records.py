@@ -45,6 +45,8 @@ class SubscriptionRecord(Record, frozen=True):
     """The outcome that the framework reported."""
     incarnation: int = 0
     """Counts the framework's processes, so that late messages from an earlier process are recognised."""
+    may_be_removed: bool = False
+    """A run has ended with an unconfirmed teardown. If that took effect, the next run starts a new framework."""
 
 
 class UserRecord(Record, frozen=True):

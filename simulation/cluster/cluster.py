@@ -279,7 +279,7 @@ class SimCluster:
     def calm(self) -> None:
         """End all faults and restart everything that is down, except finished frameworks and permanently failed hosts.
         Forming the Raft group needs every master (docs/operate/production.md), so all restart if one is still forming
-        it."""
+        it. A pause with a duration runs to its end."""
         if any(master.replica.state == "founding" for master in self.masters if master.up):
             for master in self.masters:
                 master.host.gone = False

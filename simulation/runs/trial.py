@@ -15,12 +15,29 @@ from msgspec.structs import replace
 
 from ...actors.actor import SECOND_US
 from ...features.optional import has_feature
+from ...protocol.messages.scheduler import EXPIRED
 from ...raft.node_settings import NodeSettings
 from ..build import cluster
 from ..cluster import workload
 from ..cluster.cluster import SimCluster
 from ..cluster.workload import AnyStep
-from ..world.faults import KINDS, AnyFault, BitRot, Clock, Copy, Crash, Pause, RandomFaults, Stall, Timed
+from ..world.faults import (
+    KINDS,
+    AnyFault,
+    BitRot,
+    Clock,
+    Copy,
+    Crash,
+    Cut,
+    FullDisk,
+    Isolate,
+    Pause,
+    RandomFaults,
+    Stall,
+    Stop,
+    Timed,
+    hosts_of,
+)
 from ..world.kernel import ActorFailed, WorldSettings
 from ..world.network import NetworkSettings
 from ..world.plan import Chances, Plan, SeededPlan
@@ -246,7 +263,14 @@ class TrialRun:
         sim.settle(CALM_BOUND_S)
         for mine in sim.frameworks:
             if mine.failure is not None and not mine.host.gone:
-                raise WrongOutcome(f"{mine.name} ended with {mine.failure!r}")
+                self._check_failure(mine.name, mine.failure, mine.framework.failover_timeout_s)
+
+    def _check_failure(self, name: str, failure: BaseException, failover_timeout_s: float) -> None:
+        """A framework may only fail by expiring, after faults that kept it away for its whole failover timeout."""
+        own_faults = [fault for fault in met(self.plan) if name in hosts_of(fault)]
+        away_us = sum(_outage_us(fault, self.trial.bad_us) for fault in own_faults)
+        if EXPIRED not in str(failure) or away_us < failover_timeout_s * SECOND_US:
+            raise WrongOutcome(f"{name} ended with {failure!r}")
 
     @property
     def broken(self) -> Broken | None:
@@ -260,6 +284,17 @@ class TrialRun:
 
 class WrongOutcome(AssertionError):
     """All work ended, but with the wrong result."""
+
+
+def _outage_us(fault: AnyFault, calm_us: int) -> int:
+    """For how long a fault can keep its host from the masters. One without an end lasts until `calm_us`."""
+    if isinstance(fault, Crash | Stop):
+        lasts_us = fault.restart_after_us
+    elif isinstance(fault, Cut | Isolate | Stall | Pause | FullDisk):
+        lasts_us = fault.lasts_us
+    else:
+        return 0
+    return calm_us - fault.at_us if lasts_us is None else lasts_us
 
 
 def met(plan: Plan) -> tuple[AnyFault, ...]:

@@ -21,10 +21,11 @@ from mesos_actor.simulation.runs.failure_report import Told, _excerpt, concernin
 from mesos_actor.simulation.runs.fuzzer import play_seed
 from mesos_actor.simulation.runs.replay import read_replay
 from mesos_actor.simulation.runs.shrink import Shrinker, likened, minimize, moved
-from mesos_actor.simulation.runs.trial import Broken, Trial, TrialRun
-from mesos_actor.simulation.world.faults import Delay, hosts_of
+from mesos_actor.simulation.runs.trial import Broken, Shape, Trial, TrialRun
+from mesos_actor.simulation.world.faults import Crash, Delay, Isolate, Stop, hosts_of
 from mesos_actor.simulation.world.world import InvariantViolation, NotReached
 from mesos_actor.testing import (
+    SECOND_US,
     SIM_SETTINGS,
     ClusterMachine,
     Plan,
@@ -282,3 +283,22 @@ def test_the_calls_of_registry_users_do_not_grow_with_the_length_of_a_run() -> N
     ]
 
     assert min(calls) < max(calls) == 1_000
+
+
+@pytest.mark.parametrize("kind", [Crash, Isolate, Stop])
+def test_a_framework_may_expire_only_if_faults_outlast_its_failover_timeout(
+    kind: type[Crash | Isolate | Stop],
+) -> None:
+    outage = kind("framework0", 2 * SECOND_US, 720 * SECOND_US)
+    work = (workload.Submit(0, tasks=1, milliseconds=5_000),)
+    trial = Trial(shape=Shape(masters=1, agents=1), bad_us=750 * SECOND_US, work=work, faults=(outage,))
+
+    run = play(trial)
+
+    assert run.broken is None
+    assert run.sim is not None
+    (expired,) = run.sim.frameworks
+    assert "failover timeout" in str(expired.failure)
+
+    expired.framework.failover_timeout_s = 721  # so the master was too early
+    assert "failover timeout" in str(run.finish().error)

@@ -5,6 +5,7 @@ The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system",
 1. The running tasks are taken to end at their time limits. The job is planned for the first moment at which it fits
    its hosts and its quota, and runs into no maintenance.
 2. A later job is planned only on hosts that no earlier planned job could use. So partitions do not block each other.
+   An overdue job may have all hosts that are not kept for them, since their starts may be weeks away.
 3. If the limits do not make room, the job waits for tasks without one, the oldest first. That choice is stable, since
    whatever starts later is younger.
 4. It never waits for a service. Another task may be one in all but name, so those that are older than half of the job's
@@ -93,7 +94,8 @@ class Planner:
     def __init__(self, state: AllocatorState, now_us: int) -> None:
         self._state = state
         self._now_us = now_us
-        self._hosts = [pool for pool in state.agents.values() if pool.active]
+        self._not_kept = [pool for pool in state.agents.values() if pool.active]
+        self._not_wanted = self._not_kept
         self._full_accounts: set[Account | None] = set()
         self.plans: list[PlannedStart] = []
         self.work = 0
@@ -101,7 +103,10 @@ class Planner:
 
     def may_plan(self, client: RoleMember) -> bool:
         """Whether the earlier plans leave any host, and none of them waits for the client's quota."""
-        return bool(self._hosts) and client.account not in self._full_accounts
+        return bool(self._hosts_for(client)) and client.account not in self._full_accounts
+
+    def _hosts_for(self, client: RoleMember) -> list[AgentPool]:
+        return self._not_kept if client in self._state.overdue else self._not_wanted
 
     def plan(self, client: RoleMember) -> PlannedStart | None:
         """Return the start of the client's gang or next task; None if waiting would not help."""
@@ -114,10 +119,11 @@ class Planner:
         else:
             choices = [[_Need(demand, shape, 1)] for demand, shape, _ in wanted.missing()[:MAX_SHAPES_TRIED]]
 
+        hosts = self._hosts_for(client)
         for needs in choices:
             search = _Search(self._state, self._now_us, client, needs)
-            plan = search.find_start(self._hosts)
-            self.work += search.work + len(self._hosts) * (len(needs) + wanted.constraint_work)
+            plan = search.find_start(hosts)
+            self.work += search.work + len(hosts) * (len(needs) + wanted.constraint_work)
             if plan is not None:
                 return plan
         return None
@@ -126,7 +132,8 @@ class Planner:
         """Make later plans keep out of this one's way."""
         self.plans.append(plan)
         if plan.hosts:
-            self._hosts = [pool for pool in self._hosts if pool not in plan.suitable]
+            self._not_kept = [pool for pool in self._not_kept if pool not in plan.hosts]
+            self._not_wanted = [pool for pool in self._not_wanted if pool not in plan.suitable]
         else:
             self._full_accounts.add(plan.client.account)
 

@@ -282,6 +282,10 @@ class Preemption(TermPart):
     ) -> Iterator[Site]:
         """Yield the agents on which a task fits or has victims, from a random one on, while the pass has work left."""
         pools = list(self.state.agents.values())
+        if not any(planner.is_guaranteed(need.shape) for need in needs):
+            kept = self._kept_for_other_teams(client)
+            pools = [pool for pool in pools if pool not in kept]
+
         start = ctx.rng.randrange(len(pools)) if pools else 0
         for pool in pools[start:] + pools[:start]:
             if self._work <= 0:
@@ -296,6 +300,12 @@ class Preemption(TermPart):
                 if not all(self.sites.unmet(need.demand, pool.agent_id) for need in possible):
                     self._work -= len(self.cluster.agents[pool.agent_id].tasks)
                     yield self.sites.site(client, pool, holders)
+
+    def _kept_for_other_teams(self, client: RoleMember) -> set[AgentPool]:
+        """A priority alone must not take the room that has been kept for another team's planned start."""
+        state = self.state
+        others = (other for other in state.firm if state.priority_group(other) != state.priority_group(client))
+        return {pool for other in others if other in state.plans for pool in state.plans[other].hosts}
 
     def _offered(self, meter: Meter) -> int:
         if self._in_offers is None:

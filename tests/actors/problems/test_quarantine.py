@@ -77,8 +77,9 @@ def test_without_the_quarantine_the_same_host_takes_attempt_after_attempt() -> N
 
 
 def quarantined(hosts: Hosts, *principals: str) -> bool:
-    for principal in principals:
-        hosts.batch("work", principal, instances=100)
+    for number, principal in enumerate(principals):
+        role = f"r{number}" if principals.count(principal) > 1 else "*"  # in one role, a user's jobs run in turn
+        hosts.batch("work", principal, instances=100, role=role)
     hosts.sim.run(12)
     return hosts.sim.leader.cluster.agents[hosts.last.agent_id].quarantine is not None
 

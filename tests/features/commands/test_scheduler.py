@@ -52,7 +52,7 @@ def test_jobs_that_are_started_one_by_one_are_spread(gap_s: float) -> None:
     bench = Bench(4)
     jobs = []
     for _ in range(4):
-        jobs.append(bench.submit("sleep", "600", cpus=0.1))
+        jobs.append(bench.submit("sleep", "600", cpus=0.1, placement="spread"))
         bench.sim.run(gap_s)
     bench.sim.until(lambda: all(job.attempt for job in jobs))
 

@@ -108,6 +108,6 @@ def test_revocable_resources_offered_to_everybody_are_found(monkeypatch: pytest.
     monkeypatch.setattr(AgentPool, "offerable", lambda self, client: (self.free, self.free_vector))
     sim = lending()
     sim.run(5)
-    submit(sim, 1, 1)
+    submit(sim, 1, 1, placement="spread")
     with pytest.raises(InvariantViolation, match="only-spare-resources-are-lent"):
         sim.run(1)

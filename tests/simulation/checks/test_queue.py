@@ -12,12 +12,13 @@ from mesos_actor.actors.allocator.placement import Placer
 from mesos_actor.actors.allocator.plans import PlannedStart
 from mesos_actor.actors.allocator.state import AllocatorState, state_of
 from mesos_actor.features.jobs.batch.group import Group
+from mesos_actor.protocol.ids import OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.hosts import ChangeMaintenance, MachineId, MaintenanceWindow
 from mesos_actor.protocol.messages.values import Unavailability
 from mesos_actor.testing import InvariantViolation, Run, cluster
 from tests.actors.allocator.quotas import quota
-from tests.features.jobs.job_cluster import submit
+from tests.features.jobs.job_cluster import ask, data_of, submit
 from tests.repetitions import thorough
 from tests.simulation.checks.sharing_scene import set_quotas
 
@@ -166,6 +167,17 @@ def test_a_task_that_never_ends_does_not_keep_a_job_from_another_host() -> None:
     assert "wide" in queue.starts(25)
 
 
+def test_a_start_that_is_far_away_does_not_starve_the_next_wide_job() -> None:
+    queue = Queue("cpus:2;gpus:1", "cpus:2;gpus:1", master={"overdue_after_ms": 5_000})
+    queue.job("weeks", 9_999, limit_s=10_000, gpus=1, instances=2, cpus=0.1)
+    queue.job("far", 1, gpus=1, cpus=2)
+    for run_s in (3, 4, 5, 7):
+        queue.job("small", run_s, limit_s=8, instances=99, max_running=1, cpus=0.9)
+    queue.job("long", 99, cpus=0.1, instances=2)
+    queue.job("wide", 1, cpus=1.5, by="bob")
+    assert "wide" in queue.starts(30)
+
+
 def test_each_partition_has_its_own_planned_start() -> None:
     queue = Queue("cpus:2", "cpus:2")
     for host, run_s in (("host0", 999), ("host1", 20)):
@@ -193,8 +205,7 @@ def test_no_job_runs_into_a_maintenance() -> None:
     assert state is not None
     now_ns = state.now_us * 1_000
     window = MaintenanceWindow((MachineId("host0"),), Unavailability(now_ns + 25 * 10**9, 10 * 10**9))
-    queue.sim.clients.ask(lambda operation_id: ChangeMaintenance(operation_id, "schedule", (window,)))
-    queue.sim.run(1)
+    data_of(ask(queue.sim, ChangeMaintenance(OperationId("window"), "add", (window,)), "cluster"))
     queue.job("long", 5, limit_s=99)
     queue.job("unlimited", 5)
     queue.job("short", 5, limit_s=10)
@@ -217,17 +228,14 @@ def test_jobs_are_packed_and_leave_the_gpus_usable(seed: int) -> None:
     assert queue.order(2).endswith("all-gpus all-cpus last-gpu")
 
 
-def an_exclusive_job_waits_for_a_whole_host(**group: Any) -> None:
+@pytest.mark.parametrize("group", [{}, {"gang": True}, {"placement": "spread"}, {"constraints": ["agent:MAX_PER:2"]}])
+def test_exclusive_holds_on_every_path(group: dict[str, Any]) -> None:
     queue = Queue("cpus:4", "cpus:4")
     queue.job("other", 10, cpus=3, instances=2)
     queue.job("alone", 10, exclusive=True, instances=2, **group)
+    queue.sim.run(12)
     queue.job("small", 10, cpus=0.1)
-    assert queue.starts(25) == {"other": 0, "alone": 10, "small": 20}
-
-
-@pytest.mark.parametrize("group", [{}, {"gang": True}, {"placement": "spread"}, {"constraints": ["agent:MAX_PER:2"]}])
-def test_exclusive_holds_on_every_path(group: dict[str, Any]) -> None:
-    an_exclusive_job_waits_for_a_whole_host(**group)
+    assert queue.starts(12) == {"other": 0, "alone": 10, "small": 20}
 
 
 # -- the invariants

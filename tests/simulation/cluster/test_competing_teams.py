@@ -29,25 +29,25 @@ from tests.simulation.cluster.competing_teams import among_teams
 def test_a_guarantee_that_is_used_again_and_again_is_served_at_once_beside_a_flood() -> None:
     sim = cluster(agents=4)
     set_quotas(sim, quota("web", "cpus:4"))
-    floods = [submit(sim, 99, seconds, "flood", max_running=4) for seconds in (3.1, 4.3, 999)]
+    floods = [submit(sim, 99, seconds, "flood", max_running=4, placement="spread") for seconds in (3.1, 4.3, 999)]
     for _ in range(8):
         sim.run(4)
         assert outcome(sim, submit(sim, 1, 0.1, "web", cpus=4), 1) == "finished"
     assert sum(map(preempted, floods)) >= 3
 
 
-# -- holds
+# -- planned starts
 
 
-def holders(sim: SimCluster) -> list[str]:
+def planned_roles(sim: SimCluster) -> list[str]:
     state = state_of(sim.leader.allocator)
     assert state is not None
-    return sorted(claim.client.role for claim in state.claims.values())
+    return sorted(client.role for client in state.firm)
 
 
 @pytest.mark.slow
-def test_each_team_has_a_hold_of_its_own_and_only_one() -> None:
-    sim = among_teams(3, demand_patience_ms=1_000)
+def test_a_team_that_waits_for_some_hosts_leaves_the_others_to_the_next() -> None:
+    sim = among_teams(3)
     submit(sim, 2, 999, "lab", by="eve", constraints=["hostname:UNIQUE", "hostname!=host2"])
     sim.run(1)
     for seconds in (1.1, 1.3, 1.7):
@@ -55,26 +55,26 @@ def test_each_team_has_a_hold_of_its_own_and_only_one() -> None:
     sim.run(1)
     for name in ("eve", "mallory"):
         submit(sim, 1, 1, "lab", by=name, cpus=4, constraints=["hostname!=host2"])
-    sim.until(lambda: holders(sim) == ["lab"], 20)
+    sim.until(lambda: planned_roles(sim) == ["lab"], 20)
     large = submit(sim, 1, 0.1, "ads", by="ann", cpus=4)
     assert outcome(sim, large, 20) == "finished"
-    assert holders(sim) == ["lab"]
+    assert planned_roles(sim) == ["lab"]
 
 
-def test_a_priority_does_not_take_what_another_team_holds() -> None:
-    sim = among_teams(1, demand_patience_ms=1_000)
+def test_a_priority_does_not_take_what_is_kept_for_another_team() -> None:
+    sim = among_teams(1)
     low = submit(sim, 1, 20, "lab", by="eve")
     submit(sim, 99, 0.3, "web", by="wendy", cpus=3)
     sim.run(0.5)
     large = submit(sim, 1, 0.1, "ads", by="ann", cpus=4)
-    sim.until(lambda: holders(sim) == ["ads"], 15)
+    sim.until(lambda: planned_roles(sim) == ["ads"], 15)
     submit(sim, 1, 999, "lab", 5, "eve", cpus=4)
     assert (outcome(sim, large, 20), preempted(low)) == ("finished", 0)
 
 
 @pytest.mark.parametrize("constraint", ["hostname:UNIQUE", "hostname:MAX_PER:1"])
-def test_a_higher_priority_that_waits_for_more_hosts_prevents_no_hold(constraint: str) -> None:
-    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
+def test_a_higher_priority_that_waits_for_more_hosts_prevents_no_planned_start(constraint: str) -> None:
+    sim = cluster(agents=1)
     spec = {"name": "s", "command": ["sleep", "999"], "mem": 32, "instances": 2, "priority": 5, "role": "large"}
     sim.add_framework(lambda: Service(service_spec(spec | {"constraints": [constraint]})), principal="ann")
     for seconds in (0.7, 1.1, 1.3):
@@ -187,19 +187,20 @@ def wishes(sim: SimCluster, roles: int, shapes: int, shape: str) -> None:
     assert any(len(one.demands) == len(demands) for one in sim.leader.cluster.frameworks.values())
 
 
-def test_gangs_that_use_up_the_visits_take_turns_with_the_others() -> None:
+def test_costly_searches_for_gangs_rest_and_shut_out_nobody() -> None:
     allocator, shape = build(["cpus:4;mem:400"] * 40, ["first", "second", "third"]), Resources.of(cpus=1)
     state, patterns = allocator.state, tuple(f"a~{n}" for n in range(30))
     state.suitability.unmet = lambda demand, _agent: "unmet" if demand.constraints else None
     for name, constraints in (("first", patterns), ("second", patterns), ("third", ())):
         allocator.set_demand(FrameworkId(name), [Demand(Role(name), shape, 2, gang=True, constraints=constraints)])
 
-    def served() -> set[str]:
-        return {one.role for _ in range(4) for one in allocator.allocate_all(0, random.Random(1))}
+    def served(now_us: int) -> set[str]:
+        return {one.role for _ in range(4) for one in allocator.allocate_all(now_us, random.Random(1))}
 
-    assert served() == {"third"}
+    assert served(0) == {"third"}
     state.suitability.unmet = lambda _demand, _agent: None
-    assert served() == {"first", "second"}
+    assert served(1) == set()
+    assert served(2_000_000) == {"first", "second"}
 
 
 def test_plans_that_find_nothing_only_delay_a_guarantee(monkeypatch: pytest.MonkeyPatch) -> None:

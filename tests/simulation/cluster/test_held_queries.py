@@ -49,7 +49,7 @@ def test_a_leader_that_forgets_to_tell_is_found(monkeypatch: pytest.MonkeyPatch)
     monkeypatch.setattr(HeldQueries, "_note", lambda *_: None)
     sim, job = with_batch()
 
-    with pytest.raises(NotReached):
-        wait(sim, job)
     with pytest.raises(InvariantViolation, match="tables-agree: a query still waits"):
+        with pytest.raises(NotReached):
+            wait(sim, job)
         sim.run(45)

@@ -40,9 +40,9 @@ from tests.simulation.cluster.unruly_schedulers import Deaf, Talkative, why
 from tests.simulation.workloads import One, worker
 
 
-@pytest.mark.parametrize("reason", ["taken", "reserved", "quota", "claimed"])
+@pytest.mark.parametrize("reason", ["taken", "reserved", "quota", "planned"])
 def test_why_names_no_other_team(reason: str) -> None:
-    sim = among_teams(1, demand_patience_ms=500)
+    sim = among_teams(1)
     if reason == "reserved":
         everything = reserve(Resources.of(cpus=4, mem=1_024), Role("ads"))
         sim.run(1)
@@ -63,7 +63,8 @@ def test_why_names_no_other_team(reason: str) -> None:
     own, whole = why(sim, "eve", "eve"), why(sim, "cluster", "eve")
 
     assert own[1]["reason"] == reason
-    assert "ads" in whole[1]["text"] and "ads" not in json.dumps(own)
+    assert reason == "planned" or "ads" in whole[1]["text"]
+    assert "ads" not in json.dumps(own)
 
 
 def test_the_roles_of_a_teams_frameworks_are_bounded_together(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -347,7 +347,7 @@ def test_a_dropped_queue_is_no_loss_also_if_another_scheduler_has_launched_it() 
 
 def test_the_tasks_of_a_graph_are_one_demand_and_spread_over_the_offers() -> None:
     offers = [replace(offer(), agent_id=AgentId(name)) for name in "ab"]
-    batch = state(*({"name": f"t{at}"} for at in range(4)), {"name": "large", "cpus": 9})
+    batch = state(*({"name": f"t{at}", "placement": "spread"} for at in range(4)), {"name": "large", "cpus": 9})
 
     assert [(line.head.spec.name, line.count) for line in batch.waiting()] == [("t0", 4), ("large", 1)]
     placed = [batch.place(one, shares) for one, shares in zip(offers, batch.shares(offers), strict=True)]

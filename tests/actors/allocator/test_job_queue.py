@@ -1,0 +1,100 @@
+"""The order and the cost of a user's queue, and past use."""
+
+from __future__ import annotations
+
+import random
+from unittest.mock import patch
+
+import pytest
+
+from mesos_actor.actors.allocator import usage
+from mesos_actor.actors.allocator.drf_allocator import DrfAllocator
+from mesos_actor.actors.allocator.nodes import Preferences
+from mesos_actor.actors.allocator.run import DEEP_RUN_US, WORK_PER_EVENT, _Run
+from mesos_actor.protocol.ids import AgentId, FrameworkId, Role, id_number
+from mesos_actor.protocol.messages.values import Demand
+from mesos_actor.protocol.resources.bundle import Attributes, Resources
+
+ANY = Role("*")
+
+
+def with_hosts(*hosts: str) -> DrfAllocator:
+    allocator = DrfAllocator()
+    for number, host in enumerate(hosts):
+        allocator.add_agent(AgentId(f"a{number}"), Resources.parse(host), Attributes(), {})
+    return allocator
+
+
+def add_job(allocator: DrfAllocator, number: int, shape: str, user: str = "ann", count: int = 1) -> None:
+    job = FrameworkId(f"c-{number:04}")
+    allocator.add_framework(job, (ANY,), ())
+    allocator.state.set_preferences(job, Preferences(user, is_queued=True, always_declares=True))
+    allocator.set_demand(job, [Demand(ANY, Resources.parse(shape), count, pack=True)])
+
+
+def served(allocator: DrfAllocator, now_us: int = 0) -> list[int]:
+    offers = allocator.allocate(now_us, random.Random(1))
+    allocator.check()
+    return [id_number(offer.framework_id) for offer in offers]
+
+
+def test_jobs_go_by_their_number_and_share_a_host_without_waiting_for_answers() -> None:
+    allocator = with_hosts("cpus:3", "cpus:3")
+    for number in (10_001, 9_999, 10_000):
+        add_job(allocator, number, "cpus:1")
+    add_job(allocator, 100_000, "cpus:3")
+    assert served(allocator) == [9_999, 10_000, 10_001, 100_000]
+
+
+def test_declaring_again_does_not_double_an_offer() -> None:
+    allocator = with_hosts("cpus:3")
+    add_job(allocator, 1, "cpus:1")
+    assert served(allocator) == [1]
+    add_job(allocator, 1, "cpus:1")
+    assert served(allocator) == []
+
+
+@pytest.mark.parametrize("users", [1, 500])
+def test_equal_jobs_cost_one_search(users: int) -> None:
+    allocator = with_hosts("cpus:3")
+    for number in range(1_000):
+        add_job(allocator, number, "cpus:2", f"u{number % users}")
+    with patch.object(_Run, "_search", autospec=True, side_effect=_Run._search) as search:
+        assert served(allocator) == [0]
+    assert search.call_count == 2
+
+
+def test_many_different_jobs_delay_only_their_owner_and_only_by_a_second() -> None:
+    allocator = with_hosts("cpus:2")
+    for number in range(2 * WORK_PER_EVENT):
+        add_job(allocator, number, f"cpus:{3 + number}")
+    add_job(allocator, 5_000, "cpus:1")
+    add_job(allocator, 6_000, "cpus:1", "bob")
+
+    assert served(allocator) == [6_000]
+    assert allocator.next_expiry_us() == DEEP_RUN_US
+    assert served(allocator, DEEP_RUN_US) == [5_000]
+
+
+def test_a_burst_of_hosts_is_shared_also_with_a_framework_that_declares_nothing() -> None:
+    allocator = with_hosts(*["cpus:1"] * 30)
+    for number in range(10, 50):
+        add_job(allocator, number, "cpus:1")
+    add_job(allocator, 1, "cpus:1", "bob", count=99)
+    allocator.add_framework(FrameworkId("c-0002"), (ANY,), ())
+
+    numbers = served(allocator)
+    assert (numbers.count(1), numbers.count(2), len(numbers)) == (10, 10, 30)
+
+
+def test_past_use_halves_in_a_half_life_and_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    past = usage.PastUse()
+    past.half_life_us = 100
+    past.record(("*", "ann"), 0.5, 0)
+    assert past.record(("*", "ann"), 0, 100) == 0.25
+    assert past.averages(200) == {("*", "ann"): 0.125}
+
+    monkeypatch.setattr(usage, "MAX_AVERAGES", 1)
+    past.restore({("*", "bob"): 0.2}, 200)
+    past.prune(200)
+    assert past.averages(300) == {("*", "bob"): 0.1}

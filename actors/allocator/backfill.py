@@ -7,7 +7,7 @@ that it keeps out would fall below it in the order by that very fact, and the ro
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import defaultdict
 
 from .agent_pool import AgentPool, Bundle, within_spare
 from .nodes import RoleMember
@@ -67,8 +67,10 @@ class Backfill:
         self._plans: dict[int, PlannedStart] = {}
         """By position in `blocked`."""
         self._planned_count = 0
+        self._in_the_way: dict[RoleMember, None] = {}
+        """Those whose plans have cut an offer in the present search."""
         self._planner: Planner | None = None
-        self._work = Counter[str]()
+        self._work: defaultdict[str, int] = defaultdict(int)
 
     def cut(self, client: RoleMember, pool: AgentPool, bundle: Bundle, ahead: int, taken: Vector) -> Bundle | None:
         """The part of `bundle` that delays none of the first `ahead` blocked clients; None if that is of no use."""
@@ -87,15 +89,21 @@ class Backfill:
 
             self._keep(plan, pool)
             if not state.is_useful_part(client, pool, part, bundle):
-                state.firm[plan.client] = None
                 return None
             bundle = part
         return bundle
+
+    def end_search(self, *, is_served: bool) -> None:
+        """If the client has got nothing, the plans in its way become firm."""
+        if not is_served:
+            self._state.firm |= self._in_the_way
+        self._in_the_way.clear()
 
     def _keep(self, plan: PlannedStart, pool: AgentPool) -> None:
         """Visit the host again at the next event, wherever that is, or when the plan may have changed without one."""
         state = self._state
         state.dirty[pool] = None
+        self._in_the_way[plan.client] = None
         if plan.client in state.replan_us:
             state.wake_at(state.replan_us[plan.client])
         elif not plan.is_certain:

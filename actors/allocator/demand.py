@@ -66,6 +66,8 @@ class Wanted:
         """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
         self.signature = _signature(self.demands)
         """Equal for demands that fit in the same places."""
+        self.answered_with_filter: dict[AgentId, None] = {}
+        """The agents on which it has returned any part of an offer with a filter."""
         self.declined_until_us: dict[AgentId, int] = {}
         """The agents that it has declined, and until when no start is planned on them."""
         texts = (text for demand in self.demands for text in demand.constraints)

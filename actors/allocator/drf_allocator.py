@@ -306,8 +306,10 @@ class DrfAllocator:
                 # The framework has not answered these offers, so it still counts their tasks as waiting.
                 for agent, counts in client.wanted.offered_counts.items():
                     wanted.cover(agent, wanted.size_of(counts), counts)
-            if wanted.demands and wanted.is_exact:  # its offers never grow, so none would get past a filter
-                self.state.filters.drop_client(client)
+            if wanted.demands and wanted.is_exact and client.wanted is not None:
+                # Its offers never grow, so none would get past the filters from its former demand.
+                for agent in client.wanted.answered_with_filter:
+                    self.state.filters.drop_agent([client], agent)
             client.wanted = wanted if wanted.demands else None
             self.state.all_dirty = True
             self.state.update_client(client)
@@ -390,8 +392,10 @@ class DrfAllocator:
             raise InternalError(f"{framework} gives back {resources} of {agent} in {role}, where it holds nothing")
         vector = pool.give_back(client, resources)
         self.state.tree.discharge(client, vector)
-        if refuse_until_us > 0 and client.wanted is not None and agent in client.wanted.offered_counts:
-            client.wanted.declined_until_us[agent] = refuse_until_us + DECLINED_US
+        if refuse_until_us > 0 and client.wanted is not None:
+            client.wanted.answered_with_filter[agent] = None
+            if agent in client.wanted.offered_counts:
+                client.wanted.declined_until_us[agent] = refuse_until_us + DECLINED_US
         self.state.answered(client, agent, vector)
         if refuse_until_us > 0 and role in state.roles:
             self.state.filters.add(client, agent, resources, refuse_until_us)

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
-from itertools import groupby
+from itertools import groupby, product
 from operator import add, attrgetter, sub
 from typing import NamedTuple
 
@@ -296,18 +296,22 @@ class _Search:
                 need.room[pool] = room
 
     def _place(self, free: dict[AgentPool, Vector]) -> dict[AgentPool, Vector]:
-        """Prefer the hosts that are fullest now, because least stays idle there. Empty if not all tasks fit."""
+        """Take first what is in use now, so that least stays idle meanwhile. Empty if not all tasks fit."""
+        freed = {pool: tuple(map(sub, vector, self._free_now(pool))) for pool, vector in free.items()}
         places: dict[AgentPool, Vector] = {}
         for need in self._needs:
             self.work += len(need.room)
+            room = {pool: count for pool, count in need.room.items() if count}
+            fullest_first = sorted(room, key=lambda pool: pool.fit_key(need.shape))
+
             missing = need.count
-            with_room = (pool for pool, room in need.room.items() if room)
-            for pool in sorted(with_room, key=lambda pool: pool.fit_key(need.shape)):
+            for available, pool in product((freed, free), fullest_first):
                 taken = places.get(pool, self._state.kinds.zero)
-                count = min(missing, need.fitting(pool, tuple(map(sub, free[pool], taken))))
+                count = min(missing, room[pool], need.fitting(pool, tuple(map(sub, available[pool], taken))))
                 if count:
                     size = [count * amount for amount in need.shape_on(pool)]
                     places[pool] = tuple(map(add, taken, size))
+                    room[pool] -= count
                     missing -= count
             if missing:
                 return {}

@@ -15,7 +15,7 @@ does, it is passed over, and those after it must not delay it (backfill.py).
 from __future__ import annotations
 
 import random
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from itertools import takewhile
 
@@ -96,7 +96,7 @@ class _Run:
         self._backfill = Backfill(state)
         self._placer = Placer(state, candidates, self._backfill)
         self._budget = budget + WORK_PER_AGENT * len(state.agents)
-        self._work = Counter[str]()
+        self._work: defaultdict[str, int] = defaultdict(int)
         self._is_cut_short = False
         self._failed: set[str] = set()
         """The signatures of the searches that have found nothing."""
@@ -208,6 +208,7 @@ class _Run:
                     parts = self._all_of(client, pool)
                 else:
                     parts = self._search(client, client.wanted)
+                self._backfill.end_search(is_served=bool(parts))
                 if parts:
                     self._grant(turn, client, parts)
                     return True

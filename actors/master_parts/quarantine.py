@@ -80,6 +80,18 @@ class Quarantine(TermPart):
         if tally.streaks[task.agent_id] >= self.settings.quarantine_failures:
             self._open[task.framework_id] = suspect.streak[-1]
             self.timers.arm(ctx, "judge", JUDGE_INTERVAL_US)
+        if tally.streaks[task.agent_id] == tally.total == 2 * self.settings.quarantine_failures:
+            self._try_elsewhere(ctx, task)
+
+    def _try_elsewhere(self, ctx: Context, task: TaskEntry) -> None:
+        """Keep the host from the job for a moment. On a full cluster the job would get back just what its failures
+        free, and never show whether it works on another host."""
+        state = self.offers.allocator_state
+        if state is not None and len(state.agents) > 1:
+            client = state.frameworks[task.framework_id].clients.get(task.role)
+            if client is not None and client.wanted is not None and len(state.waiting) > 1:
+                everything = state.agents[task.agent_id].total
+                state.filters.add(client, task.agent_id, everything, ctx.now_us + EVIDENCE_WAIT_US)
 
     def succeeded(self, ctx: Context, task: TaskEntry) -> None:
         """A task has worked: the failures that were launched before it on its agent say nothing about the host."""

@@ -29,7 +29,7 @@ from tests.simulation.cluster.competing_teams import among_teams
 def test_a_guarantee_that_is_used_again_and_again_is_served_at_once_beside_a_flood() -> None:
     sim = cluster(agents=4)
     set_quotas(sim, quota("web", "cpus:4"))
-    floods = [submit(sim, 99, seconds, "flood", max_running=4, placement="spread") for seconds in (3.1, 4.3, 999)]
+    floods = [submit(sim, 99, seconds, "flood", constraints=["hostname:UNIQUE"]) for seconds in (3.1, 4.3, 999)]
     for _ in range(8):
         sim.run(4)
         assert outcome(sim, submit(sim, 1, 0.1, "web", cpus=4), 1) == "finished"

@@ -70,7 +70,10 @@ class PrincipalLimits:
             return 0
         if not (most := self._cluster.settings.max_offers_per_principal) or principal in TRUSTED:
             return NO_LIMIT
-        own = frameworks_of_team(self._cluster, principal)
+
+        team = set(self._cluster.access.teammates(principal))
+        holders = (self._cluster.frameworks[framework_id] for framework_id in self._outstanding.holders())
+        own = (framework for framework in holders if framework.info.principal in team)
         return max(0, most - sum(self._outstanding.count_of(framework.framework_id) for framework in own))
 
     def divide(self, allocations: list[Allocation]) -> tuple[list[Allocation], list[Allocation]]:

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
-from ...protocol.ids import Address, role_error
+from ...protocol.ids import Address, FrameworkId, role_error
 from ...protocol.messages.access import PutSecret, RemoveSecret
-from ...protocol.messages.registry import Committed, ProposalRefused, SecretRecord, SetSecret
-from ...protocol.messages.values import FrameworkInfo
-from ...protocol.ownership import LOCAL
-from ...protocol.passed_variables import PREFIX, SECRET_LABEL
+from ...protocol.messages.registry import (
+    ClusterRecords,
+    Command,
+    Committed,
+    ProposalRefused,
+    RemoveFramework,
+    SecretRecord,
+    SetSecret,
+    UpdateFramework,
+)
+from ...protocol.passed_variables import SECRET_LABEL, is_passed
 from ...protocol.senders import Sender
 from ...protocol.validation.secrets import secrets_error
 from ..actor import SECOND_US, Context, handles
@@ -17,8 +22,11 @@ from ..composition import after_commit, after_refusal, recovers, timer
 from ..registry_client import Operation, RegistryClient, request_of
 from ..tables.term_tables import TermPart, TermTables
 
-MAX_PENDING = 32
-"""Writes of one principal that wait for the registry. Each holds a value."""
+MAX_PENDING = 1_000
+MAX_PENDING_BYTES = 4 << 20
+"""Writes of one principal that wait for the registry, and their values. Each `sbatch` makes one."""
+MAX_DELETIONS = 500
+"""Of one sweep."""
 RETRY_US = 10 * SECOND_US
 """Delay after a write that failed."""
 SWEEP_US = 5 * SECOND_US
@@ -28,11 +36,6 @@ UNCLAIMED_US = 600 * SECOND_US
 
 def _name(record: SecretRecord) -> str:
     return record.path.rpartition("/")[2]
-
-
-def _claims(infos: Iterable[FrameworkInfo]) -> set[tuple[str, str]]:
-    """The owner and the name of each secret of passed variables that these frameworks have."""
-    return {(info.principal, info.labels[SECRET_LABEL]) for info in infos if SECRET_LABEL in info.labels}
 
 
 class Secrets(TermPart):
@@ -45,6 +48,11 @@ class Secrets(TermPart):
         self.registry = registry
         #: The secrets that may be encrypted with the previous key.
         self._unchecked: list[str] = []
+        #: the name of passed variables -> their paths
+        self._passed: dict[str, dict[str, None]] = {}
+        #: The paths of those that may have no job, each with the framework that has given them up, if any.
+        self._unclaimed: dict[str, FrameworkId | None] = {}
+        registry.commit_listeners.append(self._note_release)
 
     @handles(PutSecret, RemoveSecret, sender=Sender.OWNER)
     def on_order(self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret) -> None:
@@ -60,8 +68,8 @@ class Secrets(TermPart):
             self.replies.refuse(ctx, sender, message, "unauthorized", problem)
         elif not self.store.keys():
             self.replies.refuse(ctx, sender, message, "invalid", "Secrets need keys; start without --insecure")
-        elif self._pending_of(ctx.principal) >= MAX_PENDING:
-            text = f"{MAX_PENDING} secrets of '{ctx.principal}' wait for the registry; ask again"
+        elif self._has_too_many_pending(ctx.principal):
+            text = f"Too many secrets of '{ctx.principal}' wait for the registry; ask again"
             self.replies.refuse(ctx, sender, message, "full", text)
         else:
             sealed = self.store.seal(path, message.secret.data) if isinstance(message, PutSecret) else b""
@@ -71,17 +79,19 @@ class Secrets(TermPart):
             subject = ("secret", path, sealed, request_id)
             self.registry.propose(ctx, subject, command, request_of(ctx, sender, message), request_id)
 
-    def _pending_of(self, principal: str) -> int:
-        return sum(
-            operation.principal == principal and isinstance(operation.command, SetSecret)
+    def _has_too_many_pending(self, principal: str) -> bool:
+        sizes_bytes = [
+            len(operation.command.sealed)
             for operation in self.registry.pending.all()
-        )
+            if operation.principal == principal and isinstance(operation.command, SetSecret)
+        ]
+        return len(sizes_bytes) >= MAX_PENDING or sum(sizes_bytes) >= MAX_PENDING_BYTES
 
     @after_commit(SetSecret)
     def secret_set(self, ctx: Context, operation: Operation, committed: Committed) -> None:
         for key in committed.removed:
             if key.startswith("secret/"):
-                self.store.records.pop(key.removeprefix("secret/"), None)
+                self._forget(key.removeprefix("secret/"))
         for record in committed.records:
             if isinstance(record, SecretRecord):
                 self._keep(ctx, record)
@@ -106,26 +116,57 @@ class Secrets(TermPart):
 
     def _keep(self, ctx: Context, record: SecretRecord) -> None:
         self.store.records[record.path] = record
-        if _name(record).startswith(PREFIX):
+        if is_passed(record.path):
+            self._passed.setdefault(_name(record), {})[record.path] = None
+            self._unclaimed.setdefault(record.path)
+            self.timers.arm(ctx, "passed-variables", SWEEP_US)
+
+    def _forget(self, path: str) -> None:
+        record = self.store.records.pop(path, None)
+        if record is None or not is_passed(path):
+            return
+
+        self._unclaimed.pop(path, None)
+        del self._passed[_name(record)][path]
+        if not self._passed[_name(record)]:
+            del self._passed[_name(record)]
+
+    def _note_release(self, ctx: Context, command: Command, _records: ClusterRecords) -> None:
+        """Have the next sweep look at the variables of a framework that is about to end, or to get other labels."""
+        if not isinstance(command, RemoveFramework | UpdateFramework):
+            return
+        framework = self.cluster.frameworks.get(command.framework_id)
+        if framework is None:
+            return
+
+        for path in self._passed.get(framework.info.labels.get(SECRET_LABEL, ""), ()):
+            self._unclaimed[path] = command.framework_id if isinstance(command, RemoveFramework) else None
             self.timers.arm(ctx, "passed-variables", SWEEP_US)
 
     @timer("passed-variables")
     def sweep(self, ctx: Context, _rest: str) -> None:
         """Delete the passed variables whose job has ended or never came. A failed write is repeated next time."""
-        records = [record for record in self.store.records.values() if _name(record).startswith(PREFIX)]
-        if not records:
-            return
-        used = _claims(framework.info for framework in self.cluster.frameworks.values())
-        ended = _claims(framework.info for framework in self.cluster.removed.values())
-        for record in records:
-            claim = (record.principal, _name(record))
-            subject = ("sweep", record.path)
-            is_over = claim not in used and (claim in ended or ctx.now_us > record.since_us + UNCLAIMED_US)
-            if is_over and self.registry.pending.about(subject) is None:
-                self.registry.propose(ctx, subject, SetSecret(record.path, b""))
-                if self._pending_of(LOCAL) >= MAX_PENDING:
-                    break
-        self.timers.arm(ctx, "passed-variables", SWEEP_US)
+        obsolete = []
+        for path, ending_id in list(self._unclaimed.items()):
+            record = self.store.records[path]
+            claimants = self._claimants(record)
+            # The removal of a large framework takes many turns.
+            if any(claimant in self.cluster.frameworks and claimant != ending_id for claimant in claimants):
+                del self._unclaimed[path]
+            elif claimants or ctx.now_us > record.since_us + UNCLAIMED_US:
+                obsolete.append(path)
+
+        for path in obsolete[:MAX_DELETIONS]:
+            self.registry.propose(ctx, ("sweep", path), SetSecret(path, b""))
+        if self._unclaimed:
+            self.timers.arm(ctx, "passed-variables", SWEEP_US)
+
+    def _claimants(self, record: SecretRecord) -> list[FrameworkId]:
+        """Return the live and removed frameworks of the secret's owner that name it."""
+        cluster = self.cluster
+        ids = cluster.framework_index.with_variables(_name(record))
+        frameworks = (cluster.frameworks.get(name) or cluster.removed[name] for name in ids)
+        return [framework.framework_id for framework in frameworks if framework.info.principal == record.principal]
 
     def check_all(self, ctx: Context) -> None:
         """During a rotation, begin to encrypt all secrets with the current key."""

@@ -6,7 +6,7 @@ new query needs no code of its own if its rows name their framework or role, and
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property, partial
 from operator import attrgetter
 from typing import Any
@@ -14,7 +14,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from ...protocol.access import DEFAULT_ROLE, Access
-from ...protocol.ids import AgentId, FrameworkId
+from ...protocol.ids import AgentId, FrameworkId, id_number
 from ...protocol.messages.access import AccessRule, AccessTable
 from ...protocol.messages.events import ROLE_EVENT_KINDS, ClusterEvent
 from ...protocol.messages.registry import FrameworkRecord
@@ -56,11 +56,30 @@ class Viewer:
             return self._cluster.removed.values()
         return list(filter(None, map(self._cluster.removed.get, self._ids)))
 
+    def numbered_after(
+        self, number: int, among: Iterable[FrameworkId | None] | None = None
+    ) -> Iterator[FrameworkEntry | FrameworkRecord]:
+        """The visible frameworks, live or removed, with a higher number, in order. `among` may hold any ids."""
+        cluster = self._cluster
+        ids: Iterable[FrameworkId]
+        if among is None and self.sees_all:
+            ids = cluster.framework_index.after(number)
+        else:
+            chosen = self._ids if among is None else set(filter(None, among))
+            known = (name for name in chosen if name in cluster.frameworks or name in cluster.removed)
+            ids = sorted((name for name in known if self.sees(name) and id_number(name) > number), key=id_number)
+        return (cluster.frameworks.get(name) or cluster.removed[name] for name in ids)
+
+    def live_frameworks(self, framework_id: str | None) -> Collection[FrameworkEntry]:
+        """Like `frameworks`, but with an id at most that one."""
+        if not framework_id:
+            return self.frameworks()
+        framework = self._cluster.frameworks.get(FrameworkId(framework_id))
+        return [framework] if framework is not None and self.sees(framework_id) else []
+
     def completed(self) -> list[FrameworkEntry]:
         """The visible ones of the few removed frameworks whose tasks are still known."""
-        return [
-            framework for framework in self._cluster.completed if self.sees_all or framework.framework_id in self._ids
-        ]
+        return [framework for framework in self._cluster.completed if self.sees(framework.framework_id)]
 
     def events(self, events: Iterable[ClusterEvent]) -> Iterable[ClusterEvent]:
         """`events` without those of hidden frameworks, which is much faster than `visible` for their rows."""

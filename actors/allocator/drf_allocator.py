@@ -24,18 +24,30 @@ from . import run
 from .agent_pool import AgentPool
 from .backfill import beside, binds
 from .demand import WORK_PER_BATCH, Suitability, Wanted
-from .interface import Allocation, Refusal
+from .interface import Allocation, Allocator, Refusal
 from .nodes import FrameworkState, Group, RoleMember, RoleNode
 from .quota_book import QuotaBook
 from .quota_rules import idle_charges, quota_text
 from .role_tree import RoleTree
-from .state import AllocatorState
+from .state import AllocatorState, state_of
 from .vectors import Vector
 
 DECLINED_US = 600 * 1_000_000
 """No start is planned on a declined agent for this long after the filter, or it would be emptied again and again."""
 _GENERAL = ("inactive-framework", "suppressed")
 """The reasons that are given even for an agent that a constraint excludes."""
+
+
+def role_shares(allocator: Allocator, top_roles: tuple[str, ...] | None = None) -> dict[Role, int]:
+    """Return the roles' part of `Allocator.shares`. With the built-in allocator, this visits no framework."""
+    state = state_of(allocator)
+    if state is None:
+        return {role: share for role, framework, share in allocator.shares(top_roles) if framework is None}
+
+    state.refresh()
+    tree = state.tree
+    paths = tree.roles if top_roles is None else _subtrees(map(tree.roles.get, top_roles))
+    return {Role(path): tree.share_of(tree.roles[path].amounts) for path in sorted(paths)}
 
 
 def _subtrees(nodes: Iterable[RoleNode | None]) -> Iterator[str]:

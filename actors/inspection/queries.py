@@ -9,6 +9,7 @@ Sources take their frameworks from the `Viewer`, which visits no others.
 
 from __future__ import annotations
 
+import re
 from bisect import bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -19,13 +20,14 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from ...protocol.errors import InvalidInput
-from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, id_number
+from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, dns_name, id_number
 from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
 from ...protocol.messages.values import Condition, TaskSummary
 from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
+from ..allocator.drf_allocator import role_shares
 from ..allocator.interface import Allocator
 from ..allocator.offer_backoff import OfferBackoff
 from ..conditions import lasting
@@ -240,17 +242,17 @@ def _condition_row(condition: Condition) -> HostCondition:
 
 
 def _frameworks(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
-    cluster = view.cluster
-    seen: list[FrameworkEntry | FrameworkRecord]
-    if "framework_id" in match:  # clients poll this while they wait for a framework
-        framework_id = FrameworkId(match["framework_id"])
-        entry = cluster.frameworks.get(framework_id) or cluster.removed.get(framework_id)
-        seen = [entry] if entry is not None and view.viewer.sees(framework_id) else []
-    else:
-        seen = [*view.viewer.frameworks(), *view.viewer.removed()]
-    known = [(number, framework) for framework in seen if (number := id_number(framework.framework_id)) > after]
-    known.sort(key=lambda pair: pair[0])
-    for number, framework in known:
+    index = view.cluster.framework_index
+    among: Iterable[FrameworkId | None] | None = None
+    if "framework_id" in match:
+        among = [FrameworkId(match["framework_id"])]
+    elif re.fullmatch(r"[0-9]{1,18}", match.get("number", "")):
+        among = [index.at_or_before(int(match["number"]))]
+    elif "name" in match:
+        among = index.named(dns_name(match["name"]))
+
+    for framework in view.viewer.numbered_after(after, among):
+        number = id_number(framework.framework_id)
         work = 1 + len(framework.tasks) // TASKS_PER_CANDIDATE if isinstance(framework, FrameworkEntry) else 1
         yield str(number), partial(framework_row, view, framework), work
 
@@ -335,10 +337,11 @@ def _ends_in_ms(framework: FrameworkEntry, now_us: int) -> int | None:
 
 def _roles(view: View, match: Mapping[str, str], after: str) -> Iterator[Candidate]:
     """Every role in use, with its weight and dominant share in millionths."""
-    found = view.allocator.shares(view.viewer.top_roles)
-    seen = view.viewer.frameworks()
-    shares = {role: share for role, framework, share in found if framework is None}
-    members = Counter(role for framework in seen for role in framework.info.roles)
+    shares = role_shares(view.allocator, view.viewer.top_roles)
+    members = view.cluster.role_members
+    if not view.viewer.sees_all:
+        members = Counter(role for framework in view.viewer.frameworks() for role in framework.info.roles)
+
     for role in sorted({*shares, *members, *view.cluster.weights, *view.cluster.quotas}):
         if role > after:
             row: RoleRow = {
@@ -368,7 +371,8 @@ def _tasks(view: View, match: Mapping[str, str], start: tuple[int, ...]) -> Iter
     of_summary = {key: f"summary.{key}" for key in TaskSummary.__struct_fields__}
     paths = {key: key for key in TaskEntry.__struct_fields__} | of_summary
     wanted = [(attrgetter(paths[key]), value) for key, value in match.items() if key in paths]
-    for section, frameworks in enumerate((view.viewer.frameworks(), view.viewer.completed())):
+    live = view.viewer.live_frameworks(match.get("framework_id"))
+    for section, frameworks in enumerate((live, view.viewer.completed())):
         for framework in sorted(frameworks, key=lambda f: f.number):
             here = (section, framework.number)
             if here < start[:2] or match.get("framework_id", framework.framework_id) != framework.framework_id:

@@ -12,6 +12,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.watching import MeasureTerm, TermMeasured
 from ...protocol.senders import Sender
 from ..actor import Context, handles
+from ..allocator.drf_allocator import role_shares
 from ..metrics.mesos_names import MESSAGE_METRICS, RELAY_METRICS
 from ..metrics.series import Histogram, Metrics, series
 from ..registry_client import RegistryClient
@@ -74,7 +75,7 @@ class TermMetrics(TermPart):
             found["allocator/mesos/allocation_runs"] = float(allocator.runs)
             found |= timer_metrics("allocator/mesos/allocation_run_ms", allocator.run_times_ms)
             found |= allocator.run_durations.series("allocator_run_duration_seconds")
-        shares = [(role, share) for role, framework, share in allocator.shares() if role and framework is None]
+        shares = [(role, share) for role, share in role_shares(allocator).items() if role]
         for role, share in nsmallest(MAX_ROLES, shares, key=_level):
             found[f"allocator/mesos/roles/{role}/shares/dominant"] = share / 1e6
             found[series("role_dominant_share_ratio", role)] = share / 1e6

@@ -261,7 +261,7 @@ def _why_task(view: View, match: Mapping[str, str]) -> Iterator[Explanation]:
     task_id = match["task_id"]
     framework_id = match.get("framework_id")
     found = False
-    for framework in (*view.viewer.frameworks(), *view.viewer.completed()):
+    for framework in (*view.viewer.live_frameworks(framework_id), *view.viewer.completed()):
         if framework_id not in (None, "", framework.framework_id):
             continue
         for group in task_groups(framework, task_id):

@@ -7,7 +7,7 @@ everything else at once. `consistency.py` checks both.
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -122,6 +122,8 @@ class ClusterState:
         """Is told of each framework that may have connected, left, ended, or stopped its last task."""
         #: the frameworks that have subscribed, ended, or been woken by this handler, for the event `framework_changed`
         self.changed_frameworks: dict[FrameworkEntry, None] = {}
+        #: role -> the number of its live frameworks
+        self.role_members: Counter[Role] = Counter()
         self.batch_count = 0
         self.task_count = 0
         #: (the principal of its process, the mailbox of an assigned scheduler) -> its job's owner
@@ -285,6 +287,7 @@ class ClusterState:
             if record.info.principal not in TRUSTED:
                 entry.usage = self.usages.setdefault(record.info.principal, PrincipalUsage())
             self.frameworks[record.framework_id] = entry
+            self.role_members.update(entry.info.roles)
             self.batch_count += is_batch(entry.job)
             self.allocator.add_framework(entry.framework_id, record.info.roles, ())
             self.allocator.set_framework_active(entry.framework_id, active=False)
@@ -295,11 +298,19 @@ class ClusterState:
 
     def set_info(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
         """Replace a framework's info, and tell the allocator what its labels ask for."""
+        self._leave_roles(entry)
+        self.role_members.update(info.roles)
         entry.info = info
         self.framework_index.put(entry.framework_id, info)
         state = state_of(self.allocator)
         if state is not None:
             state.set_preferences(entry.framework_id, _preferences_of(entry))
+
+    def _leave_roles(self, entry: FrameworkEntry) -> None:
+        for role in entry.info.roles:
+            self.role_members[role] -= 1
+            if not self.role_members[role]:
+                del self.role_members[role]
 
     def connect_framework(self, entry: FrameworkEntry, address: Address) -> None:
         self.disconnect_framework(entry)
@@ -355,6 +366,7 @@ class ClusterState:
             self.pop_unreachable(entry, task_id)
 
         del self.frameworks[entry.framework_id]
+        self._leave_roles(entry)
         self.batch_count -= is_batch(entry.job)
         self.changed_frameworks[entry] = None
         _discard(self.frameworks_of, entry.info.principal, entry)

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 
 from ...protocol.decoded_size import decoded_bytes
 from ...protocol.ids import FrameworkId, Role, node_of
+from ...protocol.messages.jobs import is_batch
 from ...protocol.resources.bundle import Resources, total
 from .cluster_state import ClusterState
 from .entries import AgentEntry, FrameworkEntry, update_bytes
@@ -21,6 +23,7 @@ def contradictions(cluster: ClusterState, offers: OfferTable) -> list[str]:
         found += _framework(cluster, framework)
     found += _addresses(cluster)
     found += _usages(cluster)
+    found += _counts(cluster)
     found += _offers(cluster, offers)
     silent = {agent.agent_id for agent in cluster.agents.values() if not agent.registered}
     if silent != set(cluster.not_reregistered):
@@ -83,6 +86,16 @@ def _framework(cluster: ClusterState, framework: FrameworkEntry) -> Iterator[str
             yield f"{where} has task {task_id} both alive and unreachable"
         if len({status.update_id for status in task.waiting}) != len(task.waiting):
             yield f"{where}: task {task_id} waits for one acknowledgement twice"
+
+
+def _counts(cluster: ClusterState) -> Iterator[str]:
+    frameworks = cluster.frameworks.values()
+    if cluster.task_count != sum(len(framework.tasks) for framework in frameworks):
+        yield f"{cluster.task_count} is not the number of tasks"
+    if cluster.batch_count != sum(is_batch(framework.job) for framework in frameworks):
+        yield f"{cluster.batch_count} is not the number of batches"
+    if cluster.role_members != Counter(role for framework in frameworks for role in framework.info.roles):
+        yield f"{cluster.role_members} are not the roles' frameworks"
 
 
 def _usages(cluster: ClusterState) -> Iterator[str]:

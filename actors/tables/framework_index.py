@@ -1,11 +1,13 @@
-"""An index of frameworks by owner, top-level role and name, so that a query need not visit the others."""
+"""An index of frameworks by number, owner, top-level role, name and passed variables, so that nobody visits all."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from bisect import bisect_left, insort
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
-from ...protocol.ids import FrameworkId, dns_name, qualified_name
+from ...protocol.ids import FrameworkId, dns_name, id_number, qualified_name
 from ...protocol.messages.values import FrameworkInfo
+from ...protocol.passed_variables import SECRET_LABEL
 
 Key = tuple[str, str]
 
@@ -16,17 +18,23 @@ class FrameworkIndex:
     def __init__(self) -> None:
         self._ids: dict[Key, dict[FrameworkId, None]] = {}
         self._keys: dict[FrameworkId, tuple[Key, ...]] = {}
+        self._by_number: list[tuple[int, FrameworkId]] = []
 
     def put(self, framework_id: FrameworkId, info: FrameworkInfo) -> None:
         """Enter a framework, or its new info."""
         self.drop(framework_id)
+        insort(self._by_number, (id_number(framework_id), framework_id))
         self._keys[framework_id] = _keys_of(info)
         for key in self._keys[framework_id]:
             self._ids.setdefault(key, {})[framework_id] = None
 
     def drop(self, framework_id: FrameworkId) -> None:
         """Remove a framework, if it is known."""
-        for key in self._keys.pop(framework_id, ()):
+        if framework_id not in self._keys:
+            return
+
+        del self._by_number[bisect_left(self._by_number, (id_number(framework_id), framework_id))]
+        for key in self._keys.pop(framework_id):
             del self._ids[key][framework_id]
             if not self._ids[key]:
                 del self._ids[key]
@@ -40,6 +48,24 @@ class FrameworkIndex:
         return list(
             dict.fromkeys(framework_id for key in _keys(principal, roles) for framework_id in self._ids.get(key, ()))
         )
+
+    def after(self, number: int) -> Iterator[FrameworkId]:
+        """Yield the frameworks with a higher number, in order."""
+        for position in range(bisect_left(self._by_number, (number + 1,)), len(self._by_number)):
+            _, framework_id = self._by_number[position]
+            yield framework_id
+
+    def at_or_before(self, number: int) -> FrameworkId | None:
+        """Return the framework with this number, or else with the next lower one."""
+        position = bisect_left(self._by_number, (number + 1,))
+        if not position:
+            return None
+        _, framework_id = self._by_number[position - 1]
+        return framework_id
+
+    def with_variables(self, secret_name: str) -> Collection[FrameworkId]:
+        """Return the frameworks whose label names this secret of passed variables."""
+        return self._ids.get(("variables", secret_name), ())
 
     def named(self, name: str) -> Collection[FrameworkId]:
         """Return the frameworks whose `dns_name` is `name`."""
@@ -56,7 +82,10 @@ def ending_of(roles: Sequence[str]) -> str:
 
 
 def _keys_of(info: FrameworkInfo) -> tuple[Key, ...]:
-    return *_keys(info.principal, info.roles), ("name", dns_name(info.name)), ("ending", ending_of(info.roles))
+    keys = [*_keys(info.principal, info.roles), ("name", dns_name(info.name)), ("ending", ending_of(info.roles))]
+    if SECRET_LABEL in info.labels:
+        keys.append(("variables", info.labels[SECRET_LABEL]))
+    return tuple(keys)
 
 
 def _keys(principal: str, roles: Iterable[str]) -> tuple[Key, ...]:

@@ -137,6 +137,10 @@ class OfferTable:
     def of_framework(self, framework: FrameworkId) -> list[OfferId]:
         return list(self._of_framework.get(framework, ()))
 
+    def holders(self) -> Iterable[FrameworkId]:
+        """The frameworks that have offers."""
+        return self._of_framework.keys()
+
     def count_of(self, framework: FrameworkId) -> int:
         """Return the number of the framework's offers, in constant time."""
         return len(self._of_framework.get(framework, ()))

@@ -6,7 +6,6 @@ The leader reads neither request nor log, which come from users; `listing` does 
 
 from __future__ import annotations
 
-from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from itertools import chain, islice
@@ -48,34 +47,28 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
     except ValueError:
         raise InvalidInput("ids and age_s must be whole numbers") from None
 
-    jobs = _visible_jobs(view, since_us)
-    numbers = sorted(jobs)
+    among = None
     if raw_ids is not None:
         # An array's tasks have the numbers that follow its own, so an id belongs to the last job at or before it.
-        positions = {bisect_right(numbers, raw_id) - 1 for raw_id in raw_ids}
-        numbers = [numbers[position] for position in sorted(positions) if position >= 0]
+        among = map(view.cluster.framework_index.at_or_before, raw_ids)
 
     completed = {framework.framework_id: framework for framework in view.cluster.completed}
 
-    def candidate(number: int) -> Candidate:
-        job = jobs[number]
+    def candidate(job: FrameworkEntry | FrameworkRecord) -> Candidate:
+        number = id_number(job.framework_id)
         framework = view.cluster.frameworks.get(job.framework_id) or completed.get(job.framework_id)
         tasks = _tasks_of(framework, with_ended="ended_tasks" in match)
         cost = 1 + len(tasks) // TASKS_PER_CANDIDATE
         return str(number), partial(_row, view, job, tasks), cost
 
-    return (candidate(number) for number in numbers if number > after)
+    return (candidate(job) for job in view.viewer.numbered_after(after, among) if _is_listed(job, since_us))
 
 
-def _visible_jobs(view: View, since_us: int) -> dict[int, FrameworkEntry | FrameworkRecord]:
-    """Return the Slurm jobs that the asker may see, by number, without those that ended before `since_us`."""
-    frameworks: list[FrameworkEntry | FrameworkRecord] = [*view.viewer.frameworks()]
-    frameworks.extend(record for record in view.viewer.removed() if record.since_us >= since_us)
-    return {
-        id_number(framework.framework_id): framework
-        for framework in frameworks
-        if framework.job is not None and LABEL in framework.info.labels
-    }
+def _is_listed(framework: FrameworkEntry | FrameworkRecord, since_us: int) -> bool:
+    """Whether it is a Slurm job that did not end before `since_us`."""
+    if isinstance(framework, FrameworkRecord) and framework.since_us < since_us:
+        return False
+    return framework.job is not None and LABEL in framework.info.labels
 
 
 def _tasks_of(framework: FrameworkEntry | None, *, with_ended: bool) -> list[TaskEntry]:

@@ -571,7 +571,7 @@ def test_a_job_reserves_numbers_and_is_never_job_0(version: int, numbers: list[i
 
 
 @pytest.mark.parametrize(("name", "size_bytes", "most"), [("a", 1, 2), (PREFIX, 1, 32), (PREFIX, 1 << 15, 4)])
-def test_passed_variables_count_by_their_size(
+def test_in_version_6_passed_variables_count_by_their_size(
     name: str, size_bytes: int, most: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("mesos_actor.raft.registry_state.MAX_SECRETS", 2)
@@ -580,3 +580,18 @@ def test_passed_variables_count_by_their_size(
     outcomes = [apply(s, SetSecret(f"*/{name}{at}", bytes(size_bytes), ALICE)) for at in range(40)]
 
     assert most == sum(isinstance(one, Applied) for one in outcomes)
+
+
+def test_passed_variables_have_limits_of_their_own(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name, limit in (("MAX_SECRETS", 1), ("MAX_PASSED_BYTES", 1 << 16), ("MAX_ALL_PASSED_BYTES", 3 << 15)):
+        monkeypatch.setattr(f"mesos_actor.raft.registry_state.{name}", limit)
+    s = state()
+
+    def count_accepted(owner: Principal, prefix: str) -> int:
+        commands = (SetSecret(f"*/{prefix}{owner}{at}", bytes(1 << 14), owner) for at in range(9))
+        return sum(isinstance(apply(s, command), Applied) for command in commands)
+
+    assert [count_accepted(ALICE, PREFIX), count_accepted(BOB, PREFIX), count_accepted(ALICE, "")] == [4, 2, 1]
+    apply(s, SetSecret(f"*/{PREFIX}{ALICE}0", b""))
+    assert count_accepted(BOB, PREFIX + "more") == 1
+    assert RegistryState.load(s.records()).passed_bytes == s.passed_bytes

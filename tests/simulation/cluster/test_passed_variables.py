@@ -43,3 +43,17 @@ def test_a_teammate_can_neither_replace_nor_use_them() -> None:
     sim.run(5)
 
     assert [sim.leader.cluster.removed[one].outcome == "finished" for one in jobs] == [True, False]
+
+
+def test_those_of_a_waiting_job_are_not_looked_at_until_it_ends() -> None:
+    sim = teams()
+    assert ask(sim, "alice", secret(NAME, "ads")).ok
+    info = FrameworkInfo("job", roles=(Role("ads"),), failover_timeout_ms=YEAR_MS, labels={SECRET_LABEL: NAME})
+    job = ask(sim, "alice", Subscribe(info, operation_id=ID)).framework_id
+    sim.run(11)
+    assert not sim.leader.led.tables.timers.is_armed("passed-variables")
+
+    assert ask(sim, "alice", Teardown(job, operation_id=ID)).ok
+    sim.run(6)
+
+    assert NAME not in {row["name"] for row in rows(sim, "alice", "secrets")}

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import cProfile
 import random
 from typing import Any
 
 import pytest
 
+from mesos_actor.actors.master_parts.offers import Offers
 from mesos_actor.actors.tables.cluster_state import ClusterState
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
 from mesos_actor.features.jobs.hosting.pools import SchedulerPools
@@ -80,6 +82,77 @@ def test_every_kind_of_wait_is_a_record_that_a_new_leader_only_reads() -> None:
     assert outcome(sim, held) == "finished"
     assert queue.started == [running, for_room, for_job, for_time, held]
     sim.check()
+
+
+def starts_across_a_failover() -> list[int]:
+    """Fail over between two tasks of an array whose next scheduler is slow to start. Returns the jobs' numbers."""
+    queue = Queue()
+    sim = queue.sim
+    jobs = [queue.submit(seconds=5, instances=2), queue.submit(), queue.submit()]
+    assert queue.with_scheduler() == jobs[:1]
+
+    sim.master.crash()
+    sim.run(1)
+    sim.master.start()
+    sim.until(lambda: bool(processes(sim)))
+    processes(sim)[0].pause(2_500_000)
+    assert {outcome(sim, job) for job in jobs} == {"finished"}
+    return [jobs.index(job) for job in queue.started]
+
+
+def test_nobody_overtakes_a_job_whose_scheduler_is_returning() -> None:
+    assert starts_across_a_failover() == [0, 0, 1, 2]
+
+
+def test_planted_bug_a_new_leader_offers_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(Offers, "await_demand", lambda *_: None)
+
+    assert starts_across_a_failover() == [0, 1, 0, 2]
+
+
+def test_jobs_that_get_room_together_start_in_order_however_slowly_they_wake() -> None:
+    queue = Queue()
+    jobs = [queue.submit(seconds=5), *(queue.submit(cpus=1) for _ in range(6))]
+    assert queue.with_scheduler() == jobs[:1]
+    queue.sim.until(lambda: len(queue.sim.leader.offers) == 4)
+
+    processes(queue.sim)[0].pause(8_000_000)
+
+    assert {outcome(queue.sim, job) for job in jobs} == {"finished"}
+    assert queue.started == jobs
+
+
+def test_an_array_is_dormant_between_its_tasks_and_a_gang_gets_all_its_room() -> None:
+    queue = Queue()
+    array = queue.submit(instances=2)
+    spec = batch(seconds=20, instances=2, cpus=2)
+    spec["task"][0]["gang"] = True
+    gangs = [submit(queue.sim, "batch", spec, "bob") for _ in range(2)]
+
+    assert queue.with_scheduler() == gangs[:1]
+    assert rows(queue.sim, "frameworks", number="0")[0]["progress"]["done"] == 1
+    assert {outcome(queue.sim, job) for job in (array, *gangs)} == {"finished"}
+
+
+def test_a_submission_with_its_queries_and_its_run_costs_the_same_beside_more_jobs() -> None:
+    queue = Queue(invariants=False)
+    sim = queue.sim
+    calls = []
+    for held in (2, 100):
+        for _ in range(held):
+            submit(sim, "batch", batch(hold=True))
+        sim.run(10)
+
+        with cProfile.Profile() as profile:
+            job = queue.submit()
+            rows(sim, "roles")
+            rows(sim, "slurm/jobs", ids="1")
+            rows(sim, "frameworks", number="1")
+            rows(sim, "tasks", framework_id=job)
+            sim.run(10)
+        calls.append(sum(entry.callcount for entry in profile.getstats() if "/actors/" in str(entry.code)))
+
+    assert calls[1] < calls[0] + 100
 
 
 def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:

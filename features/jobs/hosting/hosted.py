@@ -38,6 +38,7 @@ from ....protocol.messages.jobs import (
 from ....protocol.messages.records import SubscriptionRecord, UserRecord
 from ....protocol.messages.scheduler import (
     Acknowledge,
+    Decline,
     Instruction,
     Offers,
     OperationResult,
@@ -398,6 +399,9 @@ class HostedScheduler(Actor):
         if isinstance(send.message, Subscribe):  # epochs take the place of incarnations
             self._reported = None
             send = Send(send.to, replace(send.message, info=self._submission.info(send.message.info), force=True))
+
+        if isinstance(send.message, Decline):  # the offer comes again, and must not cost a restart each time
+            self._busy_us = ctx.now_us + send.message.filters.refuse_ms * 1_000 + REPORT_DELAY_US
 
         is_urgent = not isinstance(send.message, Acknowledge)
         if isinstance(send.message, RequestDemand | Revive) and not (self._is_urgent or self._is_next_urgent):

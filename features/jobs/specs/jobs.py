@@ -430,7 +430,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     start_at: int = 0
     """Start nothing before this Unix time. `submit --start-at` also takes a date, a time of day or a delay."""
     failover_timeout: Duration = "1h"
-    """How long the tasks keep running if the job's scheduler is down. The cluster waits at least 10 minutes."""
+    """How long the tasks keep running if its scheduler keeps failing. The cluster waits at least 10 minutes."""
     output_marker: str = ""
     """Set by `submit`: the subdirectory by which tasks recognize the directories of `stdout` and `stderr`."""
 
@@ -636,7 +636,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     update: UpdateSpec = UpdateSpec()
     """How the copies are replaced when the service changes."""
     failover_timeout: Duration = "7d"
-    """How long the copies keep running without the scheduler. A change takes effect at the scheduler's next start."""
+    """How long the copies keep running if the scheduler keeps failing. A change takes effect at its next start."""
     labels: dict[str, str] = {}
     """Arbitrary metadata, shown by `service list --json`."""
     kill_grace: Duration = "10s"

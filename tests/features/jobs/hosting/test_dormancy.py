@@ -15,7 +15,7 @@ from mesos_actor.features.jobs.hosting.pools import SchedulerPools
 from mesos_actor.protocol.ids import FrameworkId, OperationId
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.jobs import ReadJob
-from mesos_actor.protocol.messages.scheduler import Teardown
+from mesos_actor.protocol.messages.scheduler import Decline, Teardown
 from mesos_actor.raft.node_settings import NodeSettings
 from mesos_actor.simulation.world.containers import run_of
 from mesos_actor.testing import InvariantViolation, Run, cluster
@@ -33,7 +33,7 @@ class Queue:
 
     def __init__(self, **options: Any) -> None:
         self.started: list[FrameworkId] = []
-        self.sim = cluster(agents=1, resources="cpus:4;mem:4096", runs=self._run, **options)
+        self.sim = cluster(agents=1, resources="cpus:4;mem:4096;ports:[31000-31009]", runs=self._run, **options)
 
     def _run(self, launch: LaunchContainer) -> Run:
         self.started.append(launch.framework_id)
@@ -153,6 +153,20 @@ def test_a_submission_with_its_queries_and_its_run_costs_the_same_beside_more_jo
         calls.append(sum(entry.callcount for entry in profile.getstats() if "/actors/" in str(entry.code)))
 
     assert calls[1] < calls[0] + 100
+
+
+def test_a_job_that_keeps_declining_is_not_restarted_for_each_offer() -> None:
+    sim = cluster(agents=1, resources="cpus:4;mem:4096")
+    sent: list[type] = []
+    for kind in (ReadJob, Decline):
+        sim.world.listen(kind, lambda _host, message: sent.append(type(message)))
+    spec = batch(instances=2, cpus=2)
+    spec["task"][0]["gang"] = True  # it needs a port
+
+    submit(sim, "batch", spec)
+    sim.run(20)
+
+    assert sent.count(ReadJob) == 1 < sent.count(Decline)
 
 
 def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:

@@ -45,6 +45,7 @@ from .registry_client import COLLECT_INTERVAL_US, RegistryClient
 from .settings import MasterSettings
 from .sharing.gang_launches import GangLaunches
 from .sharing.host_facts import MasterFacts
+from .sharing.past_use import PastUseWriter
 from .sharing.preemption import Preemption
 from .sharing.quotas import Quotas
 from .tables.consistency import contradictions
@@ -121,6 +122,8 @@ class LeaderTerm:
         self.authorizer.on_change = self.offers.apply_access
         self.preemption = Preemption(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)
+        self.past_use = PastUseWriter(tables, self.registry)
+        self.launches.on_tasks = self.agents.on_tasks = self.past_use.note_tasks
 
         self.extensions = Extensions()
         for create in extensions:

@@ -48,6 +48,7 @@ from ..protocol.messages.registry import (
     MarkGone,
     MarkUnreachable,
     MemberRecord,
+    PastUseRecord,
     QuotaRecord,
     RedeemInvitation,
     RemoveFramework,
@@ -58,6 +59,7 @@ from ..protocol.messages.registry import (
     SetCordon,
     SetJobWait,
     SetMaintenance,
+    SetPastUse,
     SetQuotas,
     SetSecret,
     SetWeight,
@@ -539,6 +541,12 @@ def _set_weight(state: RegistryState, _cluster: ClusterRecord, command: SetWeigh
     return Applied((record,), state.make_room())
 
 
+def _set_past_use(state: RegistryState, _cluster: ClusterRecord, command: SetPastUse) -> Applied:
+    record = PastUseRecord(command.time_us, command.averages)
+    state.put(record)
+    return Applied((record,))
+
+
 def _set_access(state: RegistryState, _cluster: ClusterRecord, command: SetAccess) -> Applied | NotApplied:
     try:
         record = AccessRecord(changed_table(state.access.table, command.rules, command.removed, command.enforced))
@@ -641,6 +649,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     AppendToJob: _append_to_job,
     SetJobWait: _set_job_wait,
     SetWeight: _set_weight,
+    SetPastUse: _set_past_use,
     SetQuotas: _set_quotas,
     CollectRecords: _collect,
     SetCordon: _set_cordon,

@@ -31,6 +31,7 @@ from ..allocator.drf_allocator import role_shares
 from ..allocator.interface import Allocator
 from ..allocator.offer_backoff import OfferBackoff
 from ..conditions import lasting
+from ..forecast.forecast import ForecastCache
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.event_journal import EventJournal
@@ -54,6 +55,7 @@ TASKS_PER_CANDIDATE = 16
 """Summing the resources of this many tasks costs as much as one row."""
 REPORTS_DUE_US = 30_000_000
 """A new leader waits this long for its agents before it says that the tasks of a removed framework have stopped."""
+_READ_THEIR_MATCH = ("why", "endpoints", "fit", "queue", "timeline", "shares")
 _NUMBER_OF = attrgetter("number")
 Candidate = tuple[str, Callable[[], Mapping[str, Any]] | None, int]
 """(position, function that builds the row or None if it does not match, cost in candidates)"""
@@ -78,6 +80,7 @@ class View(msgspec.Struct, frozen=True):
     backoff: OfferBackoff
     journal: EventJournal
     viewer: Viewer
+    forecasts: ForecastCache
     conditions: tuple[Condition, ...] = ()
     """The masters' conditions."""
     elected_us: int = 0
@@ -103,7 +106,7 @@ def answer(view: View, query: Query, sources: Sources) -> QueryResult | str:
     except InvalidInput as error:
         return f"Query.match: {error}"
     limit = min(query.limit, MAX_PAGE)
-    fields = {} if query.what in ("why", "endpoints", "fit") or "/" in query.what else query.match
+    fields = {} if query.what in _READ_THEIR_MATCH or "/" in query.what else query.match
     rows: list[str] = []
     last = ""
     scanned = 0

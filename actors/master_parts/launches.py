@@ -12,7 +12,7 @@ Source: Mesos src/master/master.cpp `accept`, `_accept`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -157,6 +157,8 @@ class Launches(TermPart):
         self.operations = operations
         self.job_keys = job_keys
         self.limits = offers.limits
+        self.on_tasks: Callable[[Context], None] = lambda _ctx: None
+        """Called when tasks are sent to an agent."""
 
     @handles(Accept, sender=Sender.FRAMEWORK)
     def on_accept(self, ctx: Context, framework: FrameworkEntry, message: Accept) -> None:
@@ -543,6 +545,7 @@ class Launches(TermPart):
         if grant.array is not None and len(tasks) == len(grant.array.tasks):
             grant.queued_indexes = self._queue_array(framework, grant, grant.array)
 
+        self.on_tasks(ctx)
         order = RunTasks(
             term,
             framework.framework_id,

@@ -19,6 +19,7 @@ from ..access.visibility import Viewer
 from ..actor import Context, handles
 from ..composition import after_commit, recovers
 from ..conditions import Conditions
+from ..forecast.forecast import ForecastCache
 from ..inspection import endpoints, queries
 from ..inspection.held_queries import HeldQueries
 from ..problems import explanations
@@ -49,6 +50,7 @@ class Operators(TermPart):
         self.instructions: dict[FrameworkId, dict[OperationId, Address]] = {}
         #: problems of the masters, as reported by our registry
         self.conditions = Conditions(lambda _ctx: None)
+        self.forecasts = ForecastCache(offers.allocator_state, self.cluster.flush)
         self.held = HeldQueries(tables, self._answer)
         #: The queries. A feature may add some as `FEATURE/NAME`, which read their `match` themselves.
         self.sources = dict(explanations.SOURCES)
@@ -164,6 +166,7 @@ class Operators(TermPart):
             self.backoff,
             self.journal,
             Viewer(self.cluster, ctx.principal if principal is None else principal),
+            self.forecasts,
             self.conditions.all,
             elected_us=self.term.since_us,
         )

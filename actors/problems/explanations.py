@@ -20,7 +20,8 @@ from ..access.principal_limits import PrincipalLimits
 from ..allocator.interface import Refusal
 from ..allocator.quota_rules import KEPT_FOR
 from ..conditions import obstacles
-from ..inspection import queries, reservations
+from ..forecast.forecast import HOPELESS
+from ..inspection import queries, queue, reservations
 from ..inspection.consumption import limit_in_the_way, quota_rows
 from ..inspection.queries import (
     Candidate,
@@ -94,7 +95,10 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
     possible = [shape for shape in shapes if not _lack(shape, capacity)]
     if shapes and not possible:
         missing = _lack(shapes[0], capacity)
-        advice = f"even when empty, it lacks {_text(missing)}: ask for less, or add a larger host"
+        advice = f"even when empty, it lacks {_text(missing)}: "
+        advice += (
+            "wait for another host" if _needs_only_patience(view, framework) else "ask for less, or add a larger host"
+        )
         return {"missing": missing, "holders": [], "advice": advice}
 
     def share(some: dict[str, float]) -> float:
@@ -114,7 +118,14 @@ def shortage(view: View, framework: FrameworkEntry, agent: AgentEntry, role: Rol
         who = f"{name} ({holder})" if view.viewer.sees(holder) else "another team"
         named.append(f"{who} holds {_text(relevant)} in {how}")
     advice = f"free {_text(missing) or 'resources'}, or add a host"
+    if _needs_only_patience(view, framework):
+        advice = f"wait for {_text(missing) or 'resources'}"
     return {"missing": missing, "holders": holders, "advice": "; ".join((advice, *named))}
+
+
+def _needs_only_patience(view: View, framework: FrameworkEntry) -> bool:
+    standing = view.forecasts.standing(framework.framework_id, view.now_us)
+    return standing is not None and standing.reason not in HOPELESS
 
 
 def _held(view: View, agent: AgentEntry, role: Role) -> dict[tuple[FrameworkId, str], Resources]:
@@ -325,6 +336,10 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     limit = limit_in_the_way(view, info.roles, waiting)
 
     text = _standing(view, framework)
+    place = queue.queue_row_of(view, framework.framework_id)
+    if place is not None and not view.offers.count_of(framework.framework_id):
+        text = "It waits in the queue"
+
     lost_roles = [role for role in info.roles if not view.cluster.access.may_use_role(info.principal, role)]
     if lost_roles:
         text = f"Its owner may not use the role '{lost_roles[0]}' any more, so it gets no offers there"
@@ -332,7 +347,11 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     findings: JobFindings = {"events": _recent(view, framework_id=framework.framework_id)}
     if limit:
         findings["limit"] = limit
-    return _explain_job(framework_row(view, framework), text, findings)
+
+    job = framework_row(view, framework)
+    if place is not None:
+        job["queue"] = place
+    return _explain_job(job, text, findings)
 
 
 def _explain_job(job: JobRow, text: str, findings: JobFindings) -> ExplainedJob:
@@ -419,6 +438,7 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
 SOURCES: queries.Sources = {
     **listing.SOURCES,
     **queries.SOURCES,
+    **queue.SOURCES,
     "why": (_why, number_place),
     "events": (_events, _event_place),
     "audit": (_audit, _event_place),

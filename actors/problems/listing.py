@@ -385,8 +385,8 @@ def _of_fault(
         case "starved":
             severity = "warning"
             title = f"{name} has no running task"
-            text = f"No host takes {counted(fault.count, 'task')} of {_needs(progress)}."
-            remedy = "Wait for other work to end, add a host, or ask for less."
+            text = f"It waits in the queue with {counted(fault.count, 'task')} of {_needs(progress)}."
+            remedy = "See its place, the reason and the expected start."
             line = why
         case "run-failed":
             severity = "warning"

@@ -2,5 +2,5 @@
 
 `quotas` takes operators' orders and passes them to the allocator. `preemption` makes room for waiting tasks: `victims`
 plans whom it ends. `gang_launches` launches all or nothing. `oversubscription` is the agent's part that lends unused
-resources.
+resources. `past_use` keeps the decayed shares in the registry.
 """

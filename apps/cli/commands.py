@@ -57,6 +57,7 @@ COMMANDS = {
     "history": Entry("history.history", "List past tasks and jobs, and usage by day."),
     "trace": Entry("history.trace", "Show how long each step of a task took."),
     "roles": Entry("show.roles", "List the roles, with their weights and shares."),
+    "shares": Entry("show.shares", "List the holdings, past use and rank of roles and users."),
     "reservations": Entry("operators.volumes.reservations", "List the reserved resources."),
     "offers": Entry("show.offers", "List the offers that are not answered yet."),
     "endpoints": Entry("discovery.endpoints", "List the addresses of a service's ready copies."),
@@ -95,7 +96,7 @@ GROUPS = {
     "task": "tasks top kill signal attach trace",
     "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
     "cluster": "init invite join context masters keys reload registry events audit endpoints dns",
-    "team": "access secret quota weight roles",
+    "team": "access secret quota weight roles shares",
     "dev": "frameworks offers teardown sim replay chaos completion",
 }
 """The members of each group. In its group, `tasks` is `list`."""

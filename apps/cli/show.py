@@ -1,4 +1,4 @@
-"""Read-only commands: jobs, show, hosts, tasks, why, top, frameworks, offers, roles."""
+"""Read-only commands: jobs, show, hosts, tasks, why, top, frameworks, offers, roles, shares."""
 
 import sys
 from collections.abc import Sequence
@@ -178,6 +178,17 @@ def roles(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
     print_rows(cluster.query("roles"), ROLES, as_json, "no roles in use")
 
 
+@listing
+def shares(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """Who goes first: what each role and user holds, their past use, and their rank.
+
+    The lowest sum of SHARE and PAST USE, divided by WEIGHT, has rank 1: among sibling roles, and among a role's users.
+    """
+    from .views.queue_view import SHARES
+
+    print_rows(cluster.query("shares"), SHARES, as_json, "nobody has used the cluster")
+
+
 @watchable
 def why(
     subject: Annotated[str, Argument(metavar="JOB|TASK|HOST", help="A name, a job's number, or an id.")],
@@ -186,7 +197,7 @@ def why(
     cluster: Connection = CLUSTER,
     as_json: AsJson = False,
 ) -> None:
-    """Why it is not running: which hosts cannot take it, who holds what is missing, and what would help.
+    """Why it is not running: its place in the queue, its expected start, and what keeps it from each host.
 
     Of a batch or a service it also shows the progress, and of a host what runs there.
 

@@ -1,8 +1,9 @@
 """Reads of what the mirror lacks. Each is one question to the leader or to an agent, made when a page asks for it.
 
-    GET /page/read?what=definition|actors|addresses&id=JOB
+    GET /page/read?what=definition|actors|addresses|place&id=JOB
     GET /page/read?what=launch|files|file&id=JOB&task=TASK&path=…&after=…&offset=…
     GET /page/read?what=usage&host=AGENT
+    GET /page/read?what=queue|timeline|shares
 
 The answer is JSON, which has only an `error` if the question has failed. A gateway asks with the cluster's key, so
 the reader's rights are checked here.
@@ -44,6 +45,8 @@ MAX_READS = 200
 """Limit on unanswered reads. A team gets half of what the others leave."""
 TIMEOUT_US = 5 * SECOND_US
 PIECE_BYTES = 256 << 10
+MAX_ROWS = {"queue": 200, "timeline": 48, "shares": 500}
+"""The queries that the leader answers as the reader may see them, and how many rows a page shows."""
 _SHOW = b'{"do": "show"}'
 _NOT_KEPT = "The cluster has not kept it. Each task shows its command."
 _UNSET = OperationId("")
@@ -90,12 +93,22 @@ class Reads:
     def _question(self, visibility: Visibility, query: dict[str, str]) -> _Question:
         state = visibility.state
         leader = self._feed.leader
-        what = query.get("what")
+        what = query.get("what", "")
+        if what in MAX_ROWS:
+            match = {"viewer": visibility.principal, "by_place": ""}
+            return _Question(leader, Query(_UNSET, what, match, limit=MAX_ROWS[what]))
         if what == "usage" and (agent := state.agents.get(AgentId(query.get("host", "")))):
             return _Question(agent.row.info.address, Query(_UNSET, "usage"), partial(_visible, visibility))
+        return self._about_job(visibility, what, query)
+
+    def _about_job(self, visibility: Visibility, what: str, query: dict[str, str]) -> _Question:
+        state = visibility.state
+        leader = self._feed.leader
         job = state.frameworks.get(job_id := FrameworkId(query.get("id", "")))
         if job is None or not visibility.sees(job_id):
             raise CallError(404, "The leader does not know this job or host, or you may not see it")
+        if what == "place":
+            return _Question(leader, Query(_UNSET, "queue", {"framework_id": job_id}))
         if what == "addresses":
             return _Question(leader, Query(_UNSET, "endpoints", {"service": job_id}), lambda rows: rows[1:])
         if what in ("files", "file"):
@@ -107,7 +120,7 @@ class Reads:
             return _Question(leader, QueryHistory(_UNSET, "tasks", match, limit=1))
         if what not in ("definition", "actors"):
             raise CallError(
-                400, "what: give definition, actors, addresses, launch, files, file or usage, and its subject"
+                400, "what: give definition, actors, addresses, place, launch, files, file or usage, and its subject"
             )
         if (kind := kind_of(job)) == "batch":
             return _Question(leader, ReadJob(_UNSET, job_id), _submitted)

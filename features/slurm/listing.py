@@ -57,6 +57,24 @@ _REASONS = {
     "OUT_OF_MEMORY": "OutOfMemory",
     "NODE_FAIL": "NodeDown",
 }
+_WAIT_REASONS = {
+    "priority": "Priority",
+    "quota": "AssociationResourceLimit",
+    "maintenance": "ReqNodeNotAvail",
+    "unavailable": "ReqNodeNotAvail",
+    "unfit": "BadConstraints",
+}
+"""By the reason in the leader's queue. Any other is `Resources`."""
+
+
+class Place(msgspec.Struct, frozen=True):
+    """A part of a row of the query `queue`. The defaults stand for a job that is not in it."""
+
+    place: int = 0
+    length: int = 0
+    reason: str = ""
+    start_us: int | None = None
+    hosts: tuple[str, ...] = ()
 
 
 class Run(NamedTuple):
@@ -93,6 +111,7 @@ class _Row(msgspec.Struct):
     ended_us: int = 0
     is_stopping: bool = False
     lacks_log: bool = False
+    queue: Place | None = None
 
 
 class Entry(NamedTuple):
@@ -142,6 +161,11 @@ class Entry(NamedTuple):
             return []
         return [self.job.runs[instance] for instance in self.instances if instance in self.job.runs]
 
+    @property
+    def place(self) -> Place:
+        """Where it stands in the queue."""
+        return self.job.place if self.state == PENDING else Place()
+
     def one_by_one(self) -> Iterator[Entry]:
         """Yield an entry for each of its indexes."""
         return (self._replace(indexes=(index,)) for index in self.indexes)
@@ -164,6 +188,7 @@ class Job:
         self.ended_s = row.ended_us // 1_000_000
         #: Whether the log was too long to be sent. Then all tasks seem not to have started.
         self.lacks_log = row.lacks_log
+        self.place = row.queue or Place()
         #: Instance -> its latest task.
         self.runs: dict[str, Run] = {}
         self.add_runs(row.tasks)
@@ -270,7 +295,7 @@ class Job:
             return "BeginTime"
         if 0 < self.max_running <= running:
             return "JobArrayTaskLimit"
-        return "Resources"
+        return _WAIT_REASONS.get(self.place.reason, "Resources")
 
     def _dependency_outcomes(self) -> dict[int, str]:
         """Return the outcomes of the awaited jobs that have ended, by their numbers."""

@@ -1,7 +1,8 @@
 """The leader's query `slurm/jobs`: each job's request, log and tasks, as they are at one moment.
 
 The leader reads neither request nor log, which come from users; `listing` does that in the client. The keys of `match`:
-`ids`, raw ids with commas; `age_s`, how long ago a job may have ended; `ended_tasks`, present to list those too.
+`ids`, raw ids with commas; `age_s`, how long ago a job may have ended; `ended_tasks`, present to list those too;
+`queue`, present to add the places of waiting jobs.
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from ...actors.inspection.queries import TASKS_PER_CANDIDATE, Candidate, View, is_stopping, number_place
+from ...actors.inspection.queue import queue_row_of
 from ...actors.leader_term import LeaderTerm
 from ...actors.tables.entries import FrameworkEntry, TaskEntry
 from ...protocol.errors import InvalidInput
@@ -59,7 +61,7 @@ def _jobs(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidat
         framework = view.cluster.frameworks.get(job.framework_id) or completed.get(job.framework_id)
         tasks = _tasks_of(framework, with_ended="ended_tasks" in match)
         cost = 1 + len(tasks) // TASKS_PER_CANDIDATE
-        return str(number), partial(_row, view, job, tasks), cost
+        return str(number), partial(_row, view, job, tasks, with_place="queue" in match), cost
 
     return (candidate(job) for job in view.viewer.numbered_after(after, among) if _is_listed(job, since_us))
 
@@ -81,7 +83,7 @@ def _tasks_of(framework: FrameworkEntry | None, *, with_ended: bool) -> list[Tas
     return list(islice(tasks, MAX_TASKS))
 
 
-def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry]) -> JsonObject:
+def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntry], *, with_place: bool) -> JsonObject:
     assert job.job is not None
     log = job.job.chunks[job.job.submitted_chunks :]
     row: JsonObject = {"framework_id": job.framework_id, "request": job.info.labels[LABEL], "now_us": view.now_us}
@@ -94,6 +96,8 @@ def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntr
     row["tasks"] = [_task(view, task) for task in tasks]
     if isinstance(job, FrameworkRecord):
         row |= {"outcome": job.outcome, "ended_us": job.since_us, "is_stopping": is_stopping(view, job)}
+    elif with_place:
+        row["queue"] = queue_row_of(view, job.framework_id)
     return row
 
 

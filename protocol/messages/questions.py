@@ -28,7 +28,7 @@ MAX_PAGE = 1_000
 class Query(Message, frozen=True):
     """Queries the cluster's state. `what`: `status`, `agents`, `frameworks`, `tasks`, `offers`, `roles`, `why`,
     `events`, `maintenance`, `problems`, `access`, `audit`, `secrets`, `quotas`, `resources`, `volumes`, `keys`,
-    `cluster-keys`.
+    `cluster-keys`, `queue`, `timeline`, `shares`.
     `match` filters by field equality (`{"framework_id": …, "task_id": …, "state": …}`).
     Answer: QueryResult, or Refused.
 

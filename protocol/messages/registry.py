@@ -98,6 +98,14 @@ class MaintenanceRecord(Record, frozen=True):
     maintenance: Maintenance
 
 
+class PastUseRecord(Record, frozen=True):
+    """Key `past-use`: the decayed shares that order roles and users, as they were at `time_us`."""
+
+    time_us: int
+    averages: tuple[tuple[str, str, int], ...]
+    """A role, a principal or nothing, and a share in which the whole cluster is 10**15."""
+
+
 class EventsRecord(Record, frozen=True):
     """Key `events/<topic>`: the newest events of one topic of the journal, oldest first."""
 
@@ -178,6 +186,7 @@ AnyClusterRecord = (
     | SecretRecord
     | InvitationRecord
     | KeyRecord
+    | PastUseRecord
 )
 ClusterRecords = tuple[AnyClusterRecord, ...]
 
@@ -200,6 +209,7 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     WeightRecord: RecordKind("weight", "role"),
     QuotaRecord: RecordKind("quota", "role"),
     MaintenanceRecord: RecordKind("maintenance"),
+    PastUseRecord: RecordKind("past-use"),
     EventsRecord: RecordKind("events", "topic"),
     AccessRecord: RecordKind("access"),
     SecretRecord: RecordKind("secret", "path"),
@@ -390,6 +400,13 @@ class SetMaintenance(Message, frozen=True):
     machines: tuple[MachineId, ...] = ()
 
 
+class SetPastUse(Message, frozen=True):
+    """Replaces the PastUseRecord, whose fields it has."""
+
+    time_us: int
+    averages: tuple[tuple[str, str, int], ...]
+
+
 class AppendEvents(Message, frozen=True):
     """Appends the events that are newer than the topic's last one."""
 
@@ -485,6 +502,7 @@ Command = (
     | RedeemInvitation
     | RemoveKeys
     | AddJobKey
+    | SetPastUse
 )
 FIRST_VERSION: dict[type[Message], int] = {
     SetCordon: 3,
@@ -501,10 +519,21 @@ FIRST_VERSION: dict[type[Message], int] = {
     RemoveKeys: 5,
     AddJobKey: 5,
     ChangeMembers: 5,
+    SetPastUse: 7,
     SetJobWait: 7,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
-NEW_WORK = (AdmitAgent, AdmitFramework, CreateJob, SetWeight, SetQuotas, AppendAudit, AppendEvents, AddInvitation)
+NEW_WORK = (
+    AdmitAgent,
+    AdmitFramework,
+    CreateJob,
+    SetWeight,
+    SetQuotas,
+    AppendAudit,
+    AppendEvents,
+    AddInvitation,
+    SetPastUse,
+)
 """Commands that a master refuses while its disk is nearly full. The other commands record what has already happened
 (an agent returned, a framework ended or disconnected), and are written as long as the disk reserve lasts."""
 

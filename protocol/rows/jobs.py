@@ -4,6 +4,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from ..ids import FrameworkId, Principal, Role
 from . import Amounts
+from .queue import QueueRow
 
 
 class HostedJob(TypedDict):
@@ -94,6 +95,8 @@ class JobRow(JobStanding):
     """Why a batch starts nothing by its own wish: `held`, `starts later`, `waits for job 7`."""
     start_us: NotRequired[int]
     """With `paused`: its start time, or 0."""
+    queue: NotRequired[QueueRow]
+    """In `jobs`, `show` and `why`, while it has tasks that wait for a host."""
 
 
 class JobAccounting(TypedDict, total=False):

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from types import ModuleType, NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 
-from mesos_actor.protocol.rows import Amounts, JsonObject, cluster, explanations, hosts, jobs, tasks
+from mesos_actor.protocol.rows import Amounts, JsonObject, cluster, explanations, hosts, jobs, queue, tasks
 from mesos_actor.simulation.what_if import report
 from scripts.pages.source import NOTE, fields_of, table, tree
 
@@ -24,6 +24,7 @@ PRINTED: dict[str, Any] = {
     "frameworks": list[jobs.JobRow],
     "offers": list[cluster.OfferRow],
     "roles": list[cluster.RoleRow],
+    "shares": list[queue.ShareRow],
     "quota list": list[cluster.QuotaRow],
 }
 """Command -> what it prints with `--json`."""

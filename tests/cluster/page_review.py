@@ -21,7 +21,7 @@ from tests.cluster.page_showcase import showcase
 SIZES = {"wide": (1400, 900), "tablet": (900, 800), "phone": (390, 844)}
 VIEWS = (
     *("", "jobs", "jobs/ranking", "jobs/cart", "tasks", "hosts", "hosts/lab-3"),
-    *("actors", "roles", "masters", "events"),
+    *("queue", "actors", "roles", "masters", "events"),
 )
 NOW = "now"
 QUESTIONS: dict[str, tuple[tuple[str | tuple[str, str], ...], str]] = {

@@ -52,6 +52,7 @@ COMMANDS = (
     "AppendToJob",
     "RemoveFramework",
     "SetWeight",
+    "SetPastUse",
     "SetQuotas",
     "SetCordon",
     "SetMaintenance",

@@ -5,7 +5,7 @@ Source: Mesos src/master/master.cpp `registerSlave`, `reregisterSlave`.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 import msgspec
 
@@ -268,6 +268,8 @@ class Agents(TermPart):
         self.failures = failures
         self.history = history
         self.operations = operations
+        self.on_tasks: Callable[[Context], None] = lambda _ctx: None
+        """Called when an agent has registered with tasks."""
 
     @recovers(AgentRecord)
     def agent_recovered(self, ctx: Context, record: AgentRecord) -> None:
@@ -517,6 +519,8 @@ class Agents(TermPart):
                 ctx, framework_id, ExecutorLost(entry.agent_id, executor_id, framework_id=framework_id)
             )
         self.offers.schedule_allocation(ctx)
+        if entry.tasks:
+            self.on_tasks(ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
 
     def _confirm_registration(

@@ -73,6 +73,7 @@ UNCOUNTED_TABLES = (
     ),
     ("QuotaRecord", "quotas", QUOTAS),
     ("MaintenanceRecord", "maintenance", (Column("WINDOWS", lambda row: len(row["maintenance"].get("windows", ()))),)),
+    ("PastUseRecord", "past_use", (Column("AVERAGES OF PAST USE", lambda row: len(row["averages"])),)),
     ("AccessRecord", "access", (Column("ACCESS RULES", lambda row: len(row["table"].get("rules", ()))),)),
     ("AuditRecord", "audit", (Column("PRINCIPAL", "principal"), Column("ORDERS", lambda row: len(row["lines"])))),
     ("SecretRecord", "secrets", (Column("SECRET", "path"), Column("SET BY", "principal"))),

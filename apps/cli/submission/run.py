@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 import time
@@ -49,6 +50,8 @@ from .task_options import (
 from .task_streams import SHOW_AGAIN_S, TaskInput, TaskOutput
 
 if TYPE_CHECKING:
+    from ....protocol.messages.questions import QueryResult
+    from ....protocol.rows.queue import QueueRow
     from ....protocol.rows.tasks import LocatedTask
     from .output_files import Part
     from .task_terminal import TaskTerminal
@@ -58,6 +61,9 @@ NO_MASTER = "no-master"
 NOTHING_FITS = "nothing-fits"
 NOTHING_FITS_S = 3.0
 """If nothing has launched after this time, print a hint on how to find the cause."""
+QUEUE = "queue"
+QUEUE_AGAIN_S = 30.0
+"""The timer and the query for the place in the queue, and their interval."""
 MAX_NAMED = 3
 """Tasks named in one line."""
 MAX_RANGES = 50
@@ -102,6 +108,7 @@ class Foreground(InstanceScheduler):
         self._activity = Activity("")
         self._has_launched = False
         self._told_s = 0.0
+        self._told_reason = ""
         #: For each instance whose output is not complete: its files by name, and its tasks whose output was shown.
         self._files: dict[int, dict[str, _SavedFile]] = {}
         self._shown_tasks: dict[int, list[TaskId]] = {}
@@ -147,10 +154,33 @@ class Foreground(InstanceScheduler):
             if self._has_launched:
                 self._activity.text, self._activity.fraction = self._progress()
             self.set_timer(SHOW, SHOW_AGAIN_S)
+        elif name == QUEUE:
+            self._ask_for_place()
         elif name != NOTHING_FITS:
             super().on_timer(name)
         elif not self._has_launched and not self.abort and not self._waits.told:
             _tell(f"waiting for a host with room; see: mesos-actor why {self.framework_id}")
+            self._ask_for_place()
+
+    def _ask_for_place(self) -> None:
+        if self.connected and not self._has_launched:
+            self.query("queue", {"framework_id": self.framework_id}, QUEUE)
+            self.set_timer(QUEUE, QUEUE_AGAIN_S)
+
+    def on_rows(self, result: QueryResult) -> None:
+        if result.operation_id != QUEUE:
+            super().on_rows(result)
+        elif result.rows and not self._has_launched:
+            self._tell_place(json.loads(result.rows[0]))
+
+    def _tell_place(self, row: QueueRow) -> None:
+        """The progress line follows every change. A log gets a line only for a new reason."""
+        from ..views.queue_view import queue_text
+
+        self._activity.text = queue_text(row, self.now_s)
+        if row["reason"] != self._told_reason:
+            self._told_reason = row["reason"]
+            _tell(self._activity.text)
 
     def on_disconnected(self) -> None:
         running = len(self.state.running)

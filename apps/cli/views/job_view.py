@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import sys
 import time
 from collections.abc import Sequence
@@ -17,6 +18,7 @@ from ...terminal.style import Style
 from ...terminal.table import WIDE, Column, View
 from ..names import Target, chosen_tasks, label, read_history, runs_of, tasks_of
 from ..output import print_object
+from .queue_view import queue_text, starts_in
 from .tables import ends_in, progress_of, resource_columns, scalars
 
 if TYPE_CHECKING:
@@ -62,6 +64,8 @@ def _took(job: ListedJob) -> str:
 def _cause(job: ListedJob) -> str:
     if "paused" in job:
         return job["paused"]
+    if "queue" in job and not job.get("tasks"):
+        return job["queue"]["reason"]
 
     state = state_of(job)
     outcome = job.get("outcome", "")
@@ -75,6 +79,8 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("NAME", lambda job: job["name"]),
     Column("KIND", kind_of, optional=1),
     Column("STATE", state_of),
+    Column("PLACE", lambda job: job["queue"]["place"] if "queue" in job else "", right=True, optional=1),
+    Column("STARTS IN", lambda job: starts_in(job.get("queue")), right=True, optional=1),
     Column("PROGRESS", _progress, optional=1),
     Column("AGE", _age, right=True, optional=2),
     Column("TOOK", _took, right=True, optional=3),
@@ -102,7 +108,7 @@ TASKS: Sequence[Column[TaskRow]] = [
 
 
 async def with_history(client: Client, jobs: Sequence[JobRow]) -> list[ListedJob]:
-    """Return the jobs with their times and their tasks' counts from the history, and with `job_state`."""
+    """Return the jobs with their times and their tasks' counts from the history, `job_state` and `queue`."""
     past: dict[str, PastJob] = {}
     for at in range(0, len(jobs), MAX_IDS - 1):
         ids = ",".join(job["framework_id"] for job in jobs[at : at + MAX_IDS - 1])
@@ -113,7 +119,21 @@ async def with_history(client: Client, jobs: Sequence[JobRow]) -> list[ListedJob
         accounting: JobAccounting = past.get(job["framework_id"]) or {}
         # pyright fears undeclared keys in the two rows.
         listed.append({**accounting, **job, "job_state": state_of(job)})  # pyright: ignore[reportArgumentType]
+
+    await _add_places(client, [job for job in listed if not has_ended(job)])
     return listed
+
+
+async def _add_places(client: Client, jobs: Sequence[ListedJob]) -> None:
+    if not jobs:
+        return
+
+    by_id = {job["framework_id"]: job for job in jobs}
+    match: dict[str, str] = {"framework_id": jobs[0]["framework_id"]} if len(jobs) == 1 else {}
+    with contextlib.suppress(InvalidInput):  # a leader of the previous release lacks the query
+        for row in await client.query("queue", match):
+            if row["framework_id"] in by_id:
+                by_id[row["framework_id"]]["queue"] = row
 
 
 async def describe(client: Client, target: Target) -> Description:
@@ -236,6 +256,7 @@ def _job_fields(job: ListedJob) -> dict[str, str]:
         "job": f"{label(job)}, {kind_of(job)}",
         "id": job["framework_id"],
         "state": ": ".join(filter(None, (state_of(job), _cause(job)))),
+        "queue": queue_text(job["queue"], time.time()) if "queue" in job else "",
         "progress": (_progress(job) + live).removeprefix(", "),
         "owner": f"{job['principal']}, in the role {', '.join(job['roles'])}",
         "submitted": f"{_age(job)} ago" if job.get("submitted_us") else "",

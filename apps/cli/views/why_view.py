@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+import time
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING
 
@@ -10,12 +11,13 @@ from ....features.jobs.summary import away_text, count_waiting
 from ...terminal.style import Style
 from ..events import event_texts, holder_text
 from ..output import age, print_rows, printable
+from .queue_view import queue_text
 from .status_view import lines_of_problem
 from .tables import REFUSALS, agent_state, ends_in, progress_of
 
 if TYPE_CHECKING:
     from ....protocol.rows import JsonObject
-    from ....protocol.rows.explanations import Explanation, HostRefusal
+    from ....protocol.rows.explanations import ExplainedJob, Explanation, HostRefusal
     from ....protocol.rows.jobs import JobRow
 
 
@@ -91,16 +93,22 @@ def _progress(framework: JobRow, is_content: bool) -> Iterator[str]:
         yield f"Not started: {waiting}. The cause is the batch's own max_running or after, or the delay of a retry."
 
 
+def _job_sentences(job: ExplainedJob, is_content: bool, quota: str) -> Iterator[str]:
+    text = "It asks for no resources now" if is_content and "mesos-actor/kind" in job["labels"] else job["text"]
+    yield f"job {job['name']} ({job['number']}): {text[:1].lower()}{text[1:]}."
+    if "queue" in job:
+        yield f"It has {queue_text(job['queue'], time.time())}."
+    yield from _progress(job, is_content)
+    if quota:
+        yield f"A quota holds it back: {quota}."
+    if away := away_text(job):
+        yield away
+
+
 def _sentences(row: Explanation, is_content: bool, quota: str) -> Iterator[str]:
     match row["kind"]:
         case "framework":
-            text = "It asks for no resources now" if is_content and "mesos-actor/kind" in row["labels"] else row["text"]
-            yield f"job {row['name']} ({row['number']}): {text[:1].lower()}{text[1:]}."
-            yield from _progress(row, is_content)
-            if quota:
-                yield f"A quota holds it back: {quota}."
-            if away := away_text(row):
-                yield away
+            yield from _job_sentences(row, is_content, quota)
         case "task":
             yield f"task {row['task_id']} of {row['framework_id']} is {row['state']} on {row['hostname'] or '-'}:"
             for step in row["history"]:

@@ -75,9 +75,10 @@ async def read_accounts(client: Client) -> list[str]:
 
 
 async def read_jobs(
-    client: Client, ids: Sequence[JobId] = (), age_s: int | None = None, runs: bool = False
+    client: Client, ids: Sequence[JobId] = (), age_s: int | None = None, runs: bool = False, places: bool = False
 ) -> list[Job]:
-    """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too."""
+    """Return the jobs, oldest first. `age_s` leaves out those that ended earlier; `runs` asks for ended tasks too,
+    and `places` for the queue."""
     match = {}
     if 0 < len(ids) < MAX_QUERIED_IDS:
         match["ids"] = ",".join(str(job_id.number) for job_id in ids)
@@ -85,6 +86,8 @@ async def read_jobs(
         match["age_s"] = str(age_s)
     if runs:
         match["ended_tasks"] = ""
+    if places:
+        match["queue"] = ""
 
     jobs = list(jobs_of(await client.query(QUERY, match)))
     for job in jobs:

@@ -43,7 +43,6 @@ Record = Sequence[Mapping[str, object]]
 
 def _job_record(entry: Entry) -> Record:
     request = entry.job.request
-    start_s = formats.started_s(entry) or entry.job.begin_s
     ids: dict[str, object] = {"JobId": entry.raw_id}
     if request.array:
         ids["ArrayJobId"] = entry.job.number
@@ -51,7 +50,12 @@ def _job_record(entry: Entry) -> Record:
 
     lines: list[Mapping[str, object]] = [
         {**ids, "JobName": request.name},
-        {"UserId": request.user, "Nice": entry.job.nice, "Account": request.account or NULL},
+        {
+            "UserId": request.user,
+            "Priority": squeue.priority(entry),
+            "Nice": entry.job.nice,
+            "Account": request.account or NULL,
+        },
         {"JobState": entry.state, "Reason": entry.reason, "Dependency": formats.dependency(entry)},
         {
             "Requeue": int(request.may_requeue),
@@ -61,10 +65,12 @@ def _job_record(entry: Entry) -> Record:
         },
         {"RunTime": duration(formats.elapsed_s(entry)), "TimeLimit": formats.limit(entry)},
         {"SubmitTime": date(request.submitted_s)},
-        {"StartTime": date(start_s), "EndTime": date(squeue.end_s(entry))},
+        {"StartTime": date(squeue.start_s(entry)), "EndTime": date(squeue.end_s(entry))},
         {"Partition": request.partition},
         {"NodeList": formats.nodes(entry) or NULL},
     ]
+    if entry.place.hosts:
+        lines.append({"SchedNodeList": squeue.scheduled_nodes(entry)})
     if entry.runs:
         lines.append({"BatchHost": entry.runs[0].host})
 
@@ -140,7 +146,7 @@ def _entries(text: str) -> list[Entry]:
     """The entries of the jobs in a list; without any, of all recent ones. Raises NotFound."""
     ids = parse_ids(text)
     age_s = None if ids else cluster.MIN_JOB_AGE_S
-    jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, runs=True))
+    jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, runs=True, places=True))
     if not all(cluster.entries_of(jobs, [job_id]) for job_id in ids):
         raise NotFound(cluster.INVALID_ID)
     return cluster.entries_of(jobs, ids)

@@ -6,6 +6,8 @@ import os
 import time
 
 from ....protocol.errors import NotFound
+from .. import hostlist
+from ..hosts import natural
 from ..listing import COMPLETED, COMPLETING, LIVE, RUNNING, STATES, Entry, parse_ids
 from ..options import Options
 from . import cluster, formats
@@ -30,14 +32,39 @@ def _array_task_id(entry: Entry) -> str:
     return entry.index_text
 
 
+def _real_or_expected_start_s(entry: Entry) -> int:
+    return started_s(entry) or (entry.place.start_us or 0) // 1_000_000
+
+
+def start_s(entry: Entry) -> int:
+    """When it has started, is expected to, or may at the earliest; 0 if that is not known."""
+    if entry.place.place:  # its --begin has passed
+        return _real_or_expected_start_s(entry)
+    return started_s(entry) or entry.job.begin_s
+
+
+def scheduled_nodes(entry: Entry) -> str:
+    """Where it is expected to start."""
+    return hostlist.compress(sorted(entry.place.hosts, key=natural)) or NULL
+
+
+def priority(entry: Entry) -> int:
+    """As in Slurm, the highest goes first, and a held job has 0. Any other job outside the queue has 1."""
+    if entry.job.is_held:
+        return 0
+    if not entry.place.place:
+        return 1
+    return 2 + entry.place.length - entry.place.place
+
+
 def end_s(entry: Entry) -> int:
     """When it has ended, or will reach its time limit; 0 if that is not known."""
     if entry.state not in LIVE:
         return formats.ended_s(entry)
 
-    start_s = started_s(entry)
-    if start_s and entry.job.limit_s:
-        return start_s + entry.job.limit_s
+    begin_s = _real_or_expected_start_s(entry)
+    if begin_s and entry.job.limit_s:
+        return begin_s + entry.job.limit_s
     return 0
 
 
@@ -73,7 +100,7 @@ FIELDS = [
     Field[Entry]("R", "ReasonList", "NODELIST(REASON)", _nodes_or_reason),
     Field[Entry]("N", "NodeList", "NODELIST", formats.nodes),
     Field[Entry]("B", "BatchHost", "EXEC_HOST", lambda entry: formats.batch_host(entry, otherwise="n/a")),
-    Field[Entry]("Y", "SchedNodes", "SCHEDNODES", lambda _: NULL),
+    Field[Entry]("Y", "SchedNodes", "SCHEDNODES", scheduled_nodes),
     Field[Entry]("D", "NumNodes", "NODES", lambda entry: len(entry.job.request.layout)),
     Field[Entry]("C", "NumCPUs", "CPUS", formats.cpus),
     Field[Entry]("c", "MinCpus", "MIN_CPUS", lambda entry: entry.job.request.cpus),
@@ -81,13 +108,14 @@ FIELDS = [
     Field[Entry]("m", "MinMemory", "MIN_MEMORY", lambda entry: formats.size(entry.job.request.mem_mib)),
     Field[Entry]("b", "tres-per-node Gres", "TRES_PER_NODE", gres),
     Field[Entry]("E", "Dependency", "DEPENDENCY", formats.dependency),
-    Field[Entry]("Q", "PriorityLong", "PRIORITY", lambda entry: int(not entry.job.is_held)),
+    Field[Entry]("Q", "PriorityLong", "PRIORITY", priority),
+    Field[Entry]("p", "Priority", "PRIORITY", lambda entry: f"{priority(entry) / 0xFFFF_FFFF:.14f}"),
     Field[Entry]("y", "Nice", "NICE", lambda entry: entry.job.nice),
     Field[Entry]("M", "TimeUsed", "TIME", lambda entry: duration(elapsed_s(entry), is_short=True)),
     Field[Entry]("l", "TimeLimit", "TIME_LIMIT", lambda entry: formats.limit(entry, is_short=True)),
     Field[Entry]("L", "TimeLeft", "TIME_LEFT", _time_left),
     Field[Entry]("V", "SubmitTime", "SUBMIT_TIME", lambda entry: date(entry.job.request.submitted_s)),
-    Field[Entry]("S", "StartTime", "START_TIME", lambda entry: date(started_s(entry) or entry.job.begin_s, "N/A")),
+    Field[Entry]("S", "StartTime", "START_TIME", lambda entry: date(start_s(entry), "N/A")),
     Field[Entry]("e", "EndTime", "END_TIME", lambda entry: date(end_s(entry), "N/A")),
     Field[Entry]("", "exit_code", "EXIT_CODE", lambda entry: entry.exit_code),
     Field[Entry]("", "RestartCnt", "RESTART_COUNT", lambda entry: entry.restarts),
@@ -121,7 +149,9 @@ def main(options: Options, words: list[str]) -> None:
     age_s = cluster.COMPLETING_AGE_S
     if ids or "states" in options:
         age_s = cluster.MIN_JOB_AGE_S
-    jobs = cluster.connection().ask(lambda client: cluster.read_jobs(client, ids, age_s, runs="states" in options))
+    jobs = cluster.connection().ask(
+        lambda client: cluster.read_jobs(client, ids, age_s, runs="states" in options, places=True)
+    )
 
     # As in Slurm, an unknown id is an error only if it stands alone.
     entries = cluster.entries_of(jobs, ids)
@@ -135,4 +165,5 @@ def main(options: Options, words: list[str]) -> None:
     has_header = "noheader" not in options
     if has_header and "long" in options:
         print(time.strftime("%a %b %d %H:%M:%S %Y"))
-    table.print(table.sorted(entries, options.get("sort", "Pt")), has_header)
+    default_order = "S,-Q" if "start" in options else "P,t,-Q"
+    table.print(table.sorted(entries, options.get("sort", default_order)), has_header)

@@ -137,3 +137,28 @@ def test_cancel_succeeds_if_the_job_ends_just_before_its_order(
     monkeypatch.setattr(work, "_cancel_job", end_it_first)
 
     assert shared.ok("cancel", framework_id).endswith(f" {told}\n")
+
+
+def test_a_waiting_job_shows_its_place_and_can_be_moved(bare: Cluster) -> None:
+    bare.start_master()
+    bare.start_agent()
+
+    def submit(name: str, *options: str) -> None:
+        bare.ok("submit", "--name", name, "--exclusive", "--time-limit", "90m", *options, "--", "sleep", "600")
+
+    def places() -> dict[str, int]:
+        return {row["name"]: row["queue"]["place"] for row in bare.json("jobs") if "queue" in row}
+
+    submit("full")
+    until(lambda: bare.rows("tasks", state="RUNNING"), "the host is full")
+    submit("early")
+    submit("late", "--nice", "-3")
+    until(lambda: places() == {"late": 1, "early": 2}, "the lower nice value is first")
+    assert "place 1 of 2: it waits for running tasks to end; planned start in 1h" in bare.ok("show", "late")
+    assert "place 2 of 2: jobs ahead of it go first; estimated start in 2h" in bare.ok("why", "early")
+    assert "~2h" in bare.ok("jobs") and "100.0 %" in bare.ok("shares")
+
+    bare.ok("update", "early", "--top")
+    until(lambda: places() == {"early": 1, "late": 2}, "it is at the top")
+    bare.ok("update", "early", "--nice", "0")
+    until(lambda: places() == {"late": 1, "early": 2}, "it is back")

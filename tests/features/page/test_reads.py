@@ -87,3 +87,18 @@ def test_reads_are_checked_and_bounded_and_end_without_an_answer(monkeypatch: py
     assert [bench.read("ann", "files") for _ in range(5)][-1] == 503
     bench.sim.run(5)
     assert bench.read("ann", "files", wait_s=6) == {"error": "There was no answer."}
+
+
+@pytest.mark.parametrize("key", ["", "bob"], ids=["gateway", "own process"])
+def test_the_queue_shows_another_teams_jobs_without_their_names(key: str) -> None:
+    bench = Bench(key)
+    task = {"name": "t", "command": ["work"], "cpus": 3}
+    submit(bench.sim, "batch", {"name": "hers", "role": "web", "task": [task]})
+    own = submit(bench.sim, "batch", {"name": "his", "role": "ads", "task": [task]}, "bob")
+    bench.sim.run(1)
+
+    assert [(row["name"], row["place"], row["length"]) for row in bench.read("bob", "queue")] == [("his", 1, 2)]
+    assert bench.read("bob", "place", id=own) == bench.read("bob", "queue")
+    assert bench.read("bob", "place") == 404
+    assert [(bar["name"], bar["share"]) for bar in bench.read("bob", "timeline")[0]["bars"]] == [("", 0.25)] * 2
+    assert [(row["role"], row["principal"]) for row in bench.read("bob", "shares")] == [("ads", ""), ("ads", "bob")]

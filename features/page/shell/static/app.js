@@ -7,6 +7,7 @@ import * as cluster from "./cluster.js";
 import { HostMap } from "./map.js";
 import { KINDS, colourOf, isSmall, model, take } from "./model.js";
 import { clock, page, scroll, sign } from "./parts.js";
+import { queue } from "./queue.js";
 import { forget } from "./reads.js";
 import { finder } from "./search.js";
 import { placeOf, problems } from "./sections.js";
@@ -18,6 +19,7 @@ import * as work from "./work.js";
 const PAGES = {
   "": ["Overview", "o", cluster.overview, { view: "overview" }],
   jobs: ["Jobs", "j", work.jobs, { view: "frameworks" }],
+  queue: ["Queue", "q", queue, { view: "hosts" }],
   tasks: ["Tasks", "t", tasks, { view: "tasks" }],
   actors: ["Actors", "a", work.actors, { view: "frameworks", kinds: "actors" }],
   hosts: ["Hosts", "h", cluster.hosts, { view: "hosts" }],

@@ -5,6 +5,7 @@ import { frameworkActions } from "./actions.js";
 import { isSmall, model, nowUs } from "./model.js";
 import { RESOURCES, amount, bar, bytes, chips, clock, command, commandLine, empty, fact, filter, filtered, list } from "./parts.js";
 import { number, page, plural, roleName, since, span, stateWord, table, to } from "./parts.js";
+import { placeFacts } from "./queue.js";
 import { measured, read, rowsOf } from "./reads.js";
 import { funnel, isLive, kinds, map, problems, problemsOf, recentEvents, resourceColumns, taskList } from "./sections.js";
 
@@ -156,7 +157,7 @@ export function job(ui) {
     html`${f.kind === "cron" ? "cron job" : f.kind} ${hasProblem ? stateWord(judge(f)[0], "needs attention") : jobState(f)}`,
     html`<section class="facts" tabindex="0" aria-label="Facts">
       ${frameworkActions(ui, f)}${problemsOf((one) => one.framework_id === f.id)}
-      ${funnels.map(funnel)}
+      ${placeFacts(ui, f)}${funnels.map(funnel)}
       <dl>
         ${fact(f.kind === "cron" ? "Schedule" : "Progress", progress(f))}
         ${f.kind === "service" && p && !f.ended ? [fact("Addresses", addresses(ui, f)), fact("Version", rollout(f))] : nothing}

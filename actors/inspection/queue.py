@@ -1,0 +1,268 @@
+"""The queries `queue`, `timeline` and `shares`.
+
+An asker who sees everything may give a `viewer` in `match`, and gets what that principal would. A gateway does so.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING, Literal, NamedTuple
+
+from ...protocol.ids import FrameworkId, Principal, Role, id_number
+from ...protocol.messages.values import FrameworkInfo
+from ...protocol.resources.bundle import MILLI
+from ...protocol.validation.quotas import lineage
+from ..access.visibility import Viewer
+from ..allocator.agent_pool import AgentPool
+from ..allocator.nodes import DEFAULT_WEIGHT_MILLI, RoleMember
+from ..allocator.plans import NEVER_US
+from ..allocator.role_tree import MILLIONTHS
+from ..allocator.state import AllocatorState, state_of
+from ..allocator.usage import UsageKey
+from ..allocator.vectors import Vector
+from ..forecast.availability import Booking, end_of
+from ..forecast.forecast import Standing
+from .queries import Candidate, Sources, View, number_place
+
+if TYPE_CHECKING:
+    from ...protocol.rows.queue import Bar, QueueRow, ShareRow, TimelineRow, WaitReason
+
+MAX_BARS = 64
+"""For one host; the earliest are kept."""
+_TEXTS: dict[WaitReason, str] = {
+    "resources": "it waits for running tasks to end",
+    "priority": "jobs ahead of it go first",
+    "quota": "a quota leaves no room for it",
+    "maintenance": "it would run into a maintenance",
+    "unavailable": "hosts that it needs take no tasks now",
+    "occupied": "services hold the room that it needs",
+    "unfit": "the hosts could not hold it even if they were empty",
+}
+
+
+def _viewer(view: View, match: Mapping[str, str]) -> Viewer:
+    if "viewer" in match and view.viewer.sees_all:
+        return Viewer(view.cluster, match["viewer"])
+    return view.viewer
+
+
+# -- the queue
+
+
+def queue_row_of(view: View, framework_id: FrameworkId) -> QueueRow | None:
+    """Return the framework's row, if it waits."""
+    standing = view.forecasts.standing(framework_id, view.now_us)
+    return None if standing is None else _queue_row(view, standing)
+
+
+def _queue_row(view: View, standing: Standing) -> QueueRow:
+    client = standing.client
+    info = view.cluster.frameworks[client.framework_id].info
+    row: QueueRow = {
+        "framework_id": client.framework_id,
+        "name": info.name,
+        "principal": info.principal,
+        "role": client.role,
+        "place": standing.place,
+        "length": len(view.forecasts.at(view.now_us).standings),
+        "reason": standing.reason,
+        "text": _TEXTS[standing.reason],
+        "start_us": None,
+        "planned": False,
+        "hosts": [],
+        "backfill_limit_ms": standing.backfill_limit_us // 1_000 or None,
+    }
+    if standing.awaits_unlimited:
+        row["text"] += "; its start depends on a task without a time limit"
+    if standing.start is not None:
+        agents = (view.cluster.agents.get(pool.agent_id) for pool in standing.start.places)
+        row["start_us"] = standing.start.start_us
+        row["planned"] = standing.start.is_planned
+        row["hosts"] = sorted(agent.info.hostname for agent in agents if agent is not None)
+    return row
+
+
+def _queue(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+    """The waiting jobs by number, since places change between two pages. With `by_place` in `match`, by place."""
+    viewer = _viewer(view, match)
+    if "framework_id" in match:
+        positions = {0: FrameworkId(match["framework_id"])}
+    elif "by_place" in match:
+        positions = dict(enumerate(view.forecasts.at(view.now_us).standings))
+    else:
+        positions = {id_number(job): job for job in view.forecasts.at(view.now_us).standings}
+
+    for position in sorted(positions):
+        if position > after and viewer.sees(positions[position]):
+            standing = view.forecasts.standing(positions[position], view.now_us)
+            if standing is not None:
+                yield str(position), partial(_queue_row, view, standing), 1
+
+
+# -- hosts against time
+
+
+class _Stay(NamedTuple):
+    """The tasks that share a bar."""
+
+    client: RoleMember
+    kind: Literal["running", "planned", "estimated"]
+    start_us: int
+    end_us: int
+
+
+def _timeline(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+    """The hosts: first those with expected starts, then those with a maintenance, then the busy ones."""
+    state = state_of(view.allocator)
+    if state is None:
+        return
+
+    bookings: dict[AgentPool, list[Booking]] = {}
+    for booking in view.forecasts.at(view.now_us).bookings:
+        for pool in booking.places:
+            bookings.setdefault(pool, []).append(booking)
+
+    def interest(pool: AgentPool) -> tuple[bool, bool, bool]:
+        return pool in bookings, pool.agent_id in view.cluster.vacating, bool(pool.taken)
+
+    viewer = _viewer(view, match)
+    hosts = sorted(state.agents.values(), key=interest, reverse=True)
+    for position, pool in islice(enumerate(hosts), max(0, after + 1), None):
+        build = partial(_timeline_row, view, viewer, state, pool, bookings.get(pool, []))
+        yield str(position), build, 1 + len(view.cluster.agents[pool.agent_id].tasks)
+
+
+def _timeline_row(
+    view: View, viewer: Viewer, state: AllocatorState, pool: AgentPool, bookings: list[Booking]
+) -> TimelineRow:
+    shares: dict[_Stay, float] = {}
+    for occupant in state.hosts.occupants(pool.agent_id):
+        stay = _Stay(occupant.client, "running", view.now_us, end_of(occupant.since_us, occupant.time_limit_us))
+        shares[stay] = shares.get(stay, 0) + _share_of_host(pool, state.kinds.vector(occupant.resources))
+    for booking in bookings:
+        stay = _Stay(booking.client, "planned" if booking.is_planned else "estimated", booking.start_us, booking.end_us)
+        if booking.client in state.waiting:  # the forecast may be some seconds old
+            shares[stay] = shares.get(stay, 0) + _share_of_host(pool, booking.places[pool])
+
+    # However many small tasks run there, the planned start is shown.
+    shown = sorted(shares, key=lambda stay: (stay.kind != "planned", stay.start_us))[:MAX_BARS]
+    row: TimelineRow = {
+        "agent_id": pool.agent_id,
+        "hostname": view.cluster.agents[pool.agent_id].info.hostname,
+        "active": pool.active,
+        "bars": [_bar(view, viewer, stay, shares[stay]) for stay in shown],
+        "omitted": len(shares) - len(shown),
+        "maintenance_start_us": None,
+        "maintenance_end_us": None,
+    }
+    window = state.hosts.window(pool.agent_id)
+    if window is not None and window.end_us > view.now_us:
+        row["maintenance_start_us"] = window.start_us
+        row["maintenance_end_us"] = _unless_never(window.end_us)
+    return row
+
+
+def _share_of_host(pool: AgentPool, vector: Vector) -> float:
+    # Not strict: a new kind of resource may have appeared since the forecast.
+    return max((amount / total for amount, total in zip(vector, pool.total_vector, strict=False) if total), default=0)
+
+
+def _unless_never(time_us: int) -> int | None:
+    return None if time_us >= NEVER_US else time_us
+
+
+def _bar(view: View, viewer: Viewer, stay: _Stay, share: float) -> Bar:
+    bar: Bar = {
+        "framework_id": "",
+        "name": "",
+        "role": "",
+        "kind": stay.kind,
+        "start_us": stay.start_us,
+        "end_us": _unless_never(stay.end_us),
+        "share": share,
+    }
+    framework_id = stay.client.framework_id
+    if viewer.sees(framework_id):
+        bar["framework_id"] = framework_id
+        bar["name"] = view.cluster.frameworks[framework_id].info.name
+        bar["role"] = stay.client.role
+    return bar
+
+
+# -- shares
+
+
+def _shares(view: View, match: Mapping[str, str], after: int) -> Iterator[Candidate]:
+    """Each role by rank, followed by its users and then by the roles below it."""
+    state = state_of(view.allocator)
+    if state is None:
+        return
+
+    rows = _ranked_shares(state, view.now_us)
+
+    def position_in_tree(row: ShareRow) -> tuple[list[int], int]:
+        return [rows[role, ""]["rank"] for role in lineage(row["role"])], row["rank"] if row["principal"] else 0
+
+    viewer = _viewer(view, match)
+    visible = sorted((row for row in rows.values() if _may_see_share(view, viewer, row)), key=position_in_tree)
+    for position, row in enumerate(visible):
+        if position > after:
+            yield str(position), row.copy, 1
+
+
+def _may_see_share(view: View, viewer: Viewer, row: ShareRow) -> bool:
+    """A user is visible where that user's jobs are. Everybody sees the role `*`, but not who works in it."""
+    access = view.cluster.access
+    if not row["principal"]:
+        return access.may_see_role(viewer.principal, row["role"])
+    job = FrameworkInfo(name="", roles=(Role(row["role"]),), principal=Principal(row["principal"]))
+    return access.may_see(viewer.principal, job)
+
+
+def _ranked_shares(state: AllocatorState, now_us: int) -> dict[UsageKey, ShareRow]:
+    """Those who have no job now are ranked too: their past use will count for their next."""
+    held = {(path, ""): role.amounts for path, role in state.tree.roles.items()}
+    held |= {(user.role.path, user.principal or "-"): user.amounts for user in state.tree.users()}
+    for role, principal in state.usage.averages(now_us):
+        if principal:
+            for key in _with_roles(role, principal):
+                held.setdefault(key, state.kinds.zero)
+
+    waiting = Counter[UsageKey]()
+    for user, count in Counter(client.user for client in state.waiting).items():
+        waiting.update(dict.fromkeys(_with_roles(user.role.path, user.principal or "-"), count))
+
+    rows: dict[UsageKey, ShareRow] = {}
+    for key, vector in held.items():
+        role, principal = key
+        rows[key] = {
+            "role": role,
+            "principal": principal,
+            "rank": 0,
+            "weight_milli": DEFAULT_WEIGHT_MILLI if principal else state.tree.weights.get(role, DEFAULT_WEIGHT_MILLI),
+            "held": {name: vector[place] / MILLI for name, place in state.kinds.index.items() if vector[place]},
+            "share": state.tree.share_of(vector) / MILLIONTHS,
+            "past_use": state.usage.average(key, now_us),
+            "waiting": waiting[key],
+        }
+
+    ranked = Counter[str]()
+    for row in sorted(rows.values(), key=lambda row: (row["share"] + row["past_use"]) / row["weight_milli"]):
+        parent = f"{row['role']}/." if row["principal"] else row["role"].rpartition("/")[0]
+        ranked[parent] += 1
+        row["rank"] = ranked[parent]
+    return rows
+
+
+def _with_roles(role: str, principal: str) -> list[UsageKey]:
+    return [(role, principal), *((ancestor, "") for ancestor in lineage(role))]
+
+
+SOURCES: Sources = {
+    "queue": (_queue, number_place),
+    "timeline": (_timeline, number_place),
+    "shares": (_shares, number_place),
+}

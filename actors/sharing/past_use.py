@@ -1,0 +1,110 @@
+"""Keeps the allocator's past use in the registry, so that the next leader goes on from it.
+
+It is written when somebody's has grown by half since the last write, when the last task has ended, and hourly while
+tasks run. So the first seconds of a newcomer count, and the writes grow only with the logarithm of a user's time. Decay
+needs no write, because the record has its time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from ...protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
+from ..actor import SECOND_US, Context
+from ..allocator.state import state_of
+from ..allocator.usage import PastUse, UsageKey
+from ..composition import after_commit, after_refusal, recovers, timer
+from ..registry_client import Operation, RegistryClient
+from ..tables.term_tables import TermPart, TermTables
+
+WHOLE = 10**15
+"""The whole cluster, in the record's unit."""
+GROWTH = 1.5
+MIN_CHECK_US = 2 * SECOND_US
+CHECK_US_PER_AVERAGE = 1_000
+"""Many thousands of users are checked less often."""
+MAX_UNWRITTEN_US = 3_600 * SECOND_US
+RETRY_US = 600 * SECOND_US
+"""The pause after a refusal, whose causes last: a full disk, or a master of the previous release."""
+MAX_RECORD_BYTES = 512 << 10
+"""Beyond this, the smallest averages are left out."""
+BYTES_PER_AVERAGE = 16
+
+
+class PastUseWriter(TermPart):
+    """No other work waits for its writes, and it has no timer while the cluster has no tasks."""
+
+    def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
+        super().__init__(tables)
+        self.registry = registry
+        state = state_of(tables.allocator)
+        self._usage = PastUse() if state is None else state.usage
+        self._written: Mapping[UsageKey, float] = {}
+        self._written_us = tables.term.since_us
+        self._launched_us = tables.term.since_us
+        self._paused_until_us = 0
+
+    @recovers(PastUseRecord)
+    def recovered(self, ctx: Context, record: PastUseRecord) -> None:
+        self._written = {(role, principal): value / WHOLE for role, principal, value in record.averages}
+        self._written_us = min(ctx.now_us, record.time_us + self.term.ahead_us)
+        self._usage.restore(self._written, self._written_us)
+
+    def note_tasks(self, ctx: Context) -> None:
+        """Call this when tasks are launched, or an agent has reported some."""
+        self._launched_us = ctx.now_us
+        self.timers.advance(ctx, "past-use", self._shortest_delay_us(ctx))
+
+    def _shortest_delay_us(self, ctx: Context) -> int:
+        return max(MIN_CHECK_US, len(self._written) * CHECK_US_PER_AVERAGE, self._paused_until_us - ctx.now_us)
+
+    @timer("past-use")
+    def check(self, ctx: Context, _rest: str) -> None:
+        averages = self._usage.averages(ctx.now_us)
+        is_idle = not any(agent.tasks for agent in self.cluster.agents.values())
+        is_due = bool(averages) and (is_idle or self._is_outdated(averages, ctx.now_us))
+        must_retry = is_due and not self._write(ctx, averages)
+
+        # Without a launch nobody's use grows faster than before, so the checks may become rarer.
+        if must_retry or not is_idle:
+            delay_us = min(MAX_UNWRITTEN_US, (ctx.now_us - self._launched_us) // 3)
+            self.timers.arm(ctx, "past-use", max(delay_us, self._shortest_delay_us(ctx)))
+
+    def _is_outdated(self, averages: Mapping[UsageKey, float], now_us: int) -> bool:
+        if now_us - self._written_us >= min(MAX_UNWRITTEN_US, self._usage.half_life_us // 2):
+            return True
+        return any(value > GROWTH * self._written.get(key, 0) for key, value in averages.items())
+
+    def _write(self, ctx: Context, averages: Mapping[UsageKey, float]) -> bool:
+        """Returns whether the write was proposed."""
+        if self.registry.pending.about("past-use") is not None:
+            return False
+        if not self.registry.propose(ctx, "past-use", SetPastUse(ctx.now_us, largest_averages(averages))):
+            return False
+
+        self._written = averages
+        return True
+
+    @after_commit(SetPastUse)
+    def written(self, _ctx: Context, operation: Operation, _committed: Committed) -> None:
+        self._written_us = operation.proposed_us
+
+    @after_refusal(SetPastUse)
+    def refused(self, ctx: Context, _operation: Operation, refused: ProposalRefused) -> bool:
+        if refused.reason not in ("not-leading", "stale-term"):
+            self._written = {}
+            self._paused_until_us = ctx.now_us + RETRY_US
+            self.timers.reset(ctx, "past-use", RETRY_US)
+        return True
+
+
+def largest_averages(averages: Mapping[UsageKey, float]) -> tuple[tuple[str, str, int], ...]:
+    """Return as many as fit in the record."""
+    kept = []
+    size_bytes = 0
+    for role, principal in sorted(averages, key=averages.__getitem__, reverse=True):
+        size_bytes += len(role.encode()) + len(principal.encode()) + BYTES_PER_AVERAGE
+        if size_bytes > MAX_RECORD_BYTES:
+            break
+        kept.append((role, principal, round(averages[role, principal] * WHOLE)))
+    return tuple(kept)

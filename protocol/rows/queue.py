@@ -1,0 +1,84 @@
+"""The rows that say who goes next, and when."""
+
+from typing import Literal, TypedDict
+
+from ..ids import FrameworkId
+from . import Amounts
+
+WaitReason = Literal["resources", "priority", "quota", "maintenance", "unavailable", "occupied", "unfit"]
+
+
+class QueueRow(TypedDict):
+    """A job with tasks that wait for a host."""
+
+    framework_id: FrameworkId
+    """The job's id."""
+    name: str
+    """Its name."""
+    principal: str
+    """Its owner."""
+    role: str
+    """The role in which it waits."""
+    place: int
+    """Its place among the waiting jobs of all users, from 1."""
+    length: int
+    """The number of those jobs."""
+    reason: WaitReason
+    """Why it waits."""
+    text: str
+    """The reason in words."""
+    start_us: int | None
+    """When its next task starts, if all tasks run until their time limits."""
+    planned: bool
+    """Whether room is kept for that start. Otherwise it is an estimate."""
+    hosts: list[str]
+    """Where it is expected to start."""
+    backfill_limit_ms: int | None
+    """With a time limit below this, it would fit now."""
+
+
+class Bar(TypedDict):
+    """Tasks of one job that hold a part of a host for a time. Those of other teams have no id, name or role."""
+
+    framework_id: str
+    name: str
+    role: str
+    kind: Literal["running", "planned", "estimated"]
+    start_us: int
+    end_us: int | None
+    share: float
+    """Its dominant share of the host."""
+
+
+class TimelineRow(TypedDict):
+    """A row of the query `timeline`: one host's future."""
+
+    agent_id: str
+    hostname: str
+    active: bool
+    bars: list[Bar]
+    omitted: int
+    """The bars beyond the limit for one host."""
+    maintenance_start_us: int | None
+    maintenance_end_us: int | None
+
+
+class ShareRow(TypedDict):
+    """A role with all below it, or one user in a role."""
+
+    role: str
+    """The role's name."""
+    principal: str
+    """The user; empty in the row of the role."""
+    rank: int
+    """From 1, which goes first: a role's among its siblings, a user's in the role."""
+    weight_milli: int
+    """Its weight, in thousandths."""
+    held: Amounts
+    """What it holds in tasks and offers."""
+    share: float
+    """The dominant share of that, from 0 to 1."""
+    past_use: float
+    """Its dominant share, averaged over time with decay."""
+    waiting: int
+    """Its jobs in the queue."""

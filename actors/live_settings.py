@@ -17,11 +17,9 @@ LIVE = {
     "master": (
         "agent_removal_interval_ms",
         "allocation_interval_ms",
-        "demand_patience_ms",
         "event_write_delay_ms",
         "fair_share_half_life_ms",
         "first_offer_patience_ms",
-        "hold_timeout_ms",
         "max_agents",
         "max_completed_frameworks",
         "max_completed_tasks_per_framework",

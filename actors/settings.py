@@ -55,10 +55,6 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     Mesos (Slurm: PriorityDecayHalfLife, 7 days)."""
     overdue_after_ms: int = 24 * 3600 * 1000
     """A job that has been its user's next for this long goes first, whatever the user's share."""
-    demand_patience_ms: int = 10_000
-    """How long declared demand may starve because its tasks fit nowhere, before freed resources are held for it."""
-    hold_timeout_ms: int = 60_000
-    """How long resources are held for starving demand. Doubles with each attempt, up to 64 times. 0: no holds."""
     max_agents: int = 100_000
     """At this many agents, new ones are refused. An unreachable agent does not count, and may always return."""
     max_frameworks: int = 10_000

@@ -32,6 +32,8 @@ KINDS = {"both": "a one-host cluster", "master": "a master", "agent": "an agent"
 
 RoleAs = Literal["auto", "master", "agent", "both"]
 
+RETIRED = dict.fromkeys(("master.demand_patience_ms", "master.hold_timeout_ms"), "planned starts have replaced holds")
+"""Settings of earlier releases, each with why it has no effect. They are accepted, so that files stay valid."""
 _DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden")
 """Fields of StartConfig that are not the name of a setting."""
 _AGENTS_ONLY = (
@@ -163,6 +165,11 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
                 fields = msgspec.structs.asdict(settings)
                 found |= {f"{table}.{name}": value for name, value in fields.items() if type(value) is int}
         return found
+
+    def retirement_warnings(self) -> list[str]:
+        """Return a text for each retired setting that was given."""
+        given = (name for name in RETIRED if name in self.sources)
+        return [f"{name} ({self.sources[name]}) has no effect, since {RETIRED[name]}; remove it" for name in given]
 
     def from_environment(self) -> dict[str, str]:
         """Map each setting that came from the environment to its variable. `start` prints these."""

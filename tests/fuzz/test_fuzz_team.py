@@ -47,7 +47,7 @@ def play(seed: int) -> None:
         resources=HOST,
         seed=seed,
         runs=run,
-        master={"preemption_max_grace_ms": 3_000, "demand_patience_ms": 1_000},
+        master={"preemption_max_grace_ms": 3_000},
         agent={"oversubscription_permille": rng.choice((0, 800))},
     )
     set_teams(sim)

@@ -229,7 +229,7 @@ def test_bad_ranges_are_refused_by_the_driver(indexes: tuple[tuple[int, int], ..
 
 @pytest.mark.slow
 def test_queues_of_short_tasks_do_not_starve_a_large_one() -> None:
-    sim = cluster(agents=1, master={"demand_patience_ms": 1_000})
+    sim = cluster(agents=1)
     flood = submit(sim, 9_999, 0.05, "flood")
     sim.until(lambda: len(sim.agents[0].actor.queues.waiting) > 15)
 

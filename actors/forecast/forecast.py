@@ -43,7 +43,7 @@ MAX_GAPS = 8
 MIN_GAP_US = 60_000_000
 VALID_US_PER_WORK = 50
 """A forecast is reused for about ten times as long as it took, so that of a short queue is always fresh."""
-HOPELESS = ("unfit", "unavailable", "occupied")
+HOPELESS = ("unfit", "unavailable", "occupied", "declined")
 
 
 class Diagnosis(msgspec.Struct, frozen=True):
@@ -170,6 +170,7 @@ class _Forecaster:
             request = diagnoses[standing.client].request
             if request is not None and self._has_work_left():
                 self._estimate(standing, request)
+        self._finish_arrays()
 
         self._forecast.work = 2 * len(state.waiting) + self._planner.work + self._availability.work
         return self._forecast
@@ -181,6 +182,9 @@ class _Forecaster:
         return self._availability.work < self._max_work
 
     def _kind_of(self, client: RoleMember) -> tuple[str, str]:
+        """Equal for jobs that fit in the same places."""
+        if client.holds or _wanted(client).declined_until_us:
+            return client.role, client.framework_id
         return client.role, self._state.waiting[client].signature
 
     def _standing(self, client: RoleMember, place: int, diagnosis: Diagnosis) -> Standing:
@@ -259,9 +263,11 @@ class _Forecaster:
         for tasks in choices:
             request = self._request(client, tasks)
             obstacle = self._lasting_obstacle(request)
-            if obstacle is None:
+            for need in request.needs:
+                need.hosts = [pool for pool in need.hosts if self._accepts(client, need.demand, pool)]
+            if obstacle is None and request.place(partial(self._open_capacity, client)):
                 return self._diagnose_wait(request)
-            obstacles.append(obstacle)
+            obstacles.append(obstacle or "declined")
         return Diagnosis(reason=obstacles[0])
 
     def _request(self, client: RoleMember, tasks: list[tuple[Demand, Vector, int]]) -> Request:
@@ -304,6 +310,12 @@ class _Forecaster:
         if not request.place(partial(self._capacity_beside_services, client)):
             return "occupied"
         return None
+
+    def _accepts(self, client: RoleMember, demand: Demand, pool: AgentPool) -> bool:
+        """Only a job's scheduler knows all that it needs, such as a certain port."""
+        if _wanted(client).declined_until_us.get(pool.agent_id, 0) > self._now_us:
+            return False
+        return not self._state.hosts.has_its_one_task(client, demand, pool.agent_id)
 
     def _diagnose_wait(self, request: Request) -> Diagnosis:
         state = self._state
@@ -390,21 +402,27 @@ class _Forecaster:
     def _continue_arrays(self, successor: RoleMember) -> None:
         """An array starts all its tasks before its user's next job, and one between two jobs of another user."""
         for client, rest in list(self._rests.items()):
-            count = 1
             if client.preferences.is_queued and client.parent is successor.parent:
-                count = len(rest)
-            elif successor.user not in self._served:
-                count = 0
-
-            for _ in range(count):
-                if self._book_next(client, rest.popleft()) is None:
-                    rest.clear()
-                    break
-            if not rest:
-                del self._rests[client]
+                self._book_rest(client, len(rest))
+            elif successor.user in self._served:
+                self._book_rest(client, 1)
 
         if successor.user in self._served:
             self._served.clear()
+
+    def _finish_arrays(self) -> None:
+        """No job's start depends on these tasks, but the picture of the hosts would have false gaps without them."""
+        while self._rests and len(self._forecast.bookings) < MAX_ESTIMATES:
+            for client in list(self._rests):
+                self._book_rest(client, 1)
+
+    def _book_rest(self, client: RoleMember, count: int) -> None:
+        rest = self._rests.pop(client)
+        for _ in range(count):
+            if self._book_next(client, rest.popleft()) is None:
+                return
+        if rest:
+            self._rests[client] = rest
 
     def _book_next(self, client: RoleMember, request: Request) -> Booking | None:
         hosts = request.hosts()

@@ -39,6 +39,7 @@ _TEXTS: dict[WaitReason, str] = {
     "maintenance": "it would run into a maintenance",
     "unavailable": "hosts that it needs take no tasks now",
     "occupied": "services hold the room that it needs",
+    "declined": "it turns down the hosts that could hold it",
     "unfit": "the hosts could not hold it even if they were empty",
 }
 

@@ -438,7 +438,6 @@ def _standing(view: View, framework: FrameworkEntry) -> str:
 SOURCES: queries.Sources = {
     **listing.SOURCES,
     **queries.SOURCES,
-    **queue.SOURCES,
     "why": (_why, number_place),
     "events": (_events, _event_place),
     "audit": (_audit, _event_place),
@@ -449,5 +448,6 @@ SOURCES: queries.Sources = {
     "quotas": (quota_rows, str),
     "resources": (reservations.resources, reservations.position),
     "volumes": (reservations.volumes, reservations.position),
+    **queue.SOURCES,
 }
 """All queries of a master."""

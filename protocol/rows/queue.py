@@ -5,7 +5,7 @@ from typing import Literal, TypedDict
 from ..ids import FrameworkId
 from . import Amounts
 
-WaitReason = Literal["resources", "priority", "quota", "maintenance", "unavailable", "occupied", "unfit"]
+WaitReason = Literal["resources", "priority", "quota", "maintenance", "unavailable", "occupied", "declined", "unfit"]
 
 
 class QueueRow(TypedDict):

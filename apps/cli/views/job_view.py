@@ -64,8 +64,6 @@ def _took(job: ListedJob) -> str:
 def _cause(job: ListedJob) -> str:
     if "paused" in job:
         return job["paused"]
-    if "queue" in job and not job.get("tasks"):
-        return job["queue"]["reason"]
 
     state = state_of(job)
     outcome = job.get("outcome", "")
@@ -80,6 +78,7 @@ JOBS: Sequence[Column[ListedJob]] = [
     Column("KIND", kind_of, optional=1),
     Column("STATE", state_of),
     Column("PLACE", lambda job: job["queue"]["place"] if "queue" in job else "", right=True, optional=1),
+    Column("REASON", lambda job: job["queue"]["reason"] if "queue" in job else "", optional=1),
     Column("STARTS IN", lambda job: starts_in(job.get("queue")), right=True, optional=1),
     Column("PROGRESS", _progress, optional=1),
     Column("AGE", _age, right=True, optional=2),

@@ -13,6 +13,7 @@ from operator import add, sub
 
 import msgspec
 
+from ...protocol.durations import MAX_DURATION_MS
 from ...protocol.messages.values import Demand
 from ..allocator.agent_pool import AgentPool
 from ..allocator.nodes import RoleMember
@@ -21,6 +22,8 @@ from ..allocator.quota_book import UNLIMITED, Account
 from ..allocator.state import AllocatorState
 from ..allocator.vectors import Vector, contains, count_fitting
 
+HORIZON_US = MAX_DURATION_MS * 1_000
+"""No start is looked for beyond this. Absurd limits would add up to dates that clients cannot show."""
 Places = dict[AgentPool, Vector]
 """What a start takes of each host."""
 
@@ -230,7 +233,7 @@ class Availability:
         need = request.needs[0]
         room = [0 for _ in hosts]
         total_room = 0
-        while events and events[0][0] < NEVER_US and self.work < max_work:
+        while events and events[0][0] < self._now_us + HORIZON_US and self.work < max_work:
             time_us, index = heappop(events)
             heappush(events, (profiles[index].next_step_us(time_us), index))
             self.work += 1

@@ -28,7 +28,8 @@ from ..forecast.forecast import Standing
 from .queries import Candidate, Sources, View, number_place
 
 if TYPE_CHECKING:
-    from ...protocol.rows.queue import Bar, QueueRow, ShareRow, TimelineRow, WaitReason
+    from ...protocol.rows.queue import QueueRow, ShareRow, WaitReason
+    from ...protocol.rows.timeline import Bar, TimelineRow
 
 MAX_BARS = 64
 """For one host; the earliest are kept."""

@@ -37,32 +37,6 @@ class QueueRow(TypedDict):
     """With a time limit below this, it would fit now."""
 
 
-class Bar(TypedDict):
-    """Tasks of one job that hold a part of a host for a time. Those of other teams have no id, name or role."""
-
-    framework_id: str
-    name: str
-    role: str
-    kind: Literal["running", "planned", "estimated"]
-    start_us: int
-    end_us: int | None
-    share: float
-    """Its dominant share of the host."""
-
-
-class TimelineRow(TypedDict):
-    """A row of the query `timeline`: one host's future."""
-
-    agent_id: str
-    hostname: str
-    active: bool
-    bars: list[Bar]
-    omitted: int
-    """The bars beyond the limit for one host."""
-    maintenance_start_us: int | None
-    maintenance_end_us: int | None
-
-
 class ShareRow(TypedDict):
     """A role with all below it, or one user in a role."""
 

@@ -98,6 +98,7 @@ def page() -> str:
     commands = [(f"`{command}`", _type_text(kind)) for command, kind in PRINTED.items()]
     lines = [NOTE, OPENING, *table(("command", "prints"), *commands)]
     subjects = {"Jobs": jobs, "Tasks": tasks, "Hosts": hosts, "The cluster": cluster, "Explanations": explanations}
+    subjects["The queue"] = queue
     subjects["Replays"] = report
     for title, module in subjects.items():
         lines += [f"## {title}", "", *_sections(module)]

@@ -18,7 +18,7 @@ from mesos_actor.protocol.messages.hosts import (
     MachineId,
     MaintenanceWindow,
 )
-from mesos_actor.protocol.messages.registry import AppendEvents, Propose
+from mesos_actor.protocol.messages.registry import AppendEvents, Propose, SetPastUse
 from mesos_actor.protocol.messages.values import Unavailability
 from mesos_actor.simulation.cluster.frameworks import SimFramework
 from mesos_actor.testing import InvariantViolation, Plan, SimCluster
@@ -154,7 +154,11 @@ def test_tasks_that_finish_cause_no_registry_write() -> None:
     sim.world.listen(Propose, lambda _host, message: writes.append(message))
 
     sim.run(30)
-    assert (writes, sim.agents[0].survivors.launches > 30) == ([], True)
+    assert sim.agents[0].survivors.launches > 30
+    # These follow the time of use, not the number of tasks.
+    assert len(writes) <= 3 and all(
+        isinstance(write, Propose) and type(write.command) is SetPastUse for write in writes
+    )
 
     drain(sim)
     sim.run(5)

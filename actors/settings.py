@@ -65,7 +65,7 @@ class MasterSettings(msgspec.Struct, frozen=True, kw_only=True):
     """At this many submitted batches that wait or run, new ones are refused. The registry takes at most 100,000."""
     max_batches_per_principal: int = 20_000
     """The same for each client key. It does not apply to the cluster key."""
-    max_registry_bytes_per_principal: int = 64 << 20
+    max_registry_bytes_per_principal: int = 96 << 20
     """Limit on the size of one client key's framework records in the registry. Records of removed frameworks are
     deleted to make room."""
     max_tasks_per_principal: int = 200_000

@@ -127,6 +127,10 @@ def measure(queue: Queue, length: int) -> None:
             time.sleep(IDLE_S)
         time.sleep(IDLE_S)
 
+    if queue.leader_pid() != pid:
+        print("  another master leads now, so that figure is too low")
+        pid = queue.leader_pid()
+
     with measured("an idle second", pid, IDLE_S):
         time.sleep(IDLE_S)
     with measured("a job ends, and the next starts", pid, STARTS):

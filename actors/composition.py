@@ -24,6 +24,7 @@ P = TypeVar("P")
 Event = Literal[
     "term_began",
     "term_ended",
+    "framework_loaded",
     "framework_changed",
     "agent_started",
     "recovered",
@@ -36,6 +37,7 @@ Event = Literal[
 
     term_began      the registry's records, after `@recovers` has seen them
     term_ended      none
+    framework_loaded   each live `FrameworkEntry`, oldest first, after `term_began`
     framework_changed  the `FrameworkEntry`, after the handler in which it has subscribed, ended, or been woken
     agent_started   none; before the agent reads its records
     recovered       the agent's records by key, after its workload is restored and before any task can end

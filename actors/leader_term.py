@@ -5,12 +5,12 @@ The parts are created in dependency order: each receives the earlier parts that 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 
 from ..protocol.errors import InternalError
 from ..protocol.ids import Address, Node
 from ..protocol.messages.base import Message
-from ..protocol.messages.registry import Leading, ProposalRefused
+from ..protocol.messages.registry import FrameworkRecord, Leading, ProposalRefused
 from ..protocol.messages.scheduler import Refused
 from ..protocol.ownership import SCHEDULERS_PRINCIPAL
 from ..protocol.senders import Sender
@@ -149,16 +149,23 @@ class LeaderTerm:
         self.registry.steps = self.composition
         self.sessions.dispatch = self.authorizer.dispatch = self.composition.on_message
 
-    def load(self, ctx: Context, message: Leading) -> None:
-        """Load the registry's records. Agents and frameworks are expected to re-register; agents report the tasks."""
+    def load(self, ctx: Context, message: Leading) -> Iterator[None]:
+        """Load the registry's records. Agents and frameworks are expected to re-register; agents report the tasks.
+        Yields after each framework, so that the caller can pause."""
         self.tables.timers.arm(ctx, "collect", COLLECT_INTERVAL_US)
         for record in message.records:
             recover = self.composition.records.get(type(record))
             if recover is not None:  # facts about the cluster and its members are in the message itself
                 recover(ctx, record)
+            if isinstance(record, FrameworkRecord):
+                yield
 
         self.failures.expect_agents(ctx)
         self.extensions.emit("term_began", ctx, message.records)
+        for framework in self.cluster.frameworks.values():
+            self.extensions.emit("framework_loaded", ctx, framework)
+            yield
+
         self.quotas.begin(ctx)
         self.tables.journal.add(ctx, "leader-elected", f"{ctx.node} leads in term {message.term}")
         self.tables.timers.arm(ctx, "ping", 0)

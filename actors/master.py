@@ -7,8 +7,11 @@ registry, or reported again by agents and frameworks.
 
 from __future__ import annotations
 
+import dataclasses
+from collections import deque
 from collections.abc import Callable, Sequence
 from functools import cache
+from itertools import islice
 from typing import Any
 
 from ..protocol.errors import InternalError
@@ -16,10 +19,11 @@ from ..protocol.ids import Address, MasterId, Node, Term, address
 from ..protocol.messages.access import OrderServed
 from ..protocol.messages.base import Message
 from ..protocol.messages.clients import Leader, WhoLeads
+from ..protocol.messages.containers import ReportCondition
 from ..protocol.messages.registry import Following, Leading, ProposalRefused
 from ..protocol.messages.reload import ApplySettings, KeysChanged
 from ..protocol.messages.scheduler import Refused
-from ..protocol.ownership import id_key
+from ..protocol.ownership import LOCAL, id_key
 from ..protocol.senders import Sender
 from .access.auditor import AuditRelay
 from .actor import SECOND_US, Actor, Context, handles
@@ -38,6 +42,27 @@ from .tables.term_tables import Replies, TermFacts
 ASK_REGISTRY_US = SECOND_US
 """Interval at which a master polls a registry that has not replied yet."""
 ASK_TIMER = "ask-registry"
+LOAD_TIMER = "load-term"
+LOAD_STEPS = 400
+LOAD_PAUSE_US = 1_000
+"""A long queue is loaded in portions. In one turn it would hold up Raft's heartbeats, and each leader be deposed."""
+MAX_DEFERRED = 1_000
+
+
+class _Loading:
+    """A term whose records are being loaded. Until that is done it has no effect, and the master does not lead."""
+
+    def __init__(self, ctx: Context, term: LeaderTerm, message: Leading) -> None:
+        self.term = term
+        self.ctx = dataclasses.replace(ctx, effects=[])
+        self.deferred: deque[tuple[Address, Message]] = deque(maxlen=MAX_DEFERRED)
+        """News from this process that the term must not miss."""
+        self._steps = term.load(self.ctx, message)
+
+    def proceed(self, now_us: int) -> bool:
+        """Load the next portion. Returns whether it was the last."""
+        self.ctx.now_us = now_us
+        return len(list(islice(self._steps, LOAD_STEPS))) < LOAD_STEPS
 
 
 @cache
@@ -67,6 +92,7 @@ class Master(Actor):
         self.settings = settings
         self.leadership: LeaderTerm | None = None
         """None unless this master is the leader."""
+        self._loading: _Loading | None = None
         self.replies = Replies()
         self.guards = {**Actor.guards, Sender.KEY_HOLDER: self.replies.key_holder}
         self._audit_relay = AuditRelay()
@@ -132,9 +158,11 @@ class Master(Actor):
     @handles(Leading, sender=Sender.PORT)
     def on_leading(self, ctx: Context, sender: Address, message: Leading) -> None:
         """Start a term, discarding the state of any earlier one. Agents and frameworks must register again."""
-        if sender != REGISTRY or (self.leadership is not None and message.term <= self.leadership.facts.number):
+        current = self.leadership if self._loading is None else self._loading.term
+        if sender != REGISTRY or (current is not None and message.term <= current.facts.number):
             return
 
+        self._stop_loading(ctx)
         self._step_down(ctx, address(ctx.node, ctx.name), message.term)
         master_id = MasterId(f"{ctx.rng.getrandbits(64):016x}")
         facts = TermFacts(
@@ -146,19 +174,39 @@ class Master(Actor):
             ctx.now_us,
             self._keeps_history,
         )
-        self.leadership = LeaderTerm(
-            self.settings, facts, self._make_allocator(), self.replies, self._deposed, self._extensions
-        )
-        self.leadership.cluster.secrets.keys = self.cluster_keys
-        self.leadership.cluster.keys.use_files(self.key_files())
-        self.leadership.load(ctx, message)
-        self._audit_relay.flush(ctx, self.leadership.auditor, Address(""))
-        ctx.log("leading", term=facts.number, cluster=facts.cluster_id, agents=len(self.leadership.cluster.agents))
+        term = LeaderTerm(self.settings, facts, self._make_allocator(), self.replies, self._deposed, self._extensions)
+        term.cluster.secrets.keys = self.cluster_keys
+        term.cluster.keys.use_files(self.key_files())
+        self._loading = _Loading(ctx, term, message)
+        self._load(ctx, self._loading)
+
+    def _load(self, ctx: Context, loading: _Loading) -> None:
+        if not loading.proceed(ctx.now_us):
+            self.replies.leader = Address("")  # peers pause before they ask again
+            ctx.set_timer(LOAD_TIMER, LOAD_PAUSE_US)
+            return
+
+        term = loading.term
+        self.leadership = term
+        self.replies.leader = address(ctx.node, ctx.name)
+        ctx.effects += loading.ctx.effects
+        self._audit_relay.flush(ctx, term.auditor, Address(""))
+        ctx.log("leading", term=term.facts.number, cluster=term.facts.cluster_id, agents=len(term.cluster.agents))
+        self._stop_loading(ctx)
+
+    def _stop_loading(self, ctx: Context) -> None:
+        loading = self._loading
+        self._loading = None
+        if loading is not None:
+            ctx.principal = LOCAL
+            for sender, message in loading.deferred:
+                self.on_message(ctx, sender, message)
 
     @handles(Following, sender=Sender.PORT)
     def on_following(self, ctx: Context, sender: Address, message: Following) -> None:
         if sender != REGISTRY:
             return
+        self._stop_loading(ctx)
         if self.leadership is None and message.leader == self.replies.leader:
             self.replies.term = message.term
             return
@@ -214,7 +262,9 @@ class Master(Actor):
     # -- all else is for the leader
 
     def on_message(self, ctx: Context, sender: Address, message: Message) -> None:
-        if type(message) not in self._leaders_messages:
+        if self._loading and ctx.principal == LOCAL and type(message) in (ApplySettings, KeysChanged, ReportCondition):
+            self._loading.deferred.append((sender, message))
+        elif type(message) not in self._leaders_messages:
             super().on_message(ctx, sender, message)
         elif self.leadership is not None:
             self.leadership.on_message(ctx, sender, message)
@@ -224,8 +274,11 @@ class Master(Actor):
     def on_timer(self, ctx: Context, name: str) -> None:
         if name == ASK_TIMER:
             self._is_ask_scheduled = False
-            if self.leadership is None:
+            if self.leadership is None and self._loading is None:
                 self._ask_registry(ctx)
+        elif name == LOAD_TIMER:
+            if self._loading is not None:
+                self._load(ctx, self._loading)
         elif self.leadership is not None:
             self.leadership.on_timer(ctx, name)
 

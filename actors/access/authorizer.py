@@ -12,7 +12,7 @@ from ...protocol.messages.access import ChangeAccess
 from ...protocol.messages.agents import RegisterAgent, RegistrationPart
 from ...protocol.messages.base import Message
 from ...protocol.messages.clients import Instruct, OnBehalf
-from ...protocol.messages.jobs import PollJobs, SubmitJob
+from ...protocol.messages.jobs import PollJobs, ReportWait, SubmitJob
 from ...protocol.messages.registry import AccessRecord, Committed, SetAccess
 from ...protocol.messages.scheduler import Subscribe, Teardown
 from ...protocol.ownership import AGENT_PRINCIPAL, TRUSTED, may_act_for
@@ -192,7 +192,7 @@ class Authorizer(TermPart):
                 ctx.principal = own
         elif isinstance(message, PollJobs):
             self.dispatch(ctx, sender, message)
-        else:
+        elif not isinstance(message, ReportWait):  # a repetition, from a scheduler that has been stopped since
             self.replies.refuse(ctx, sender, message, "failed-over", "No job is assigned to this scheduler", fatal=True)
 
     @handles(ChangeAccess, sender=Sender.OPERATOR)

@@ -17,7 +17,7 @@ from ....actors.registry_client import Operation
 from ....actors.tables.entries import FrameworkEntry
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.jobs import JobWait, ReportWait, is_batch
-from ....protocol.messages.registry import ClusterRecords, Committed, FrameworkRecord, ProposalRefused, SetJobWait
+from ....protocol.messages.registry import Committed, FrameworkRecord, ProposalRefused, SetJobWait
 from ....protocol.senders import Sender
 from ....protocol.validation.rules import demands_error
 from .pools import SchedulerPools
@@ -48,21 +48,20 @@ class DormantJobs:
         #: those of them whose wait is not in the registry
         self._unstored: OrderedDict[FrameworkId, None] = OrderedDict()
 
-    @on_event("term_began")
-    def begin(self, ctx: Context, _records: ClusterRecords) -> None:
-        """Put the dormant jobs back in the queue, and start the schedulers of the others."""
-        for framework in self._cluster.frameworks.values():
-            job = framework.job
-            if job is None or not job.is_complete:
-                continue
+    @on_event("framework_loaded")
+    def recover(self, ctx: Context, framework: FrameworkEntry) -> None:
+        """Put a dormant job back in the queue, and start the scheduler of any other."""
+        job = framework.job
+        if job is None or not job.is_complete:
+            return
 
-            if job.wait is not None and self._is_unmet(ctx, framework, job.wait):
-                self._make_dormant(ctx, framework, job.wait)
-                continue
+        if job.wait is not None and self._is_unmet(ctx, framework, job.wait):
+            self._make_dormant(ctx, framework, job.wait)
+            return
 
-            self._pools.add(ctx, framework)
-            if is_batch(job):
-                self._term.offers.await_demand(ctx, framework)
+        self._pools.add(ctx, framework)
+        if is_batch(job):
+            self._term.offers.await_demand(ctx, framework)
 
     @handles(ReportWait, sender=Sender.FRAMEWORK)
     def on_report_wait(self, ctx: Context, framework: FrameworkEntry, message: ReportWait) -> None:

@@ -25,6 +25,8 @@ from .submission import Submission
 
 POLL_INTERVAL_US = 2 * SECOND_US
 """Until the master has named another, and while there are ends to report."""
+STOP_DELAY_US = 1_000
+_STOP = "stop:"
 
 OtherKinds = Mapping[str, Callable[[Any], Framework]]
 """For each kind of job or `Submission.scheduler` of another feature, the function that returns it for a spec."""
@@ -75,6 +77,10 @@ class SchedulerRunner(Actor):
         self.on_timer(ctx, "poll")
 
     def on_timer(self, ctx: Context, name: str) -> None:
+        if name.startswith(_STOP):
+            ctx.send(local(name.removeprefix(_STOP)), StopScheduler())
+            return
+
         ends = list(islice(self._ended.items(), MAX_FEW))
         reasons = tuple((epoch, end.text) for epoch, end in ends)
         refused = tuple(epoch for epoch, end in ends if end.was_refused)
@@ -103,12 +109,14 @@ class SchedulerRunner(Actor):
         # Those that are left are no longer assigned.
         for mailbox, epoch in before.items():
             if self._ended.pop(epoch, None) is None:
-                ctx.send(local(mailbox), StopScheduler())
+                # The same frame may have confirmed its teardown, and then its end is reported in this turn.
+                ctx.set_timer(_STOP + mailbox, STOP_DELAY_US)
 
     @handles(SchedulerEnded, ActorFailed, sender=Sender.PORT)
     def on_ended(self, ctx: Context, sender: Address, message: SchedulerEnded | ActorFailed) -> None:
         epoch = self._assigned.get(actor_of(sender))
         if not epoch:
+            ctx.cancel_timer(_STOP + actor_of(sender))
             return
 
         if isinstance(message, SchedulerEnded):

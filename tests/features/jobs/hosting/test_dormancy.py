@@ -169,6 +169,30 @@ def test_a_job_that_keeps_declining_is_not_restarted_for_each_offer() -> None:
     assert sent.count(ReadJob) == 1 < sent.count(Decline)
 
 
+def test_a_leader_that_is_deposed_while_it_loads_the_queue_has_no_effect(monkeypatch: pytest.MonkeyPatch) -> None:
+    queue = Queue(masters=3)
+    sim = queue.sim
+    jobs = [queue.submit(seconds=6), queue.submit(), queue.submit()]
+    assert queue.with_scheduler() == jobs[:1]
+    monkeypatch.setattr("mesos_actor.actors.master.LOAD_STEPS", 1)
+    monkeypatch.setattr("mesos_actor.actors.master.LOAD_PAUSE_US", 300_000)
+    old = sim.leading_host()
+    assert old is not None
+    old.crash()
+    old.start()
+    sim.until(lambda: any(master.replica.leadership.ready for master in sim.masters))
+    (loading,) = (master for master in sim.masters if master.replica.leadership.ready)
+
+    sim.run(1.3)  # it has come to the running job
+    assert loading.replica.leadership.ready and not processes(sim)
+    loading.host.pause(3_000_000)
+    sim.run(5)
+
+    assert not loading.schedulers.running
+    assert {outcome(sim, job) for job in jobs} == {"finished"}
+    assert queue.started == jobs
+
+
 def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:
     queue = Queue()
     held = queue.submit(hold=True)

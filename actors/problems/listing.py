@@ -34,6 +34,7 @@ SUSPICIOUS_FRAMEWORKS = 3
 """A streak with tasks of this many frameworks is reported even without a comparison, which short batches never give."""
 SHOWN_US = 600 * SECOND_US
 """How long a streak is reported after its last failure, if no measure is in force."""
+MAX_EQUAL_JOBS = 10
 MAX_SUSPECTS = 20
 """Hosts that get a problem each, the longest streaks first."""
 DRAIN_GRACE_US = 600 * SECOND_US
@@ -464,10 +465,23 @@ def problems(view: View) -> list[Problem]:
     live = view.viewer.frameworks()
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     fit = Fit(view)
-    for framework in live:
+    for framework in _without_repeats(live):
         if framework.faults_since_us or framework.demands or not framework.is_active:
             found += of_framework(view, fit, framework, names[framework.info.name] == 1)
     return sorted(found, key=lambda problem: problem.severity != "critical")
+
+
+def _without_repeats(frameworks: Iterable[FrameworkEntry]) -> Iterator[FrameworkEntry]:
+    """Leave out a user's dormant jobs after MAX_EQUAL_JOBS that want the same, and so have the same problems."""
+    counts: dict[object, int] = {}
+    for framework in frameworks:
+        if framework.is_dormant:
+            key = (framework.info.principal, framework.demands, framework.suppressed)
+            count = counts.get(key, 0)
+            if count >= MAX_EQUAL_JOBS:
+                continue
+            counts[key] = count + 1
+        yield framework
 
 
 def _of_limits(view: View) -> Iterator[Problem]:

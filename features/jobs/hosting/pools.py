@@ -11,7 +11,6 @@ write its log (fencing), and it has the rights of the job's owner.
 from __future__ import annotations
 
 import hashlib
-import zlib
 from collections import OrderedDict
 from dataclasses import dataclass, field
 from itertools import cycle
@@ -180,7 +179,7 @@ class SchedulerPools:
     def _home_of(self, kind: JobKind, owner: Principal) -> Pool:
         key: tuple[JobKind, Principal | int] = (kind, owner)
         if key not in self._homes and owner not in TRUSTED:
-            key = (kind, zlib.crc32(owner.encode()) % SHARED_POOLS)
+            key = (kind, hashlib.blake2b(owner.encode()).digest()[0] % SHARED_POOLS)
         if key not in self._homes:
             self._homes[key] = self._new_pool(kind, owner)
         return self._homes[key]

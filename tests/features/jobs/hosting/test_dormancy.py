@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from mesos_actor.actors.master_parts.offers import Offers
+from mesos_actor.actors.problems.listing import MAX_EQUAL_JOBS
 from mesos_actor.actors.tables.cluster_state import ClusterState
 from mesos_actor.features.jobs.hosting.dormancy import DormantJobs
 from mesos_actor.features.jobs.hosting.pools import SchedulerPools
@@ -191,6 +192,15 @@ def test_a_leader_that_is_deposed_while_it_loads_the_queue_has_no_effect(monkeyp
     assert not loading.schedulers.running
     assert {outcome(sim, job) for job in jobs} == {"finished"}
     assert queue.started == jobs
+
+
+def test_the_problems_of_equal_jobs_are_listed_only_a_few_times() -> None:
+    queue = Queue()
+    equal = [queue.submit(cpus=8) for _ in range(MAX_EQUAL_JOBS + 1)]
+    other = queue.submit(cpus=9)
+    assert queue.with_scheduler() == []
+
+    assert [problem["framework_id"] for problem in rows(queue.sim, "problems")] == [*equal[:-1], other]
 
 
 def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:

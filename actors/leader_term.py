@@ -48,6 +48,7 @@ from .sharing.host_facts import MasterFacts
 from .sharing.past_use import PastUseWriter
 from .sharing.preemption import Preemption
 from .sharing.quotas import Quotas
+from .sharing.time_limits import TimeLimits
 from .tables.consistency import contradictions
 from .tables.term_tables import Replies, TermFacts, TermPart, TermTables
 
@@ -119,6 +120,7 @@ class LeaderTerm:
             self.host_facts = MasterFacts(tables, self.offers.allocator_state)
             self.offers.allocator_state.hosts = self.host_facts
         self.quotas = Quotas(tables, self.registry, self.offers)
+        self.time_limits = TimeLimits(tables, self.registry, self.offers, self.operators)
         self.authorizer.on_change = self.offers.apply_access
         self.preemption = Preemption(tables, self.offers, self.kills)
         self.gang_launches = GangLaunches(tables, self.launches)

@@ -41,6 +41,7 @@ ORDER_RIGHTS = {
     "MarkAgentGone": "hosts",
     "SetRoleWeight": "roles",
     "UpdateQuotas": "roles",
+    "UpdateTimeLimit": "roles",
 }
 """Class name of an order of `Sender.OPERATOR` -> the right that it needs. An order that is not listed needs `all`."""
 GROUP_PREFIX = "@"

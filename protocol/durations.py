@@ -59,6 +59,16 @@ def exact_ms(value: object, field: str, *, bare_ms: int | None = 1_000) -> Decim
     return exact
 
 
+def exact_text(milliseconds: int) -> str:
+    """Return a duration as `duration_ms` reads it, such as `2d` or `1h30m`."""
+    text = ""
+    for unit in ("d", "h", "m", "s", "ms"):
+        count, milliseconds = divmod(milliseconds, _UNIT_MS[unit])
+        if count:
+            text += f"{count}{unit}"
+    return text or "0s"
+
+
 def rounded_up(seconds: float) -> str:
     """Return a duration for a sentence, such as `45 s` or `11 min`."""
     return f"{math.ceil(seconds)} s" if seconds < 120 else f"{math.ceil(seconds / 60)} min"

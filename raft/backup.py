@@ -37,12 +37,14 @@ from ..protocol.messages.registry import (
     MaintenanceRecord,
     MemberRecord,
     QuotaRecord,
+    TimeLimitsRecord,
     WeightRecord,
     key_of,
 )
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import check_maintenance
 from ..protocol.validation.quotas import update_error
+from ..protocol.validation.time_limits import time_limits_error
 from .registry_state import MAX_WEIGHT_MILLI
 
 FORMAT = "mesos-actor registry"
@@ -194,6 +196,8 @@ def check(backup: Backup) -> None:
             _check_weight(record)
         elif isinstance(record, MaintenanceRecord):
             check_maintenance(record.maintenance)
+        elif isinstance(record, TimeLimitsRecord) and (problem := time_limits_error(record.limits)):
+            _refuse("records", "TimeLimitsRecord", f"is invalid: {problem}", _DAMAGED)
         elif isinstance(record, AccessRecord):
             changed_table(record.table, record.table.rules, (), record.table.enforced)
         elif isinstance(record, EventsRecord) and record.topic not in EVENT_KINDS:

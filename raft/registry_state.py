@@ -49,6 +49,7 @@ from ..protocol.messages.registry import (
     MarkUnreachable,
     MemberRecord,
     PastUseRecord,
+    PutTimeLimit,
     QuotaRecord,
     RedeemInvitation,
     RemoveFramework,
@@ -63,6 +64,7 @@ from ..protocol.messages.registry import (
     SetQuotas,
     SetSecret,
     SetWeight,
+    TimeLimitsRecord,
     UpdateAgent,
     UpdateFramework,
     WeightRecord,
@@ -73,6 +75,7 @@ from ..protocol.resources.bundle import shared
 from ..protocol.validation.access import changed_table
 from ..protocol.validation.hosts import NOT_CORDONED, changed_maintenance, cordon_error
 from ..protocol.validation.quotas import update_error
+from ..protocol.validation.time_limits import time_limits_error
 from .command_rules import (
     existing_job,
     info_error,
@@ -570,6 +573,20 @@ def _set_quotas(state: RegistryState, _cluster: ClusterRecord, command: SetQuota
     return Applied(records, (*map(state.drop, cleared), *state.make_room()))
 
 
+def _put_time_limit(state: RegistryState, _cluster: ClusterRecord, command: PutTimeLimit) -> Applied | NotApplied:
+    new = command.limit
+    before: TimeLimitsRecord = state.tables[TimeLimitsRecord].get("", TimeLimitsRecord(()))
+    limits = [limit for limit in before.limits if (limit.scope, limit.name) != (new.scope, new.name)]
+    if not new.is_empty:
+        limits.append(new)
+    if problem := time_limits_error(limits):
+        return NotApplied("invalid", problem)
+
+    record = TimeLimitsRecord(tuple(limits))
+    state.put(record)
+    return Applied((record,))
+
+
 def _append_audit(state: RegistryState, _cluster: ClusterRecord, command: AppendAudit) -> Applied:
     records: dict[str, AuditRecord] = state.tables[AuditRecord]
     before = records.get(command.principal)
@@ -651,6 +668,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     SetWeight: _set_weight,
     SetPastUse: _set_past_use,
     SetQuotas: _set_quotas,
+    PutTimeLimit: _put_time_limit,
     CollectRecords: _collect,
     SetCordon: _set_cordon,
     SetMaintenance: _set_maintenance,

@@ -137,11 +137,25 @@ class Kills(TermPart):
         parts: dict[Address, dict[TaskId, int]] = {}
         for task_id, limit_ms in message.limits_ms:
             if (task := framework.tasks.get(task_id)) and (agent := self.cluster.agents[task.agent_id]).connected:
-                task.summary = replace(task.summary, max_completion_ms=max(0, _bounded(limit_ms)))
+                allowed_ms = self._cap_time_limit(framework, task, max(0, _bounded(limit_ms)))
+                task.summary = replace(task.summary, max_completion_ms=allowed_ms)
                 self.cluster.changes.note(task)
                 parts.setdefault(agent.address, {})[task_id] = task.summary.max_completion_ms
         for address, part in parts.items():
             ctx.send(address, SetTimeLimits(framework.framework_id, tuple(part.items())))
+
+    def _cap_time_limit(self, framework: FrameworkEntry, task: TaskEntry, limit_ms: int) -> int:
+        """A task that was launched before the operator lowered the maximum may keep what it has."""
+        limits = self.cluster.time_limits
+        present_ms = task.summary.max_completion_ms
+        if not present_ms or not limits.binds(framework):
+            return limit_ms
+
+        agent = self.cluster.agents[task.agent_id]
+        if not limit_ms and limits.default_on(agent, task.role):  # as at a launch, 0 does not escape a default
+            return present_ms
+        max_ms = limits.strictest_on(agent, task.role).max_ms
+        return min(limit_ms, max(max_ms, present_ms)) if max_ms else limit_ms
 
     def would_hasten(self, task: TaskEntry, grace_ms: int) -> bool:
         """Whether a kill with this grace period (-1: the task's own) adds anything to the kills sent so far."""

@@ -41,6 +41,7 @@ from ..allocator.interface import Allocation
 from ..tables.entries import AgentEntry, ExecutorEntry, FrameworkEntry, Refusal, TaskEntry
 from ..tables.offer_table import offers_error
 from ..tables.term_tables import TermPart, TermTables
+from ..tables.time_limits import HostLimits
 from .offers import Offers
 from .reconciliation import known
 from .resource_operations import ResourceOperations, shared_volumes_error
@@ -101,6 +102,7 @@ class LaunchPlan:
         #: The framework's executors on the agent, with those that the plan starts.
         self.executors = executors
         self.last_task: Task | None = None
+        self.time_limits: HostLimits | None = None
         #: The task behind which the next one can be queued, and how many are queued behind it.
         self.queue_head: Task | None = None
         self._queue_length = 0
@@ -131,7 +133,7 @@ class LaunchPlan:
             self.queue_head = task
             self._queue_length = 0
 
-        self.tasks[task.task_id] = task
+        self.tasks[task.task_id] = task if self.time_limits is None else self.time_limits.with_default(task)
         self.last_task = task
         if task.executor is not None:
             self.executors[task.executor.executor_id] = task.executor
@@ -395,6 +397,10 @@ class Launches(TermPart):
                 problem = shared_volumes_error(task, grant.agent, grant.role)
                 if problem:
                     return problem
+
+        time_limits = self.cluster.time_limits.on_host(framework, grant.role, grant.agent)
+        if time_limits is not None and (problem := time_limits.error(launch.tasks)):
+            return problem
         return group_error(launch.tasks, framework.tasks, framework.unreachable, grant.rest)
 
     def _launch_unless_preempted(
@@ -460,6 +466,7 @@ class Launches(TermPart):
     ) -> LaunchPlan:
         """Decide which tasks can start on what is left of the grant, beside `executors`. Changes nothing."""
         plan = LaunchPlan(grant.rest, dict(executors), len(tasks))
+        plan.time_limits = self.cluster.time_limits.on_host(framework, grant.role, grant.agent)
         agent_id = grant.agent.agent_id
         if group_problem:
             rejection = _Rejection(agent_id, Reason.TASK_GROUP_INVALID, group_problem, TaskState.ERROR)
@@ -522,6 +529,8 @@ class Launches(TermPart):
             return MIXED
         if task_count >= self.settings.max_tasks_per_framework:
             return f"Framework has {task_count} tasks, the most it may"
+        if plan.time_limits is not None and (problem := plan.time_limits.error([task])):
+            return problem
         if task.command is None or task.command.mounts:
             return shared_volumes_error(task, grant.agent, grant.role)
         return None

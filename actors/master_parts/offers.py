@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
 from itertools import islice
 
 from msgspec.structs import replace
@@ -33,6 +34,7 @@ from ..constraints import parse_constraint
 from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.offer_table import Outstanding
 from ..tables.term_tables import TermPart, TermTables
+from ..tables.time_limits import limited_demands
 from .sessions import Sessions
 
 MAX_OFFERS_PER_MESSAGE = 500
@@ -144,7 +146,7 @@ class Offers(TermPart):
         lost_before = framework.lost_roles
         framework.lost_roles = frozenset(framework.info.roles).difference(roles)
         if lost_before - framework.lost_roles:  # the allocator has forgotten the demand in those
-            self.allocator.set_demand(framework_id, framework.demands)
+            self.allocator.set_demand(framework_id, limited_demands(framework))
             self.schedule_preemption(ctx)
         if framework.lost_roles:
             entries = filter(None, map(self.outstanding.get, self.outstanding.of_framework(framework_id)))
@@ -215,6 +217,7 @@ class Offers(TermPart):
     def allocate_all(self, ctx: Context, _rest: str) -> None:
         """Run the batch allocation, because filters expire without an event."""
         self._rescind_wanted(ctx)
+        self.apply_time_limits(ctx)
         self.timers.arm(ctx, "batch", self.settings.allocation_interval_ms * 1_000)
         self.cluster.flush()
         if not self._returning:
@@ -302,6 +305,8 @@ class Offers(TermPart):
 
         if framework.demands and framework.demands[0].exclusive:
             offers = [self._mark_whole_host(offer) for offer in offers]
+        if self.cluster.time_limits.binds(framework):
+            offers = [self.cluster.time_limits.mark_offer(framework, offer) for offer in offers]
         contended = self.outstanding.contended_agents(framework_id)
         if contended:
             contended -= self._unsuitable_on_offer(framework_id, offers[0].role)
@@ -599,11 +604,32 @@ class Offers(TermPart):
         if framework.job is None:
             self.cluster.changes.note(("framework", framework.framework_id))
 
-        self.allocator.set_demand(framework.framework_id, framework.demands)
+        limits = self.cluster.time_limits
+        framework.time_verdicts = limits.judge_demands(framework.demands) if limits.binds(framework) else ()
+        self.allocator.set_demand(framework.framework_id, limited_demands(framework))
         self.stop_awaiting(ctx, framework)
         self.schedule_preemption(ctx)
         self.schedule_allocation(ctx)
         return problem
+
+    def apply_time_limits(self, ctx: Context) -> None:
+        """Judge all demands again if the time limits have changed, or the hosts of their partitions."""
+        limits = self.cluster.time_limits
+        if not limits.take_change():
+            return
+
+        judge = cache(limits.judge_demands)  # most waiting jobs are alike
+        for framework in self.cluster.frameworks.values():
+            verdicts = judge(framework.demands) if limits.binds(framework) else ()
+            if verdicts == framework.time_verdicts:
+                continue
+
+            before = tuple(limited_demands(framework))
+            framework.time_verdicts = verdicts
+            if framework.is_active and tuple(limited_demands(framework)) != before:
+                self.allocator.set_demand(framework.framework_id, limited_demands(framework))
+                self.schedule_allocation(ctx)
+        self.schedule_preemption(ctx)
 
     def _confirm(self, ctx: Context, sender: Address, message: Revive | Suppress | RequestDemand) -> None:
         if message.operation_id:

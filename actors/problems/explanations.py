@@ -340,6 +340,8 @@ def _explain_live_job(view: View, framework: FrameworkEntry) -> ExplainedJob:
     if place is not None and not view.offers.count_of(framework.framework_id):
         text = "It waits in the queue"
 
+    if framework.time_refusal:
+        text = f"It cannot start: {framework.time_refusal}"
     lost_roles = [role for role in info.roles if not view.cluster.access.may_use_role(info.principal, role)]
     if lost_roles:
         text = f"Its owner may not use the role '{lost_roles[0]}' any more, so it gets no offers there"

@@ -287,6 +287,10 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
 
 def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
     """What keeps one of the tasks that the framework has declared from every host."""
+    if framework.time_refusal:
+        cause, _, _ = framework.time_refusal.partition("; ")
+        return Obstacle(cause, "shorten it with `update`, or raise the maximum", command("time-limit", "list"))
+
     written = {text for pending in (framework.progress or Progress()).pending for text in pending.constraints}
     is_service = framework.job is not None and framework.job.properties.has_copies
     for demand in framework.demands[:MAX_DEMANDS]:

@@ -47,6 +47,7 @@ from .framework_index import FrameworkIndex
 from .key_table import KeyTable
 from .secret_store import SecretStore
 from .suspects import Suspect
+from .time_limits import TimeLimitTable
 
 MAX_AWAITED = 10_000
 """Limit on awaited tasks per client, which could invent task ids. The oldest is evicted; its framework learns its state
@@ -138,6 +139,7 @@ class ClusterState:
         self.keys = KeyTable()
         self.weights: dict[Role, int] = {}
         self.quotas: dict[Role, Quota] = {}
+        self.time_limits = TimeLimitTable(self.agents)
 
         # Indexes of `agents` and `frameworks`. A dictionary without values is a set that keeps its order, which a
         # simulation needs in order to repeat itself.

@@ -380,6 +380,17 @@ class AgentEntry(msgspec.Struct, eq=False):
             ctx.send(self.address, msgspec.structs.replace(table.for_agents, term=term))
 
 
+class TimeVerdict(msgspec.Struct, frozen=True, gc=False):
+    """What the operator's time limits mean for a task that has no host yet."""
+
+    limit_ms: int
+    refusal: str = ""
+    #: the values of the attribute `partition` of the hosts that could hold it; "" stands for hosts without one
+    suitable: tuple[str, ...] = ()
+    #: those of them on which it may not run for so long
+    closed: tuple[str, ...] = ()
+
+
 class FrameworkEntry(msgspec.Struct, eq=False):
     """An admitted framework, connected or not."""
 
@@ -419,6 +430,8 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     declines: dict[AgentId, str] = {}
     #: its last declared demand, for `why`
     demands: tuple[Demand, ...] = ()
+    #: one for each demand; empty if no time limits bind it
+    time_verdicts: tuple[TimeVerdict, ...] = ()
     #: the IP address from which its scheduler is connected; empty if unknown
     origin: str = ""
     #: what they count towards their team's bound (access/principal_limits.py)
@@ -450,6 +463,7 @@ class FrameworkEntry(msgspec.Struct, eq=False):
         self.info = FrameworkInfo(self.info.name, principal=self.info.principal)
         self.suppressed = ()
         self.demands = ()
+        self.time_verdicts = ()
         self.progress = None
         while self.completed:
             self.completed.pop().shrink()
@@ -465,6 +479,13 @@ class FrameworkEntry(msgspec.Struct, eq=False):
     def wants_gang(self) -> bool:
         """Whether it has declared a gang, whose offers are of use only together."""
         return any(demand.gang for demand in self.demands)
+
+    @property
+    def time_refusal(self) -> str:
+        """Why a task that it waits for may run nowhere for as long as it asks; or empty."""
+        pairs = zip(self.demands, self.time_verdicts, strict=False)
+        refusals = (verdict.refusal for demand, verdict in pairs if demand.role not in self.suppressed)
+        return next(filter(None, refusals), "")
 
     def is_run_by(self, sender: Address, principal: Principal) -> bool:
         """Whether `sender` is the assigned scheduler of this job."""

@@ -78,6 +78,7 @@ COMMANDS = {
     "access": Entry("operators.access.access", "Set what users and groups may do."),
     "secret": Entry("operators.secret.secret", "Store passwords and tokens for tasks."),
     "quota": Entry("operators.quota.quota", "Guarantee resources to roles, and limit them."),
+    "time-limit": Entry("operators.time_limit.time_limit", "Set default and maximum time limits."),
     "weight": Entry("operators.quota.weight", "Set a role's weight in fair sharing."),
     "what-if": Entry("operators.what_if.what_if", "Replay a log of jobs with other hosts, quotas or settings."),
     "reserve": Entry("operators.volumes.reserve", "Reserve resources of a host for a role."),
@@ -96,7 +97,7 @@ GROUPS = {
     "task": "tasks top kill signal attach trace",
     "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
     "cluster": "init invite join context masters keys reload registry events audit endpoints dns",
-    "team": "access secret quota weight roles shares",
+    "team": "access secret quota time-limit weight roles shares",
     "dev": "frameworks offers teardown sim replay chaos completion",
 }
 """The members of each group. In its group, `tasks` is `list`."""

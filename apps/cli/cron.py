@@ -67,7 +67,11 @@ def apply(
     with source.located():
         spec = cron_spec(source.data)
         CronSchedule(spec.schedule, spec.time_zone)
-    advice.warn(cluster, f"a run of {spec.name}", spec.role, batch_spec(spec.batch({})).task)
+
+    # Only for the refusal: each run gets the default of its own day.
+    run = batch_spec(spec.batch({}))
+    advice.apply_time_limits(cluster, run, spec.batch({}))
+    advice.warn(cluster, f"a run of {spec.name}", spec.role, run.task)
     print(jobs.submit(cluster, Submission("cron", source.data)))
 
 

@@ -291,8 +291,34 @@ def requeue(
         print(printable(f"{target.part or label(target.job)} is requeued"))
 
 
+def _check_time_limit(cluster: Connection, job: JobRow, text: str) -> None:
+    """Raise InvalidInput if the operator does not allow this limit for all groups of the batch."""
+    from msgspec.structs import replace
+
+    from ...features.jobs.shell.time_limits import ask_time_limit
+    from ...features.jobs.specs.jobs import batch_spec
+    from ...protocol.durations import duration_ms
+    from ...protocol.ids import Role
+    from ...protocol.messages.clients import Needs, TimeRequest
+    from ...protocol.resources.bundle import Resources
+    from .submission.jobs import read
+
+    # A task that needs nothing finds out whether there are limits at all, without reading the definition.
+    limit_ms = duration_ms(text, "time_limit")
+    request = TimeRequest(Needs(Role(job["roles"][0]), Resources()), limit_ms, framework_id=job["framework_id"])
+    if cluster.ask(partial(ask_time_limit, request=replace(request, limit_ms=1))) is None:
+        return
+
+    submission, _ = read(cluster, job["framework_id"])
+    spec = batch_spec(submission.spec)
+    for needs in dict.fromkeys(group.time_request(spec.role).needs for group in spec.task):
+        cluster.ask(partial(ask_time_limit, request=replace(request, needs=needs)))
+
+
 def _update(cluster: Connection, names: list[str], changes: JsonObject, told: str) -> None:
     for job in _whole_batches(cluster, names, told):
+        if "time_limit" in changes and "job" in job:
+            _check_time_limit(cluster, job, changes["time_limit"])
         instruct(cluster, job["framework_id"], {"do": "update", **changes})
         print(printable(f"{label(job)} is {told}"))
 

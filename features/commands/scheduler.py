@@ -5,6 +5,7 @@ A command is launched again only if its last launch provably never started, or i
 
 from __future__ import annotations
 
+import json
 from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
@@ -14,12 +15,15 @@ from msgspec.structs import replace
 from ...actors.constraints import Constraint
 from ...actors.framework import Framework
 from ...protocol.errors import LocalError
-from ...protocol.ids import Role, TaskId
+from ...protocol.ids import FrameworkId, Role, TaskId
+from ...protocol.messages.clients import QueryResult, TimeRequest
 from ...protocol.messages.scheduler import Instruction, OperationResult
 from ...protocol.messages.values import Demand, Offer, Status, Task
 from ...protocol.resources.bundle import Resources
+from ...protocol.task_state import Reason
 from ..jobs.batch.attempts import End, InstanceRecord
 from ..jobs.batch.group import Group
+from ..jobs.batch.pending import PendingQueue
 from ..jobs.batch.records import Instance
 from ..jobs.scoring import EXTRA_CANDIDATES, Placement
 from ..jobs.specs.jobs import BatchSpec
@@ -33,6 +37,8 @@ CLOSE_WAIT_S = 10.0
 """How long a closing scheduler waits for killed commands beyond their grace period, before it reports them as lost."""
 
 _CLOSE = "close"
+_TIME_LIMIT = "time-limit/"
+"""With a number, the id of the question whether a queue's time limit is allowed."""
 
 Rules = tuple[tuple[Constraint, ...], str]
 """Constraints and a strategy. Relations such as `hostname:UNIQUE` hold among the single commands with equal rules."""
@@ -124,6 +130,9 @@ class CommandScheduler(AttendedEngine):
         self._signals: dict[str, Callable[[bool], None]] = {}
         self._signals_sent = 0
         self._closing = False
+        #: The waiting queues whose time limit the leader was asked about -> the id of that question.
+        self._time_questions: dict[PendingQueue, str] = {}
+        self._questions_sent = 0
 
     # -- requests ---------------------------------------------------------------------------------------------------
 
@@ -195,6 +204,45 @@ class CommandScheduler(AttendedEngine):
     def on_instruction(self, instruction: Instruction) -> None:
         """Refuse it: an operator's kill already ends a command for good."""
         Framework.on_instruction(self, instruction)
+
+    # -- the operator's maximum time limit --------------------------------------------------------------------------
+
+    def on_registered(self, framework_id: FrameworkId) -> None:
+        self._time_questions.clear()  # the answers may be lost
+        super().on_registered(framework_id)
+
+    def _declare_demand(self) -> None:
+        """Also ask about new time limits. No launch waits for the answer: a command that is too long suits no offer."""
+        super()._declare_demand()
+        asked = self._time_questions
+        limited = (queue for queue in self.state.waiting() if queue.head.limit_ms)
+        self._time_questions = {queue: asked.get(queue) or self._ask_about_time_limit(queue) for queue in limited}
+
+    def _ask_about_time_limit(self, queue: PendingQueue) -> str:
+        self._questions_sent += 1
+        operation_id = f"{_TIME_LIMIT}{self._questions_sent}"
+        self.query(TimeRequest.QUERY, queue.head.spec.time_request(self.roles[0]).match(), operation_id)
+        return operation_id
+
+    def on_rows(self, result: QueryResult) -> None:
+        if not result.operation_id.startswith(_TIME_LIMIT):
+            super().on_rows(result)
+            return
+
+        refusal = json.loads(result.rows[0])["refusal"] if result.rows else ""
+        for queue, operation_id in self._time_questions.items():
+            if refusal and operation_id == result.operation_id:
+                self._refuse_queue(queue, refusal)
+
+    def _refuse_queue(self, queue: PendingQueue, refusal: str) -> None:
+        for group in list(queue.groups):
+            assert isinstance(group, CommandGroup)
+            for run in group.members:
+                self._conclude(run, CommandResult(CommandState.FAILED, refusal, reason=Reason.TASK_INVALID))
+            self.state.cancel(group.members[0].instance)
+
+        self._declared = None
+        self._proceed()
 
     # -- news from the engine ---------------------------------------------------------------------------------------
 

@@ -8,11 +8,13 @@ import re
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from ...protocol.messages.quotas import DEFAULT_PARTITION
+
 if TYPE_CHECKING:
     from ...protocol.rows.hosts import HostRow
 
 
-MAIN = "main"
+MAIN = DEFAULT_PARTITION
 """The partition of the hosts that name none, and the default."""
 
 

@@ -98,7 +98,7 @@ class Plan(NamedTuple):
     fits: bool
 
 
-def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0) -> Plan:
+def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 0, default_limit_s: int = 0) -> Plan:
     """Return the plan for a job, without its dependencies and its start time. `signal` is the number of the one in
     `--signal`. Raises BadOption, and InvalidInput for what this cluster does not have."""
     read_choice(options, "distribution", "block", "block:block")
@@ -117,7 +117,7 @@ def plan(options: Options, origin: Origin, hosts: Sequence[Host], signal: int = 
         raise InvalidInput("Requested node configuration is not available; compare with: sinfo -N -o '%N %P %f %G'")
 
     shape = _choose_shape(options, suitable_hosts)
-    time_limit_s = parse_time_limit(options.get("time", "0"))
+    time_limit_s = parse_time_limit(options.get("time", "0")) or default_limit_s
     array, max_running = _parse_array(options.get("array"), len(shape.layout))
     default_output = "slurm-%A_%a.out" if array else "slurm-%j.out"
     output = options.get("output") or default_output

@@ -4,7 +4,7 @@ Replies are paged: no query makes the master serialise more than `MAX_PAGE` rows
 JSON text, because people and programs of other versions read them.
 """
 
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 import msgspec
 
@@ -20,7 +20,7 @@ from .questions import Leader as Leader
 from .questions import Query as Query
 from .questions import QueryResult as QueryResult
 from .questions import WhoLeads as WhoLeads
-from .quotas import UpdateQuotas
+from .quotas import UpdateQuotas, UpdateTimeLimit
 from .scheduler import Teardown
 
 
@@ -40,6 +40,25 @@ class Needs(msgspec.Struct, frozen=True):
     def match(self) -> dict[str, str]:
         """Return the `match` of the query `fit`."""
         return {"needs": msgspec.json.encode(self).decode()}
+
+
+class TimeRequest(msgspec.Struct, frozen=True):
+    """Asks which time limit a task gets. The answer is one row with `time_limit_ms` and `refusal`, which is empty if
+    that limit is allowed; or no row if the operator has set no limits."""
+
+    QUERY: ClassVar[str] = "time-limits/verdict"
+
+    needs: Needs
+    limit_ms: Annotated[int, msgspec.Meta(ge=0)] | None = None
+    """0: for ever. None: the default."""
+    partitions: Few[Id[str]] = ()
+    """Those that a Slurm job has chosen. Otherwise they follow from `needs`."""
+    framework_id: Id[FrameworkId] = FrameworkId("")
+    """The job whose limit is to change. Its role counts, and the hosts of its running tasks."""
+
+    def match(self) -> dict[str, str]:
+        """Return the `match` of the query."""
+        return {"request": msgspec.json.encode(self).decode()}
 
 
 class SetRoleWeight(Message, frozen=True):
@@ -81,6 +100,7 @@ Order = (
     | MarkAgentGone
     | SetRoleWeight
     | UpdateQuotas
+    | UpdateTimeLimit
     | Instruct
     | CordonAgent
     | UncordonAgent

@@ -1,6 +1,6 @@
-"""Quotas of roles, and the operator's request that changes them."""
+"""Quotas of roles, time limits of roles and partitions, and the operator's requests that change them."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from msgspec import Meta
 
@@ -10,6 +10,10 @@ from .bounds import MAX_FIELDS, Few, Id
 
 Amounts = Annotated[dict[Id[str], int], Meta(max_length=MAX_FIELDS)]
 """Name of a scalar resource -> thousandths."""
+PARTITION = "partition"
+"""The attribute that lists a host's partitions, with commas."""
+DEFAULT_PARTITION = "main"
+"""The partition of the hosts that name none."""
 
 
 class Quota(Value, frozen=True):
@@ -35,3 +39,25 @@ class UpdateQuotas(Message, frozen=True):
     quotas: Few[Quota]
     force: bool = False
     """Accept guarantees above the cluster's capacity, and limits below what a role consumes."""
+
+
+class TimeLimit(Value, frozen=True):
+    """How long the tasks of a role and the roles below it, or those in a partition, may run."""
+
+    scope: Literal["role", "partition"]
+    name: Id[str]
+    default_ms: int = 0
+    """For a task that has no limit; 0: no default."""
+    max_ms: int = 0
+    """0: no maximum."""
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.default_ms or self.max_ms)
+
+
+class UpdateTimeLimit(Message, frozen=True):
+    """Operator: replace the time limit of a role or a partition. An empty one removes it. Answer: OperationResult."""
+
+    operation_id: Id[OperationId]
+    limit: TimeLimit

@@ -15,7 +15,7 @@ from .base import Message, Record
 from .events import ClusterEvent
 from .hosts import Cordon, MachineId, Maintenance, MaintenanceWindow
 from .jobs import Job, JobWait
-from .quotas import Quota
+from .quotas import Quota, TimeLimit
 from .values import AgentInfo, FrameworkInfo
 
 # -- records --------------------------------------------------------------------------------------------------------
@@ -90,6 +90,12 @@ class QuotaRecord(Record, frozen=True):
     @property
     def quota(self) -> Quota:
         return Quota(self.role, self.guarantees, self.limits)
+
+
+class TimeLimitsRecord(Record, frozen=True):
+    """Key `time-limits`."""
+
+    limits: tuple[TimeLimit, ...]
 
 
 class MaintenanceRecord(Record, frozen=True):
@@ -179,6 +185,7 @@ AnyClusterRecord = (
     | FrameworkRecord
     | WeightRecord
     | QuotaRecord
+    | TimeLimitsRecord
     | MaintenanceRecord
     | EventsRecord
     | AccessRecord
@@ -208,6 +215,7 @@ RECORD_KINDS: dict[type[Record], RecordKind] = {
     FrameworkRecord: RecordKind("framework", "framework_id", by_age=True),
     WeightRecord: RecordKind("weight", "role"),
     QuotaRecord: RecordKind("quota", "role"),
+    TimeLimitsRecord: RecordKind("time-limits"),
     MaintenanceRecord: RecordKind("maintenance"),
     PastUseRecord: RecordKind("past-use"),
     EventsRecord: RecordKind("events", "topic"),
@@ -379,6 +387,12 @@ class SetQuotas(Message, frozen=True):
     quotas: tuple[Quota, ...]
 
 
+class PutTimeLimit(Message, frozen=True):
+    """Replaces the time limit of a role or a partition; see UpdateTimeLimit."""
+
+    limit: TimeLimit
+
+
 class CollectRecords(Message, frozen=True):
     """Deletes the records of unreachable agents, removed frameworks and expired invitations from before `before_us`."""
 
@@ -491,6 +505,7 @@ Command = (
     | SetJobWait
     | SetWeight
     | SetQuotas
+    | PutTimeLimit
     | CollectRecords
     | SetCordon
     | SetMaintenance
@@ -521,6 +536,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     ChangeMembers: 5,
     SetPastUse: 7,
     SetJobWait: 7,
+    PutTimeLimit: 7,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""
 NEW_WORK = (
@@ -529,6 +545,7 @@ NEW_WORK = (
     CreateJob,
     SetWeight,
     SetQuotas,
+    PutTimeLimit,
     AppendAudit,
     AppendEvents,
     AddInvitation,

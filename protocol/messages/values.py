@@ -620,6 +620,10 @@ class Offer(Value, frozen=True):
     """For batches and services: the ranges of ports that are neither resources of the agent nor taken by its tasks."""
     is_whole_host: bool = False
     """For a framework whose demands are exclusive: the offer has all of the agent's cpus and memory."""
+    max_time_limit_ms: int = 0
+    """The largest `Task.max_completion_ms` that the operator allows here; 0: any."""
+    too_long_by_default: Many[tuple[int, int, int]] = ()
+    """The thousandths of cpus, mem and gpus of the declared tasks whose default time limit is above that."""
 
 
 class Launch(Value, frozen=True):

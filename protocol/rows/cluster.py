@@ -92,3 +92,16 @@ class QuotaRow(TypedDict):
     """What it and the roles below it hold or have reserved."""
     offered: dict[str, float]
     """What is in their unanswered offers."""
+
+
+class TimeLimitRow(TypedDict):
+    """A row of the query `time-limits`."""
+
+    scope: str
+    """`role` or `partition`."""
+    name: str
+    """Its name."""
+    default_ms: int
+    """The limit of a task that has none; 0: no default."""
+    max_ms: int
+    """The longest limit that a task may have; 0: any."""

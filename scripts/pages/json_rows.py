@@ -26,6 +26,7 @@ PRINTED: dict[str, Any] = {
     "roles": list[cluster.RoleRow],
     "shares": list[queue.ShareRow],
     "quota list": list[cluster.QuotaRow],
+    "time-limit list": list[cluster.TimeLimitRow],
 }
 """Command -> what it prints with `--json`."""
 WORDS: dict[Any, str] = {

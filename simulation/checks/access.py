@@ -27,6 +27,7 @@ from ...protocol.messages.registry import (
     MarkGone,
     ProposalRefused,
     Propose,
+    PutTimeLimit,
     SetAccess,
     SetCordon,
     SetMaintenance,
@@ -55,7 +56,7 @@ from .base import AGENT, ClusterInvariant
 
 MIN_SEARCHED_BYTES = 8
 """A shorter secret may occur in other data by chance."""
-ORDERED = (MarkGone, SetAccess, SetCordon, SetMaintenance, SetQuotas, SetSecret, SetWeight)
+ORDERED = (MarkGone, PutTimeLimit, SetAccess, SetCordon, SetMaintenance, SetQuotas, SetSecret, SetWeight)
 """The commands that a principal gets only by an order."""
 
 

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
@@ -19,7 +19,7 @@ from ...protocol.environment import INDEX
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ContainerId, OperationId, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.clients import Order, Query, QueryResult
+from ...protocol.messages.clients import Order, Query, QueryResult, TimeRequest
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.scheduler import OperationResult, Refused
 from ...protocol.ports import Outlet
@@ -177,10 +177,23 @@ class Replay:
         principal = self._principals.setdefault(job.user, f"user{len(self._principals)}")
         spec = _make_spec(number, job)
         try:
-            request = Submission("batch", spec).message(f"job{number}", Batch(batch_spec(spec)))
+            checked = batch_spec(spec)
+            self._check_time_limit(principal, checked.task[0].time_request(job.role))
+            request = Submission("batch", spec).message(f"job{number}", Batch(checked))
             outcome.framework_id = self._order(principal, request).data.decode()
         except InvalidInput as refusal:
             self._workload.count_oddity("refused", f"{job.source}: {refusal}")
+
+    def _query(self, principal: str, what: str, match: dict[str, str]) -> list[Any]:
+        answer = self._ask(principal, Query(OperationId("query"), what, match))
+        assert isinstance(answer, QueryResult), answer
+        return [json.loads(row) for row in answer.rows]
+
+    def _check_time_limit(self, principal: str, request: TimeRequest) -> None:
+        """Ask first, as `submit` does."""
+        for row in self._query(principal, TimeRequest.QUERY, request.match()):
+            if row["refusal"]:
+                raise InvalidInput(row["refusal"].partition("; ")[0])
 
     def _count_failures(self) -> None:
         for outcome in self._outcomes:
@@ -193,9 +206,7 @@ class Replay:
                 self._workload.count_oddity("never_started", source)
 
     def _ask_why(self, outcome: Outcome) -> str:
-        answer = self._ask(OPERATOR, Query(OperationId("why"), "why", {"framework_id": outcome.framework_id}))
-        assert isinstance(answer, QueryResult), answer
-        rows = [json.loads(row) for row in answer.rows]
+        rows = self._query(OPERATOR, "why", {"framework_id": outcome.framework_id})
         reasons = [row["limit"] for row in rows if row.get("limit")]
         reasons += [row["text"] for row in rows if row["kind"] == "agent"]
         reasons += [row["text"] for row in rows if row["kind"] == "framework"]

@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 from mesos_actor.protocol.ids import AgentId, ClusterId, FrameworkId, OperationId, Principal, Role, id_number
 from mesos_actor.protocol.messages.events import MAX_EVENTS, ClusterEvent
 from mesos_actor.protocol.messages.jobs import Job, JobWait, Progress
+from mesos_actor.protocol.messages.quotas import TimeLimit
 from mesos_actor.protocol.messages.registry import (
     AddInvitation,
     AddJobKey,
@@ -30,6 +31,7 @@ from mesos_actor.protocol.messages.registry import (
     MarkGone,
     MarkUnreachable,
     MemberRecord,
+    PutTimeLimit,
     RedeemInvitation,
     RemoveFramework,
     RemoveKeys,
@@ -66,6 +68,7 @@ ANY: tuple[Any, ...] = (
     SetWeight(Role("r"), 1),
     SetPastUse(1, ()),
     SetQuotas(()),
+    PutTimeLimit(TimeLimit("role", "eng", max_ms=1_000)),
     CollectRecords(1),
     SetCordon(S0, None),
     SetMaintenance("replace"),

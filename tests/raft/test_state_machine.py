@@ -54,6 +54,7 @@ COMMANDS = (
     "SetWeight",
     "SetPastUse",
     "SetQuotas",
+    "PutTimeLimit",
     "SetCordon",
     "SetMaintenance",
     "AppendEvents",

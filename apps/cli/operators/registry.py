@@ -72,6 +72,7 @@ UNCOUNTED_TABLES = (
         (Column("INVITATION", "key_id"), Column("USER", "user"), Column("USED", "used")),
     ),
     ("QuotaRecord", "quotas", QUOTAS),
+    ("TimeLimitsRecord", "time_limits", (Column("TIME LIMITS", lambda row: len(row["limits"])),)),
     ("MaintenanceRecord", "maintenance", (Column("WINDOWS", lambda row: len(row["maintenance"].get("windows", ()))),)),
     ("PastUseRecord", "past_use", (Column("AVERAGES OF PAST USE", lambda row: len(row["averages"])),)),
     ("AccessRecord", "access", (Column("ACCESS RULES", lambda row: len(row["table"].get("rules", ()))),)),

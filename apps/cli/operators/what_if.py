@@ -17,7 +17,7 @@ from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role, role_error
 from ....protocol.messages.clients import Order, SetRoleWeight
 from ....protocol.messages.history import QueryHistory
-from ....protocol.messages.quotas import Quota, UpdateQuotas
+from ....protocol.messages.quotas import DEFAULT_PARTITION, Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from ....protocol.resources.bundle import MILLI
 from ....protocol.validation.quotas import lineage
 from ....runtime.connection import Connection, new_id
@@ -38,6 +38,7 @@ from ..options import SLOWEST_CLUSTER, AsJson, number_option
 from ..output import fail, print_object
 from ..views.what_if_view import headline, report_lines
 from .quota import parse_amounts, parse_weight, to_milli
+from .time_limit import parse_limit_ms
 
 Repeated = list[str] | None
 EXPORTED_COLUMNS: Columns = {
@@ -58,6 +59,8 @@ class Policy:
     def __init__(self) -> None:
         self.quotas: dict[str, Quota] = {}
         self.weights_milli: dict[str, int] = {}
+        #: By role; "" stands for all jobs.
+        self.time_limits: dict[str, TimeLimit] = {}
 
     def copy_from(self, cluster: Connection) -> None:
         for row in cluster.query("quotas"):
@@ -69,8 +72,13 @@ class Policy:
     def change_quota(self, role: str, **amounts: dict[str, int]) -> None:
         self.quotas[role] = replace(self.quotas.get(role, Quota(Role(role))), **amounts)
 
+    def change_time_limit(self, role: str, **times_ms: int) -> None:
+        empty = TimeLimit("role", role) if role else TimeLimit("partition", DEFAULT_PARTITION)
+        self.time_limits[role] = replace(self.time_limits.get(role, empty), **times_ms)
+
     def make_orders(self) -> list[Order]:
         orders: list[Order] = [SetRoleWeight(new_id(), Role(role), milli) for role, milli in self.weights_milli.items()]
+        orders += [UpdateTimeLimit(new_id(), limit) for limit in self.time_limits.values()]
         quotas = tuple(quota for quota in self.quotas.values() if not quota.is_empty)
         if quotas:
             orders.append(UpdateQuotas(new_id(), quotas, force=True))
@@ -91,6 +99,8 @@ def what_if(
     guarantee: Annotated[Repeated, Option(metavar="ROLE=AMOUNTS", help="A quota's guarantee: eng=cpus:8.")] = None,
     limit: Annotated[Repeated, Option(metavar="ROLE=AMOUNTS", help="A quota's limit: eng=cpus:32.")] = None,
     weight: Annotated[Repeated, Option(metavar="ROLE=WEIGHT", help="A role's weight.")] = None,
+    default_time: Annotated[Repeated, Option(metavar="[ROLE=]TIME", help="A default time limit.")] = None,
+    max_time: Annotated[Repeated, Option(metavar="[ROLE=]TIME", help="A maximum time limit.")] = None,
     setting: Annotated[Repeated, Option("--set", metavar="NAME=VALUE", help="A setting of the master.")] = None,
     no_requests: Annotated[bool, Option("--no-requested-times", help="Let no user give a time limit.")] = False,
     seed: Annotated[int, number_option("Decides the cluster's random choices.", 0)] = 0,
@@ -125,6 +135,7 @@ def what_if(
     if history:
         policy.copy_from(cluster)
     _change_shares(policy, workload, guarantee, limit, weight)
+    _change_time_limits(policy, workload, default_time, max_time)
 
     outcomes = _replay(workload, settings, policy, seed)
     report = make_report(workload, outcomes)
@@ -238,6 +249,23 @@ def _change_shares(policy: Policy, workload: Workload, guarantee: Repeated, limi
         policy.change_quota(role, limits=parse_amounts("--limit", text))
     for role, text in _split_role_pairs("--weight", weight, workload).items():
         policy.weights_milli[role] = parse_weight(text)
+
+
+def _change_time_limits(policy: Policy, workload: Workload, default_time: Repeated, max_time: Repeated) -> None:
+    for name, limit_ms in _parse_time_limits("--default-time", default_time, workload).items():
+        policy.change_time_limit(name, default_ms=limit_ms)
+    for name, limit_ms in _parse_time_limits("--max-time", max_time, workload).items():
+        policy.change_time_limit(name, max_ms=limit_ms)
+
+
+def _parse_time_limits(option: str, texts: Repeated, workload: Workload) -> dict[str, int]:
+    times = _split_role_pairs(option, [text for text in texts or () if "=" in text], workload)
+    for_all = [text for text in texts or () if "=" not in text]
+    if len(for_all) > 1:
+        raise BadParameter(f"{option}: give only one time without a role")
+    if for_all:
+        times[""] = for_all[0]
+    return {role: parse_limit_ms(option, text) for role, text in times.items()}
 
 
 # -- files ------------------------------------------------------------------------------------------------------------

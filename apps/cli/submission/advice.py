@@ -8,7 +8,9 @@ import re
 import shlex
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Any
 
+from ....features.jobs.shell.time_limits import with_default_time_limits
 from ....features.jobs.specs.jobs import BatchSpec
 from ....features.jobs.specs.sidecars import GroupShape
 from ....protocol.errors import InvalidInput
@@ -40,6 +42,11 @@ def obstacle(cluster: Connection, role: str, shapes: Iterable[GroupShape]) -> st
         return ""
 
     return cluster.ask(ask)
+
+
+def apply_time_limits(cluster: Connection, spec: BatchSpec, data: dict[str, Any]) -> dict[str, Any]:
+    """Return the batch with the operator's defaults. Raises InvalidInput for a limit that is too long, Unavailable."""
+    return cluster.ask(lambda client: with_default_time_limits(client, spec, data))
 
 
 def unsent_file(shape: GroupShape, by_options: bool) -> str:

@@ -23,6 +23,7 @@ from ....features.commands.runs import Attempt, Chunk
 from ....features.jobs.batch.attempts import InstanceRecord
 from ....features.jobs.batch.output_names import DISCARD, file_name
 from ....features.jobs.batch.records import Instance
+from ....features.jobs.shell.time_limits import ask_time_limit
 from ....features.jobs.shell.watchdog import Watchdog
 from ....features.jobs.specs.fields import index_texts
 from ....features.jobs.specs.jobs import BatchSpec, batch_spec
@@ -436,6 +437,8 @@ def run_in_foreground(
     watchdog = Watchdog(cluster, log)
     batch.tell_id = watchdog.guard_framework
 
+    # Only for the refusal: `run` stores no definition, and the master gives its tasks the default.
+    cluster.ask(lambda client: ask_time_limit(client, batch.task_spec.time_request(spec.role)))
     without_secrets = replace(batch.task_spec, secrets=(), secret_env={})  # a launch names a missing one
     obstacle = advice.obstacle(cluster, spec.role, [without_secrets])
     if obstacle:

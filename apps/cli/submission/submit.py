@@ -307,10 +307,10 @@ def submit(
     spec = _check_draft(cluster, draft, conditions)
     advice.refuse_slurm_scripts(spec.task)
 
-    data = draft.data | conditions
     passed = own_variables.names_given(given)
+    own_variables.read(passed)
+    data = advice.apply_time_limits(cluster, spec, draft.data | conditions)
     if dry_run:
-        own_variables.read(passed)
         Submission("batch", data).message("dry-run", Batch(spec))  # refuses a batch that is too large
         raise SystemExit(Exit.DONE if advice.preview(cluster, spec, draft.by_options) else Exit.FAILED)
 

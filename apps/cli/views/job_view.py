@@ -6,9 +6,9 @@ import contextlib
 import sys
 import time
 from collections.abc import Sequence
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from ....features.jobs.summary import count_waiting, has_ended, kind_of, state_of
+from ....features.jobs.summary import CRON_LABEL, count_waiting, has_ended, kind_of, state_of
 from ....protocol.errors import InvalidInput, Unavailable
 from ....protocol.task_state import TERMINAL
 from ....runtime.client import Client
@@ -169,6 +169,20 @@ async def describe(client: Client, target: Target) -> Description:
     }
 
 
+def _with_defaults(cluster: Connection, job: JobRow, data: dict[str, Any]) -> dict[str, Any]:
+    """Add the default time limits to the run of a cron job. Other batches got theirs from the client."""
+    if has_ended(job) or CRON_LABEL not in job["labels"]:
+        return data
+
+    from ....features.jobs.specs.jobs import batch_spec
+    from ..submission.advice import apply_time_limits
+
+    try:
+        return apply_time_limits(cluster, batch_spec(data), data)
+    except InvalidInput:  # its own limit is above a newer maximum, which `why` reports
+        return data
+
+
 def read_definition(cluster: Connection, job: JobRow) -> str:
     """Return the job's definition as TOML, a comment that says why there is none, or "" if it never had one."""
     from ....features.jobs.batch.scheduler import with_changes
@@ -180,7 +194,7 @@ def read_definition(cluster: Connection, job: JobRow) -> str:
     try:
         if kind == "batch":
             submission, kept = jobs.read(cluster, job["framework_id"])
-            return definition_text(kind, with_changes(submission.spec, kept))
+            return definition_text(kind, _with_defaults(cluster, job, with_changes(submission.spec, kept)))
         if not has_ended(job):
             (shown,) = jobs.describe(cluster, [job])
             return definition_text(kind, shown["spec"]) if "spec" in shown else f"# {shown.get('away')}"

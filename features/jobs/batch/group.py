@@ -15,6 +15,7 @@ from ....protocol.ids import Role, TaskId
 from ....protocol.messages.values import Command, Demand, LimitWarning, Offer, Task, TaskLimits
 from ....protocol.priorities import EXCLUSIVE_LABEL
 from ....protocol.resources.bundle import Resources
+from ....protocol.validation.time_limits import task_size
 from ..placement import fill, listed
 from ..scoring import EXTRA_CANDIDATES, SPREAD, Placement
 from ..specs.dependencies import SAME_INDEX, Dependency
@@ -145,11 +146,21 @@ class Group:
         """Why this group cannot use the offer, or None."""
         if self.spec.exclusive and not offer.is_whole_host:
             return "it needs the whole host"
+        if self._is_too_long_for(offer):
+            return "its time limit is above the maximum there"
         return self.placement.refusal(offer)
+
+    def _is_too_long_for(self, offer: Offer) -> bool:
+        if not offer.max_time_limit_ms:
+            return False
+        if self.limit_ms:
+            return self.limit_ms > offer.max_time_limit_ms
+        return task_size(self.resources) in offer.too_long_by_default
 
     def distribute(self, offers: Sequence[Offer], free: Sequence[Resources], waiting: int) -> list[int]:
         """How many of `waiting` instances to launch on each offer, of which `free` is left."""
         room = [self._count_fitting(resources, waiting) for resources in free]
+        room = [0 if self._is_too_long_for(offer) else count for offer, count in zip(offers, room, strict=True)]
         if self.spec.exclusive:
             room = [count if offer.is_whole_host else 0 for offer, count in zip(offers, room, strict=True)]
         if sum(room) <= waiting and not self.placement.relations:  # all room is needed, so scores do not matter

@@ -19,7 +19,7 @@ from ....protocol.durations import duration_ms
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import id_error
 from ....protocol.messages.bounds import MAX_GANG_TASKS
-from ....protocol.messages.clients import Needs
+from ....protocol.messages.clients import Needs, TimeRequest
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
 from ....protocol.priorities import MAX_NICE, priority_error
 from ....protocol.resources.bundle import Resources
@@ -88,7 +88,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     """How many instances may fail, each after its retries, before the rest of the batch is aborted. A batch that
     continues after failures still ends as failed."""
     time_limit: Duration = 0
-    """An instance that runs longer fails; 0: no limit."""
+    """An instance that runs longer fails; 0: no limit, or [the default](../operate/quotas.md#time-limits)."""
     warn_before: Duration = 0
     """This long before its time limit the program gets `warn_signal`, so that it can save its work; 0: never."""
     warn_signal: str = "USR1"
@@ -144,6 +144,11 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             self._check_gang(where)
         elif self.start_timeout != START_TIMEOUT:
             raise InvalidInput(f"{where}.start_timeout: applies to a gang only; set gang = true, or leave it out")
+
+    def time_request(self, role: str) -> TimeRequest:
+        """The question which time limit the operator gives or allows the tasks of this validated group."""
+        needs = msgspec.structs.replace(self.needs(role), secrets=(), together=self.instances if self.gang else 1)
+        return TimeRequest(needs, duration_ms(self.time_limit, "time_limit") or None)
 
     def warning(self, where: str) -> LimitWarning | None:
         """The signal before its time limit, if any. Raises InvalidInput."""

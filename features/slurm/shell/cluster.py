@@ -9,13 +9,17 @@ import re
 import sys
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from ....protocol.durations import FAILOVER_TIMEOUT_S
 from ....protocol.errors import InvalidInput, NotFound
+from ....protocol.ids import FrameworkId, Role
+from ....protocol.messages.clients import Needs, TimeRequest
+from ....protocol.resources.bundle import Resources
 from ....runtime.client import Client
 from ....runtime.connection import Connection
 from ...jobs.shell import orders
+from ...jobs.shell.time_limits import ask_time_limit, read_time_limits
 from ...jobs.summary import has_ended, instance_of
 from ..hosts import Host, hosts_of
 from ..listing import QUERY, Entry, Job, JobId, jobs_of
@@ -57,6 +61,35 @@ def user_name() -> str:
 async def read_hosts(client: Client) -> list[Host]:
     """Return the cluster's hosts."""
     return hosts_of(await client.query("agents"))
+
+
+class PartitionTimes(NamedTuple):
+    """A partition's time limits; 0: none."""
+
+    default_s: int = 0
+    max_s: int = 0
+
+
+async def read_partitions(client: Client) -> tuple[list[Host], dict[str, PartitionTimes]]:
+    """Return the cluster's hosts, and the time limits of the partitions that have any."""
+    rows = [row for row in await read_time_limits(client) if row["scope"] == "partition"]
+    times = {row["name"]: PartitionTimes(row["default_ms"] // 1_000, row["max_ms"] // 1_000) for row in rows}
+    return await read_hosts(client), times
+
+
+async def ask_time_limit_s(
+    client: Client, asked_s: int | None, partition: str, *, role: str = "*", framework_id: str = ""
+) -> int:
+    """Return the time limit of a new job in `role`, or of the job `framework_id`. None asks for the default. Raises
+    InvalidInput if it is too long."""
+    asked_ms = None if asked_s is None else asked_s * 1_000
+    partitions = tuple(partition.split(","))
+    request = TimeRequest(Needs(Role(role), Resources()), asked_ms, partitions, FrameworkId(framework_id))
+    try:
+        limit_ms = await ask_time_limit(client, request)
+    except InvalidInput as error:
+        raise InvalidInput(f"Requested time limit is invalid: {error}") from None
+    return (limit_ms or asked_ms or 0) // 1_000
 
 
 async def read_accounts(client: Client) -> list[str]:

@@ -18,8 +18,9 @@ from ....runtime.client import Client, new_id
 from ...jobs.hosting.submission import Submission
 from ...jobs.summary import is_over
 from ..allocation import PACKED
+from ..hosts import partitions_of
 from ..listing import COMPLETED, LIVE, Entry, JobId
-from ..options import SBATCH, Options, directives, from_variables, merged
+from ..options import SBATCH, Options, directives, from_variables, merged, parse_time_limit
 from ..planning import Origin, Plan, batch_of, parse_dependencies, plan
 from ..request import LABEL
 from ..scheduler import SlurmJob
@@ -61,7 +62,7 @@ async def _find_framework(client: Client, job_id: str) -> FrameworkId:
     return FrameworkId(rows[0]["framework_id"])
 
 
-async def _plan_job(client: Client, options: Options, command: str) -> Plan:
+async def _plan_job(client: Client, options: Options, command: str, role: str) -> Plan:
     origin = Origin(
         user=cluster.user_name(),
         submit_host=socket.gethostname(),
@@ -78,19 +79,22 @@ async def _plan_job(client: Client, options: Options, command: str) -> Plan:
         signal = cluster.signal_number(name)
 
     hosts = await cluster.read_hosts(client)
-    return plan(options, origin, hosts, signal)
+    asked_s = parse_time_limit(options["time"]) if "time" in options else None
+    partition = options.get("partition", partitions_of(hosts)[0])
+    limit_s = await cluster.ask_time_limit_s(client, asked_s, partition, role=role)
+    return plan(options, origin, hosts, signal, limit_s)
 
 
 async def submit(client: Client, options: Options, command: str, script: bytes = b"", packed: str = "") -> FrameworkId:
     """Submit a job, and return its id. Without a script it is for `srun`. Raises InvalidInput, Unavailable."""
-    request, group, fits = await _plan_job(client, options, command)
-    dependencies = await _resolve_dependencies(client, options.get("dependency", ""), request.name)
-
     # An account that is no role here is only recorded, and the job gets the default role.
     accounts = await cluster.read_accounts(client)
     role = accounts[0]
-    if request.account in accounts:
-        role = request.account
+    if options.get("account") in accounts:
+        role = options["account"]
+
+    request, group, fits = await _plan_job(client, options, command, role)
+    dependencies = await _resolve_dependencies(client, options.get("dependency", ""), request.name)
 
     begin_s = 0
     if "begin" in options:

@@ -110,14 +110,17 @@ def _node_record(host: Host) -> Record:
     ]
 
 
-def _partition_records(hosts: Sequence[Host]) -> dict[str, Record]:
+def _partition_records(hosts: Sequence[Host], times: Mapping[str, cluster.PartitionTimes]) -> dict[str, Record]:
     names = partitions_of(hosts)
     records: dict[str, Record] = {}
     for name in names:
         members = [host for host in hosts if name in host.partitions]
+        default_s, max_s = times.get(name, cluster.PartitionTimes())
         records[name] = [
             {"PartitionName": name},
-            {"Default": "YES" if name == names[0] else "NO", "MaxTime": "UNLIMITED"},
+            {"Default": "YES" if name == names[0] else "NO"},
+            {"DefaultTime": duration(default_s) if default_s else "NONE"},
+            {"MaxTime": duration(max_s) if max_s else "UNLIMITED"},
             {"Nodes": hostlist.compress(host.name for host in members)},
             {"State": "UP", "TotalCPUs": sum(host.cpus for host in members), "TotalNodes": len(members)},
         ]
@@ -172,8 +175,8 @@ def _show(subject: str, text: str, is_one_line: bool) -> None:
         records = {host.name: _node_record(host) for host in hosts}
         _print_records(_select_records(records, text), is_one_line)
     elif subject in ("part", "partition", "partitions"):
-        hosts = cluster.connection().ask(cluster.read_hosts)
-        _print_records(_select_records(_partition_records(hosts), text), is_one_line)
+        hosts, times = cluster.connection().ask(cluster.read_partitions)
+        _print_records(_select_records(_partition_records(hosts, times), text), is_one_line)
     else:
         raise InvalidInput(f"show {subject} is not supported; try job, node, partition, config, hostnames or hostlist")
 
@@ -218,7 +221,11 @@ async def _change_jobs(client: Client, verb: str, entries: Sequence[Entry], sett
 
         # `requeuehold` holds first, or the job could start again in between.
         if verb == "update":
-            await cluster.instruct(client, job, _update_instruction(settings, job_entries[0]))
+            changes = _update_instruction(settings, job_entries[0])
+            if "time_limit" in changes:
+                partition = job.request.partition
+                await cluster.ask_time_limit_s(client, changes["time_limit"], partition, framework_id=job.framework_id)
+            await cluster.instruct(client, job, changes)
         elif verb in ("hold", "requeuehold", "release"):
             await cluster.instruct(client, job, {"do": "update", "hold": verb != "release"})
 

@@ -10,7 +10,7 @@ from .. import hostlist
 from ..hosts import Host, partitions_of
 from ..options import Options
 from . import cluster
-from .formats import NULL, Field, Format
+from .formats import NULL, Field, Format, duration
 
 OPTIONS = """all|a clusters|M= exact|e Format|O= format|o= local long|l Node|N noconvert noheader|h nodes|n=
     partition|p= responding|r sort|S= states|t= summarize|s"""
@@ -25,6 +25,7 @@ class NodeGroup(NamedTuple):
     partition: str
     is_default: bool
     hosts: list[Host]
+    times: cluster.PartitionTimes
 
 
 def gres(host: Host) -> str:
@@ -58,6 +59,10 @@ def _cpu_counts(group: NodeGroup) -> str:
     return f"{used}/{free}/{total - used - free}/{total}"
 
 
+def _format_time(seconds: int, if_none: str) -> str:
+    return duration(seconds, is_short=True) if seconds else if_none
+
+
 def _host_field(letter: str, names: str, header: str, value: Callable[[Host], object]) -> Field[NodeGroup]:
     return Field(letter, names, header, lambda group: value(group.hosts[0]))
 
@@ -74,8 +79,8 @@ FIELDS = [
     Field[NodeGroup]("P", "Partition", "PARTITION", _marked_partition),
     Field[NodeGroup]("R", "PartitionName", "PARTITION", lambda group: group.partition),
     Field[NodeGroup]("a", "Available", "AVAIL", lambda _: "up"),
-    Field[NodeGroup]("l", "Time", "TIMELIMIT", lambda _: "infinite"),
-    Field[NodeGroup]("L", "DefaultTime", "DEFAULTTIME", lambda _: "n/a"),
+    Field[NodeGroup]("l", "Time", "TIMELIMIT", lambda group: _format_time(group.times.max_s, "infinite")),
+    Field[NodeGroup]("L", "DefaultTime", "DEFAULTTIME", lambda group: _format_time(group.times.default_s, "n/a")),
     Field[NodeGroup]("p", "PriorityTier", "PRIO_TIER", lambda _: 1),
     _host_field("n", "NodeHost", "HOSTNAMES", lambda host: host.name),
     _host_field("t", "StateCompact", "STATE", lambda host: SHORT_STATES.get(host.state, host.state)),
@@ -117,7 +122,9 @@ def _filter_hosts(hosts: list[Host], options: Options) -> list[Host]:
     return hosts
 
 
-def _group_hosts(hosts: list[Host], table: Format[NodeGroup], options: Options) -> list[NodeGroup]:
+def _group_hosts(
+    hosts: list[Host], times: dict[str, cluster.PartitionTimes], table: Format[NodeGroup], options: Options
+) -> list[NodeGroup]:
     """Return a group for each line. Hosts share one if its columns do not tell them apart."""
     partitions = partitions_of(hosts)
     default_partition = partitions[0]
@@ -128,11 +135,12 @@ def _group_hosts(hosts: list[Host], table: Format[NodeGroup], options: Options) 
 
     groups: dict[tuple[object, ...], NodeGroup] = {}
     for partition in partitions:
+        own_times = times.get(partition, cluster.PartitionTimes())
         for host in hosts:
             if partition not in host.partitions:
                 continue
 
-            alone = NodeGroup(partition, is_default=partition == default_partition, hosts=[host])
+            alone = NodeGroup(partition, is_default=partition == default_partition, hosts=[host], times=own_times)
             key = tuple(field.value(alone) for field in key_fields)
             if "Node" in options:
                 key += (partition, host.name)
@@ -147,9 +155,9 @@ def _group_hosts(hosts: list[Host], table: Format[NodeGroup], options: Options) 
 def main(options: Options, words: list[str]) -> None:
     """List the partitions and their nodes."""
     cluster.refuse_words(words)
-    hosts = cluster.connection().ask(cluster.read_hosts)
+    hosts, times = cluster.connection().ask(cluster.read_partitions)
     table = Format(FIELDS, options, _default_format(options, hosts))
-    groups = _group_hosts(hosts, table, options)
+    groups = _group_hosts(hosts, times, table, options)
     if "Node" in options:
         options.setdefault("sort", "N")
 

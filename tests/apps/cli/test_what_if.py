@@ -50,7 +50,8 @@ def test_the_figures_follow_the_hosts_and_the_load(
     [
         ("--role lab=ada,bob --limit lab=cpus:0", "0 of 3", "3 never started (first: line 2: "),
         ("--role lab=ada --limit lab=cpus:3", "2 of 3", "1 never started (first: line 2: "),
-        ("--set max_frameworks=1", "2 of 3", "1 met a refusal at submission (first: line 3: "),
+        ("--max-time 1m", "2 of 3", "1 met a refusal at submission (first: line 2: a time limit of 1m40s is above"),
+        ("--no-requested-times --role lab=ada --default-time lab=1m", "3 of 3", "1 got killed by a time limit"),
     ],
 )
 def test_jobs_that_cannot_run_are_reported(tmp_path: Path, options: str, headline: str, text: str) -> None:

@@ -30,7 +30,8 @@ NOT_IN_A_CALM_RUN = {
     "RecalledTasks": "the answer to that",
     **dict.fromkeys(("CordonAgent", "UncordonAgent", "ChangeMaintenance"), "lost in the tests of drains"),
     **dict.fromkeys(
-        ("ChangeAccess", "UpdateAccess", "PutSecret", "RemoveSecret", "UpdateQuotas"), "lost in the tests of teams"
+        ("ChangeAccess", "UpdateAccess", "PutSecret", "RemoveSecret", "UpdateQuotas", "UpdateTimeLimit"),
+        "lost in the tests of teams",
     ),
     **dict.fromkeys(("RegistrationPart", "RegistrationPartReceived"), "lost in the tests of large registrations"),
     "ChangeResources": "its answer is lost in the tests of volumes",

@@ -34,7 +34,7 @@ from mesos_actor.protocol.messages.events import MAX_EVENTS
 from mesos_actor.protocol.messages.exec_sessions import SignalContainer, StartExec
 from mesos_actor.protocol.messages.hosts import CordonAgent
 from mesos_actor.protocol.messages.operations import ChangeResources
-from mesos_actor.protocol.messages.quotas import Quota, UpdateQuotas
+from mesos_actor.protocol.messages.quotas import Quota, TimeLimit, UpdateQuotas, UpdateTimeLimit
 from mesos_actor.protocol.messages.scheduler import Refused, Subscribe, Teardown
 from mesos_actor.protocol.messages.values import Command, FrameworkInfo
 from mesos_actor.protocol.messages.watching import Watch
@@ -152,7 +152,7 @@ def test_a_team_reads_its_sandboxes_until_it_loses_the_role_even_without_a_leade
     assert readers() == ["alice", "olga"]
 
 
-@pytest.mark.parametrize("nth", range(4))
+@pytest.mark.parametrize("nth", range(5))
 @pytest.mark.parametrize("link", [("operator", "master"), ("master", "operator"), ("master", "agent0")])
 def test_orders_about_teams_take_effect_if_any_one_message_is_lost(link: tuple[str, str], nth: int) -> None:
     sim, role = cluster(1, plan=Plan({(*link, nth): ()})), Role("ads")
@@ -161,6 +161,7 @@ def test_orders_about_teams_take_effect_if_any_one_message_is_lost(link: tuple[s
         lambda name: PutSecret(name, role, TOKEN),
         lambda name: RemoveSecret(name, role, TOKEN.name),
         lambda name: UpdateQuotas(name, (Quota(role, limits={"cpus": 1_000}),)),
+        lambda name: UpdateTimeLimit(name, TimeLimit("role", role, max_ms=1_000)),
     )
     sim.run(1)
     for order in orders:

@@ -48,3 +48,13 @@ def test_the_history_gives_back_gangs_arrays_limits_and_priorities() -> None:
     assert (gang.ranks, gang.limit_s, gang.priority, gang.role, gang.size) == (2, 50, 3, "lab", jobs[0].size)
     assert [*gang.run_times_s, *sorted(array.run_times_s)] == pytest.approx([30, 5, 6, 7], abs=0.1)
     assert (array.ranks, array.submit_s - gang.submit_s, array.logged_wait_s) == pytest.approx((1, 10, 20), abs=0.5)
+
+
+def test_weeks_of_running_waiting_and_idling_take_few_events() -> None:
+    week_s = 7 * 86_400
+    replay = Replay(workload_of(job(0, week_s, ranks=2), job(1, 60), job(2 * week_s, 60)))
+
+    waits_s = [outcome.wait_s for outcome in replay.run()]
+
+    assert waits_s == pytest.approx([0, week_s, 0], abs=2)
+    assert replay.sim.world.events < 5_000

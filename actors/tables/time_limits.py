@@ -1,0 +1,258 @@
+"""The operator's default and maximum time limits, and what follows from them for a demand, an offer and a task.
+
+The rules, in which 0 means for ever:
+
+1. A task obeys the maximum of its role, of every role above that, and of its host.
+2. A host has the largest maximum of its partitions, since a job could have named that partition.
+3. A task without a limit gets the default of its nearest role that has one. Otherwise it gets that of the first
+   partition in which it can run, `main` before the others. Without a default, it gets the maximum.
+4. The default is chosen for a demand, before the host. Or a task would be killed early just because it happened to land
+   in a partition for short work. Only a task that was never declared gets the default of its host.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from ...protocol.ids import AgentId, Role, is_sidecar
+from ...protocol.messages.clients import Needs
+from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
+from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
+from ...protocol.validation.quotas import lineage
+from ...protocol.validation.time_limits import TaskSize, exceeds, excess_text, shortest, task_size
+from ..constraints import is_one_per_agent, parse_constraint
+from .entries import AgentEntry, FrameworkEntry, TimeVerdict
+
+MAX_WORK = 20_000
+WORK_PER_HOST = 4
+"""The comparisons with hosts and constraints for one message. Beyond it, every host counts as suitable."""
+
+
+class HostLimits(NamedTuple):
+    """What holds for the tasks of one framework and role on one host."""
+
+    strictest: TimeLimit
+    default_ms: int
+    declared_defaults_ms: dict[TaskSize, int]
+    """For the sizes that were declared without a limit."""
+
+    def error(self, tasks: Iterable[Task]) -> str | None:
+        """Why one of the tasks may not run for as long as it asks, or None."""
+        for task in tasks:
+            if task.max_completion_ms > 0 and exceeds(task.max_completion_ms, self.strictest.max_ms):
+                return f"Task's 'max_completion_ms': {excess_text(task.max_completion_ms, self.strictest)}"
+        return None
+
+    def with_default(self, task: Task) -> Task:
+        """Return the task with the limit that it gets if it has none."""
+        if task.max_completion_ms:
+            return task
+        if task.group and is_sidecar(task.task_id):  # its end would also end a main task that has asked for longer
+            return replace(task, max_completion_ms=self.strictest.max_ms)
+
+        default_ms = self.declared_defaults_ms.get(task_size(task.resources), self.default_ms)
+        return replace(task, max_completion_ms=shortest((default_ms, self.strictest.max_ms)))
+
+
+class TimeLimitTable:
+    """The limits of one term. `agents` is the master's table of them."""
+
+    def __init__(self, agents: Mapping[AgentId, AgentEntry]) -> None:
+        self.roles: dict[str, TimeLimit] = {}
+        self.partitions: dict[str, TimeLimit] = {}
+        self._agents = agents
+        self._known_hosts: list[AgentInfo] = []
+        #: The value of the attribute `partition`, or "" -> the hosts that have it. Empty while no partition has limits.
+        self._hosts: dict[str, list[AgentEntry]] = {}
+        self._has_changed = False
+        self._work_left = 0
+
+    def load(self, limits: Sequence[TimeLimit]) -> None:
+        """Replace all limits."""
+        self.roles = {limit.name: limit for limit in limits if limit.scope == "role"}
+        self.partitions = {limit.name: limit for limit in limits if limit.scope == "partition"}
+        self._has_changed = True
+
+    def take_change(self) -> bool:
+        """Whether the limits or their hosts have changed since the last call, so that verdicts may be outdated."""
+        self._index_hosts()
+        has_changed = self._has_changed
+        self._has_changed = False
+        return has_changed
+
+    def _index_hosts(self) -> None:
+        agents = list(self._agents.values()) if self.partitions else []
+        hosts = [agent.info for agent in agents]
+        if hosts != self._known_hosts:
+            self._known_hosts = hosts
+            self._has_changed = True
+            self._hosts = {}
+            for agent in agents:
+                self._hosts.setdefault(_membership_of(agent), []).append(agent)
+
+    def binds(self, framework: FrameworkEntry) -> bool:
+        """Only the cluster's own services and actors are exempt. A label does not count, as anybody can set it."""
+        if not (self.roles or self.partitions):
+            return False
+        return framework.job is None or framework.job.properties.runs_to_completion
+
+    # -- the limits of a role in a partition ---------------------------------------------------------------------------
+
+    def _of_partition(self, name: str) -> TimeLimit:
+        return self.partitions.get(name) or TimeLimit("partition", name)
+
+    def _of_roles(self, role: str) -> list[TimeLimit]:
+        """The nearest first."""
+        return [self.roles[name] for name in reversed(lineage(role)) if name in self.roles]
+
+    def _strictest(self, role: str, partitions: Iterable[str]) -> TimeLimit:
+        """The limit whose maximum holds for a task that may choose among these partitions."""
+        most_generous = max(map(self._of_partition, partitions), key=_generosity)
+        return min([*self._of_roles(role), most_generous], key=_generosity)
+
+    def _default_ms(self, role: str, partition: str) -> int:
+        limits = [*self._of_roles(role), self._of_partition(partition)]
+        default_ms = next((limit.default_ms for limit in limits if limit.default_ms), 0)
+        return shortest([default_ms, *(limit.max_ms for limit in limits)])
+
+    # -- before a host is chosen ---------------------------------------------------------------------------------------
+
+    def judge(self, needs: Needs, limit_ms: int | None, named: Sequence[str] = ()) -> TimeVerdict:
+        """Decide on a task that asks for `limit_ms`; None: for the default. `named` are the partitions that a Slurm job
+        has chosen. Raises InvalidInput for a malformed constraint."""
+        self._index_hosts()
+        self._work_left = MAX_WORK
+        if not named:
+            return self._judge(needs, limit_ms)
+
+        if limit_ms is None:
+            limit_ms = self._default_ms(needs.role, named[0])
+        return TimeVerdict(limit_ms, self._refusal(needs.role, limit_ms, named))
+
+    def judge_demands(self, demands: Sequence[Demand]) -> tuple[TimeVerdict, ...]:
+        """Decide on each of a framework's valid demands."""
+        self._index_hosts()
+        self._work_left = MAX_WORK
+        verdicts = []
+        for demand in demands:
+            needs = Needs(demand.role, demand.shape, demand.constraints, together=demand.count if demand.gang else 1)
+            verdicts.append(self._judge(needs, demand.time_limit_ms or None))
+        return tuple(verdicts)
+
+    def _refusal(self, role: str, limit_ms: int, partitions: Iterable[str]) -> str:
+        strictest = self._strictest(role, partitions)
+        return excess_text(limit_ms, strictest) if exceeds(limit_ms, strictest.max_ms) else ""
+
+    def _judge(self, needs: Needs, asked_ms: int | None) -> TimeVerdict:
+        role = needs.role
+        rooms = {membership: self._count_room(needs, hosts) for membership, hosts in self._hosts.items()}
+        suitable = [membership for membership, room in rooms.items() if room]
+        if not suitable:  # it waits for a host, which may be in any partition; "" is the name of none
+            limit_ms = self._default_ms(role, "") if asked_ms is None else asked_ms
+            return TimeVerdict(limit_ms, self._refusal(role, limit_ms, [""]))
+
+        if asked_ms is None:
+            candidates_ms = [self._default_ms(role, partition) for partition in _partitions_in(suitable)]
+        else:
+            candidates_ms = [asked_ms]
+
+        needed = min(needs.together, sum(rooms.values()))  # a lack of hosts is not the limits' fault
+        closed: list[str] = []
+        for limit_ms in candidates_ms:
+            closed = [name for name in suitable if self._refusal(role, limit_ms, _partitions_in([name]))]
+            if sum(rooms[name] for name in suitable if name not in closed) >= max(1, needed):
+                return TimeVerdict(limit_ms, "", tuple(suitable), tuple(closed))
+        return TimeVerdict(candidates_ms[-1], self._refusal(role, candidates_ms[-1], _partitions_in(closed)))
+
+    def _count_room(self, needs: Needs, hosts: Sequence[AgentEntry]) -> int:
+        """How many of the tasks these hosts could hold if they were empty; counted until that is enough."""
+        if self._work_left <= 0:
+            return needs.together
+
+        constraints = [parse_constraint(text) for text in needs.constraints]
+        is_unique = any(map(is_one_per_agent, constraints))
+        wanted = {name: milli for name, milli in needs.resources.scalars().items() if milli > 0}
+        room = 0
+        for host in hosts:
+            self._work_left -= WORK_PER_HOST + len(constraints)
+            if room >= needs.together or self._work_left <= 0:
+                return needs.together
+
+            info = host.info
+            site = {attribute.name: attribute.value for attribute in info.attributes}
+            site |= {"hostname": info.hostname, "agent": host.agent_id, "isolation": info.isolation}
+            unmet = {constraint.name for constraint in constraints if not constraint.holds_at(site)}
+            if PARTITION in unmet:  # these hosts agree in that attribute
+                return 0
+            if not unmet:
+                sizes = host.total.for_role(needs.role).scalars()
+                count = min((sizes.get(name, 0) // milli for name, milli in wanted.items()), default=1)
+                room += min(count, 1) if is_unique else count
+        return room
+
+    # -- on one host ---------------------------------------------------------------------------------------------------
+
+    def strictest_on(self, agent: AgentEntry, role: str) -> TimeLimit:
+        """The limit whose maximum holds for the role's tasks on this host."""
+        return self._strictest(role, _partitions_in([_membership_of(agent)]))
+
+    def default_on(self, agent: AgentEntry, role: str) -> int:
+        """The limit of an undeclared task on this host. It is 0 only if there is no maximum either."""
+        return self._default_ms(role, _partitions_in([_membership_of(agent)])[0])
+
+    def on_host(self, framework: FrameworkEntry, role: Role, agent: AgentEntry) -> HostLimits | None:
+        """None if no limits bind the framework."""
+        if not self.binds(framework):
+            return None
+
+        membership = _membership_of(agent)
+        defaults_ms: dict[TaskSize, int] = {}
+        for demand, verdict in zip(framework.demands, framework.time_verdicts, strict=False):
+            if demand.role == role and not demand.time_limit_ms and membership in verdict.suitable:
+                defaults_ms.setdefault(task_size(demand.shape), verdict.limit_ms)
+
+        # An exclusive task is larger than it was declared, and one with sidecars is smaller.
+        default_ms = next(iter(defaults_ms.values()), self.default_on(agent, role))
+        return HostLimits(self.strictest_on(agent, role), default_ms, defaults_ms)
+
+    def mark_offer(self, framework: FrameworkEntry, offer: Offer) -> Offer:
+        """Add what may not run there. An offer that is made for one demand could be used for another."""
+        limits = self.on_host(framework, offer.role, self._agents[offer.agent_id])
+        if limits is None:
+            return offer
+
+        max_ms = limits.strictest.max_ms
+        too_long = tuple(size for size, limit_ms in limits.declared_defaults_ms.items() if exceeds(limit_ms, max_ms))
+        return replace(offer, max_time_limit_ms=max_ms, too_long_by_default=too_long)
+
+
+def limited_demands(framework: FrameworkEntry) -> Sequence[Demand]:
+    """The demands for the allocator: with their defaults, and only for the hosts on which they may run so long."""
+    if not framework.time_verdicts:
+        return framework.demands
+
+    demands = []
+    for demand, verdict in zip(framework.demands, framework.time_verdicts, strict=False):
+        if not verdict.refusal:
+            exclusions = (f"{PARTITION}!={name}" if name else f"exists({PARTITION})" for name in verdict.closed)
+            constraints = (*demand.constraints, *exclusions)
+            demands.append(replace(demand, time_limit_ms=verdict.limit_ms, constraints=constraints))
+    return demands
+
+
+def _generosity(limit: TimeLimit) -> float:
+    return limit.max_ms or float("inf")
+
+
+def _membership_of(agent: AgentEntry) -> str:
+    attribute = agent.info.attributes.get(PARTITION)
+    return "" if attribute is None else attribute.value
+
+
+def _partitions_in(memberships: Collection[str]) -> list[str]:
+    """The default one first, as for `sbatch`."""
+    names = {name for membership in memberships for name in (membership or DEFAULT_PARTITION).split(",")}
+    return sorted(names, key=lambda name: (name != DEFAULT_PARTITION, name))

@@ -1,0 +1,99 @@
+"""Commands for default and maximum time limits: time-limit list|set|remove."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from msgspec.structs import replace
+
+from ....protocol.durations import duration_ms, exact_text
+from ....protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit, UpdateTimeLimit
+from ....runtime.connection import Connection, new_id
+from ...terminal.cells import Quantity
+from ...terminal.listing import listing
+from ...terminal.parameters import BadParameter, Option
+from ..options import CLUSTER, AsJson, Group
+from ..output import Column, fail, note, print_rows
+
+OfRole = Annotated[str, Option("--role", metavar="ROLE", help="For this role, and those below it.")]
+OfPartition = Annotated[
+    str, Option("--partition", metavar="NAME", help="For the hosts with this `partition`; main: those without one.")
+]
+
+
+def _format_limit(limit_ms: int) -> str:
+    return Quantity(exact_text(limit_ms), limit_ms) if limit_ms else Quantity("none", float("inf"))
+
+
+def parse_limit_ms(option: str, text: str) -> int:
+    """Read a duration or `none`. A bare number is refused: to Slurm it means minutes, and elsewhere here seconds."""
+    return 0 if text == "none" else duration_ms(text, option, bare_ms=None)
+
+
+TIME_LIMITS = (
+    Column("SCOPE", "scope"),
+    Column("NAME", "name"),
+    Column("DEFAULT", lambda row: _format_limit(row["default_ms"]), right=True),
+    Column("MAX", lambda row: _format_limit(row["max_ms"]), right=True),
+)
+
+
+@listing
+def list_time_limits(cluster: Connection = CLUSTER, as_json: AsJson = False) -> None:
+    """The roles and partitions that have a default or a maximum time limit."""
+    print_rows(cluster.query("time-limits"), TIME_LIMITS, as_json, "no role or partition has a time limit")
+
+
+def set_time_limit(
+    role: OfRole = "",
+    partition: OfPartition = "",
+    default: Annotated[str | None, Option(metavar="TIME", help="For tasks that have no limit: 1h, or none.")] = None,
+    maximum: Annotated[str | None, Option("--max", metavar="TIME", help="The longest allowed: 2d, or none.")] = None,
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Set the default, the maximum, or both. The one that is not given stays as it is. Running tasks keep their limits.
+
+    Example: mesos-actor time-limit set --partition main --default 1h --max 2d
+    """
+    changes = {}
+    if default is not None:
+        changes["default_ms"] = parse_limit_ms("--default", default)
+    if maximum is not None:
+        changes["max_ms"] = parse_limit_ms("--max", maximum)
+    if not changes:
+        raise BadParameter("give --default, --max or both")
+
+    limit = replace(_read_present(cluster, role, partition), **changes)
+    cluster.order(UpdateTimeLimit(new_id(), limit))
+    print(f"{limit.scope} {limit.name}: default {_format_limit(limit.default_ms)}, max {_format_limit(limit.max_ms)}")
+
+    if partition:
+        memberships = (host["attributes"].get(PARTITION, DEFAULT_PARTITION) for host in cluster.query("agents"))
+        if not any(partition in membership.split(",") for membership in memberships):
+            note(f"mesos-actor: no host is in this partition yet; start one with --attributes partition:{partition}")
+
+
+def remove(role: OfRole = "", partition: OfPartition = "", cluster: Connection = CLUSTER) -> None:
+    """Remove the default and the maximum of a role or a partition."""
+    limit = _read_present(cluster, role, partition)
+    if limit.is_empty:
+        fail(f"{limit.scope} {limit.name!r} has no time limit; see: mesos-actor time-limit list")
+    cluster.order(UpdateTimeLimit(new_id(), TimeLimit(limit.scope, limit.name)))
+    print(f"{limit.scope} {limit.name}: no time limit")
+
+
+def _read_present(cluster: Connection, role: str, partition: str) -> TimeLimit:
+    if bool(role) == bool(partition):
+        raise BadParameter("give either --role or --partition")
+
+    empty = TimeLimit("role", role) if role else TimeLimit("partition", partition)
+    rows = cluster.query("time-limits", {"scope": empty.scope, "name": empty.name})
+    return replace(empty, default_ms=rows[0]["default_ms"], max_ms=rows[0]["max_ms"]) if rows else empty
+
+
+time_limit = Group(
+    "Give roles and partitions default and maximum time limits: list, set, remove.",
+    list_time_limits,
+    set_time_limit,
+    remove,
+)

@@ -1,0 +1,49 @@
+"""The operator's time limits on every path of the command line and of Slurm's commands."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.cluster.real_cluster import LIMIT_S, Cluster
+
+REFUSAL = "a time limit of 3h is above the maximum of 2h for the partition 'main'"
+CRON = 'name = "c"\nschedule = "0 0 1 1 *"\n[[task]]\nname = "t"\ncommand = ["sleep", "999"]\n'
+
+
+def test_every_command_shows_the_default_and_refuses_more_than_the_maximum(cluster: Cluster, tmp_path: Path) -> None:
+    def slurm(line: str) -> str:
+        command = [sys.executable, "-m", "mesos_actor.slurm", *line.split()]
+        env = cluster.environment()
+        ended = subprocess.run(
+            command, cwd=tmp_path, env=env, text=True, capture_output=True, timeout=LIMIT_S, check=False
+        )
+        return (ended.stderr if ended.returncode else ended.stdout).strip()
+
+    cluster.ok("time-limit", "set", "--partition", "main", "--max", "2h")
+    cluster.ok("time-limit", "set", "--partition", "main", "--default", "30m")
+    assert cluster.ok("time-limit", "list").split()[-4:] == ["partition", "main", "30m", "2h"]
+    assert slurm("sinfo -h -o %L/%l") == "30:00/2:00:00"
+    assert "DefaultTime=00:30:00 MaxTime=02:00:00" in slurm("scontrol -o show partition")
+
+    job = cluster.ok("submit", "--hold", "--", "true").strip()
+    number = slurm("sbatch --parsable --hold --wrap true")
+    cluster.ok("cron", "apply", cluster.write_file("cron.toml", CRON))
+    cluster.ok("cron", "trigger", "c")
+    cron_run = cluster.until_task("t.0", "RUNNING")["framework_id"]
+    assert all('time_limit = "30m"' in cluster.ok("show", name) for name in (job, cron_run))
+    assert slurm("squeue -h -o %l") == "30:00"
+
+    long_cron = cluster.write_file("long.toml", CRON + 'time_limit = "3h"')
+    lines = ("submit --time-limit 3h -- true", "run --time-limit 3h -- true", f"update {job} --time-limit 3h")
+    for line in (*lines, f"cron apply {long_cron}"):
+        ended = cluster.cli(*line.split())
+        assert ended.status != 0 and REFUSAL in ended.err, ended
+    for line in ("sbatch -t 180 --wrap true", f"scontrol update job={number} TimeLimit=+150"):
+        assert REFUSAL in slurm(line)
+    assert "an unlimited time is above" in cluster.cli("update", job, "--time-limit", "0").err
+
+    cluster.ok("update", job, "--time-limit", "2h")
+    cluster.ok("time-limit", "remove", "--partition", "main")
+    cluster.ok("update", job, "--time-limit", "3h")

@@ -27,6 +27,7 @@ from ...protocol.resources.bundle import MILLI
 from ..build import cluster
 from ..world.containers import Run
 from ..world.kernel import WorldSettings
+from ..world.process import is_dead_timer
 from .workload import Job, Workload
 
 DAY_MS = 86_400_000
@@ -42,6 +43,7 @@ OPERATOR = "cluster"
 STEP_S = 3_600
 """Progress is reported after each step. If the cluster is empty for a whole one, what still waits will never start."""
 ANSWER_WITHIN_S = 600
+SWEEP_EVERY_JOBS = 200
 LAST_MOMENT_US = 100
 """Taken off each run, so that a job that uses all of its time limit ends just before it would be killed."""
 
@@ -219,6 +221,8 @@ class Replay:
         if outcome.start_s is None:
             outcome.start_s = self._now_s
             self._started_count += 1
+            if self._started_count % SWEEP_EVERY_JOBS == 0:  # a timer that is weeks away keeps its ended scheduler
+                self.sim.world.schedule.discard(is_dead_timer)
 
         index = int(launch.command.env.get(INDEX, 0))
         if outcome.job.ranks > 1 and index > 0:

@@ -35,6 +35,14 @@ class ProcessOver(Exception):
     """The process died during a call. Raised to abort that call."""
 
 
+def is_dead_timer(arguments: tuple[Any, ...]) -> bool:
+    """Whether a scheduled call is an actor's timer that was cancelled or set again, or whose actor has ended."""
+    match arguments:
+        case (_, (Cell() as cell, str(name), int(mark))):  # see `Process._arm`
+            return cell.timers.get(name) != mark
+    return False
+
+
 class Process(ActorSystem):
     """Ends by a crash, by `stop`, when its last actor has ended, or when its supervisor gave up."""
 

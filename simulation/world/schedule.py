@@ -46,6 +46,11 @@ class Schedule:
             self.heap[:] = rest + [(self.now_us, *entry[1:]) for entry in late]
             heapify(self.heap)
 
+    def discard(self, is_needless: Callable[[tuple[Any, ...]], bool]) -> None:
+        """Remove the calls for whose arguments `is_needless` holds."""
+        self.heap[:] = [entry for entry in self.heap if not is_needless(entry[3])]
+        heapify(self.heap)
+
     def next_us(self) -> int | None:
         """When the next call is due; None when nothing is left."""
         return self.heap[0][0] if self.heap else None

@@ -58,3 +58,15 @@ def test_weeks_of_running_waiting_and_idling_take_few_events() -> None:
 
     assert waits_s == pytest.approx([0, week_s, 0], abs=2)
     assert replay.sim.world.events < 5_000
+
+
+def test_sweeping_dead_timers_frees_them_and_changes_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    jobs = [job(index, 10, limit_s=20) for index in range(12)]
+    plain = Replay(workload_of(*jobs))
+    expected = plain.run()
+
+    monkeypatch.setattr("mesos_actor.simulation.what_if.replay.SWEEP_EVERY_JOBS", 1)
+    swept = Replay(workload_of(*jobs))
+
+    assert (swept.run(), swept.sim.world.events) == (expected, plain.sim.world.events)
+    assert len(swept.sim.world.schedule.heap) < len(plain.sim.world.schedule.heap) - len(jobs)

@@ -96,7 +96,7 @@ GROUPS = {
     "batch": "hold release update requeue slurm",
     "task": "tasks top kill signal attach trace",
     "host": "cordon drain uncordon maintenance gone reserve unreserve reservations volume",
-    "cluster": "init invite join context masters keys reload registry events audit endpoints dns",
+    "cluster": "init invite join context masters keys reload registry events audit endpoints dns what-if",
     "team": "access secret quota time-limit weight roles shares",
     "dev": "frameworks offers teardown sim replay chaos completion",
 }
@@ -111,7 +111,7 @@ COMMANDS |= {
 }
 SECTIONS = {
     "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
-    "Cluster": "start stop status page hosts history what-if task host cluster team dev",
+    "Cluster": "start stop status page hosts history task host cluster team dev",
 }
 """What `--help` lists."""
 ELSEWHERE = dict.fromkeys(("ps", "ls", "list", "queue"), "jobs") | dict.fromkeys(("rm", "delete", "remove"), "cancel")

@@ -10,10 +10,11 @@ from ...protocol import arrays
 from ...protocol.ids import AgentId, TaskId
 from ...protocol.messages.base import Record
 from ...protocol.messages.records import ArrayRecord, StreamRecord, TaskRecord, stream_key, task_key
-from ...protocol.messages.values import InstanceEnd, TaskReport, TaskSummary
+from ...protocol.messages.values import InstanceEnd, TaskReport
 from ...protocol.task_state import Reason, TaskState
 from ..actor import Context
 from ..task_history import Change
+from ..task_summary import TaskSummary
 
 
 def history_of(end: InstanceEnd) -> list[Change]:

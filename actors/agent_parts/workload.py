@@ -42,7 +42,6 @@ from ...protocol.messages.values import (
     FrameworkInfo,
     Task,
     TaskReport,
-    TaskSummary,
 )
 from ...protocol.ownership import LOCAL, TRUSTED
 from ...protocol.resources.bundle import Resources
@@ -52,6 +51,7 @@ from ...protocol.validation.limits import Total
 from ..actor import Context
 from ..settings import AgentSettings
 from ..task_history import brief
+from ..task_summary import TaskSummary
 from .agent_access import ports_of, with_team_defaults
 from .arrays import Array, Keeper
 from .launches import TaskOutcome

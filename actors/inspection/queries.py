@@ -23,7 +23,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, ClusterId, FrameworkId, MasterId, TaskId, Term, dns_name, id_number
 from ...protocol.messages.clients import MAX_PAGE, Query, QueryResult
 from ...protocol.messages.registry import AgentRecord, FrameworkRecord
-from ...protocol.messages.values import Condition, TaskSummary
+from ...protocol.messages.values import Condition
 from ...protocol.resources.bundle import MILLI, Resources, total
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
@@ -36,6 +36,7 @@ from ..tables.cluster_state import ClusterState
 from ..tables.entries import AgentEntry, FrameworkEntry, TaskEntry
 from ..tables.event_journal import EventJournal
 from ..tables.offer_table import OfferTable
+from ..task_summary import TaskSummary
 from . import endpoints
 
 if TYPE_CHECKING:

@@ -43,7 +43,6 @@ from ...protocol.messages.values import (
     Status,
     Task,
     TaskReport,
-    TaskSummary,
     Unavailability,
     VolumeMount,
 )
@@ -55,6 +54,7 @@ from ...protocol.validation.network import MAX_PORT
 from ..actor import Context
 from ..reservations.ledger import MAX_RECORDED_VOLUMES, Ledger
 from ..task_history import Change, NamedChange, brief, with_killer
+from ..task_summary import TaskSummary
 from .key_table import KeyTable
 
 MAX_REFUSALS = 100

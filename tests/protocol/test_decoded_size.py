@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from mesos_actor.actors.task_summary import TaskSummary
 from mesos_actor.features.mesos_api.encoding.codec import read_json
 from mesos_actor.protocol.decoded_size import decoded_bytes
 from mesos_actor.protocol.ids import ExecutorId, TaskId
@@ -21,7 +22,6 @@ from mesos_actor.protocol.messages.values import (
     RLimit,
     Status,
     Task,
-    TaskSummary,
     Uri,
 )
 from mesos_actor.protocol.resources.bundle import Resource, Resources

@@ -26,6 +26,7 @@ def test_real_answers_have_the_declared_keys_and_types(bare: Cluster) -> None:
     bare.batch("live", shell="sleep 600")
     host = bare.until_task("t.0", "RUNNING")["agent_id"]
     bare.ok("quota", "set", "eng", "--limit", "cpus:1.5")
+    bare.ok("time-limit", "set", "--role", "eng", "--max", "1h")
     bare.ok("hold", "live")
     bare.ok("drain", host, "--deadline", "1h", "--reason", "a new disk")
     until(lambda: any(job["finished"] for job in bare.json("history", "jobs")), "the history has the task")

@@ -13,6 +13,7 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 from operator import add, sub
 
 from ...protocol.errors import InternalError
@@ -30,10 +31,12 @@ from .quota_book import QuotaBook
 from .quota_rules import idle_charges, quota_text
 from .role_tree import RoleTree
 from .state import AllocatorState, state_of
-from .vectors import Vector
+from .vectors import Vector, contains
 
 DECLINED_US = 600 * 1_000_000
 """No start is planned on a declined agent for this long after the filter, or it would be emptied again and again."""
+MAX_EXPLAINED = 10
+"""Of the demands for which a host has room, those whose constraints `why` checks."""
 _GENERAL = ("inactive-framework", "suppressed")
 """The reasons that are given even for an agent that a constraint excludes."""
 
@@ -86,6 +89,12 @@ def _why(
 def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool, now_us: int) -> tuple[str, str]:
     """Return (reason, text) for a host that has room for the client."""
     bundle = pool.offerable(client)
+    if client.wanted is not None and len(client.wanted.demands) > 1:
+        fitting = (demand for demand, shape, _ in client.wanted.missing() if contains(bundle[1], shape))
+        unmet = [state.suitability.unmet(demand, pool.agent_id) or "" for demand in islice(fitting, MAX_EXPLAINED)]
+        if unmet and all(unmet):
+            return "constraint", unmet[0]
+
     obstacle = state.offer_for(client, pool)
     if obstacle == "quota" and state.book is not None and client.account is not None:
         wanted = bundle[1] if client.wanted is None else client.wanted.smallest()

@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from enum import IntEnum
-from itertools import groupby, product
+from itertools import product
 from operator import add, attrgetter, sub
 from typing import NamedTuple
 
@@ -34,6 +34,9 @@ from .vectors import Vector, contains, count_fitting
 
 UNLIMITED_OTHER_US = 10 * 60 * 1_000_000
 """The age of rule 4 for tasks of frameworks that are no batches, such as Marathon."""
+SIMULTANEOUS_US = 2_000_000
+"""Ends this close count as one. The ranks of a gang never start at quite the same time, and a plan for the moment at
+which just enough of them have ended would leave nothing spare."""
 MAX_SHAPES_TRIED = 4
 """Of a job with tasks of several sizes, the first that can ever fit is planned, if it is among this many."""
 MAX_PLACEMENTS = 32
@@ -273,7 +276,8 @@ class _Search:
         free = {pool: self._free_now(pool) for pool in suitable}
         events = sorted((event for pool in suitable for event in self._events_on(pool)), key=_MOMENT)
         placements = 0
-        for moment, simultaneous in groupby(events, _MOMENT):
+        for simultaneous in _group_simultaneous(events, self._now):
+            moment = simultaneous[-1].moment
             for event in simultaneous:
                 free[event.pool] = tuple(map(add, free[event.pool], event.vector))
                 self._count_room(event.pool, free[event.pool], moment)
@@ -394,6 +398,18 @@ class _Search:
 
         _charge(releases[:count], 1)
         return moment
+
+
+def _group_simultaneous(events: Iterable[Release], now: Moment) -> list[list[Release]]:
+    """Divide sorted events into those that are due now, and groups that each span at most SIMULTANEOUS_US."""
+    groups: list[list[Release]] = [[]]
+    latest = now
+    for event in events:
+        if event.moment > latest:
+            latest = Moment(event.moment.ending, event.moment.time_us + SIMULTANEOUS_US)
+            groups.append([])
+        groups[-1].append(event)
+    return groups
 
 
 def _charge(releases: Iterable[Release], sign: int) -> None:

@@ -155,4 +155,4 @@ def test_the_written_out_sums_agree_with_the_general_ones(totals: list[int], dat
     assert amounts == [client.amounts for client in two]
     for client in two:
         assert client.entry == tree.entry_of(client)
-        assert client.user.parent is not None and client.parent.entry == tree.entry_of(client.parent)
+        assert client.user.parent is not None and client.user.parent.entry == tree.entry_of(client.user.parent)

@@ -127,7 +127,7 @@ def test_why_a_framework_does_not_run(shared: Cluster) -> None:
 
     def told() -> bool:
         rows = shared.rows("why", framework_id=framework_id)
-        return [row["reason"] for row in rows if row["kind"] == "agent"] == ["filtered", "filtered"]
+        return [row["reason"] for row in rows if row["kind"] == "agent"] == ["constraint", "constraint"]
 
     until(told, "both agents are refused")
     words = shared.ok("why", framework_id)

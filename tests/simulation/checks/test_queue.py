@@ -129,6 +129,14 @@ def test_a_stream_of_small_jobs_starves_no_wide_one(limit_s: int, wide: dict[str
     assert queue.starts(30)["wide"] <= 20
 
 
+def test_all_that_a_gang_frees_counts_for_backfill() -> None:
+    queue = Queue(*["cpus:1"] * 5)
+    queue.job("first", 30, limit_s=40, instances=4, gang=True)
+    queue.job("wide", 10, instances=3, gang=True)
+    queue.job("long", 99)
+    assert queue.starts(2) == {"first": 0, "long": 0}
+
+
 def test_room_that_was_kept_is_not_lost_to_a_newcomer_or_a_new_leader() -> None:
     queue = Queue("cpus:1", "cpus:1", masters=3)
     queue.job("first", 30, limit_s=40)

@@ -174,7 +174,7 @@ def test_exclusive_tasks_get_whole_hosts_of_any_size_among_small_tasks(gang: boo
         bench.submit(group("brief", instances=1_000, max_running=3))
         bench.sim.run(1.3)
 
-    bench.submit(group("stubborn", instances=2, gang=gang, exclusive=True), priority=priority)
+    bench.submit(group("stubborn", instances=2, gang=gang, exclusive=True), priority=priority, nice=-1)
 
     def sizes() -> list[int]:
         return sorted(one.resources.scalar("cpus") for one in bench.launches if one.command.argv == ("stubborn",))

@@ -125,6 +125,12 @@ class Backfill:
 
     def _plan(self, planner: Planner, client: RoleMember) -> PlannedStart | None:
         state = self._state
+        # The run skips the equal jobs behind this one, so what was once planned for them no longer holds.
+        signature = state.search_signature(client)
+        for other in list(state.plans):
+            if other is not client and state.search_signature(other) == signature:
+                state.forget_plan(other)
+
         if not planner.may_plan(client):
             state.plans.pop(client, None)
             return None

@@ -285,7 +285,7 @@ class _Search:
             may_try = placements < MAX_PLACEMENTS or moment == events[-1].moment
             if may_try and all(need.total_room >= need.count for need in self._needs):
                 placements += 1
-                places = self._place(free)
+                places = self._place(free, moment)
                 if places:
                     return moment, places
         return None
@@ -299,17 +299,26 @@ class _Search:
                 need.total_room += room - need.room[pool]
                 need.room[pool] = room
 
-    def _place(self, free: dict[AgentPool, Vector]) -> dict[AgentPool, Vector]:
-        """Take first what is in use now, so that least stays idle meanwhile. Empty if not all tasks fit."""
-        freed = {pool: tuple(map(sub, vector, self._free_now(pool))) for pool, vector in free.items()}
+    def _place(self, free: dict[AgentPool, Vector], moment: Moment) -> dict[AgentPool, Vector]:
+        """Return what the tasks take of each host; empty if not all fit.
+
+        If the time is certain, they take first what is in use now, so that least stays idle meanwhile. Otherwise they
+        take the emptiest hosts, so that they depend on the fewest ends.
+        """
+        is_certain = moment.ending is Ending.BY_LIMIT
+        rounds = [free]
+        if is_certain:
+            rounds.insert(0, {pool: tuple(map(sub, vector, self._free_now(pool))) for pool, vector in free.items()})
+
         places: dict[AgentPool, Vector] = {}
         for need in self._needs:
             self.work += len(need.room)
             room = {pool: count for pool, count in need.room.items() if count}
-            fullest_first = sorted(room, key=lambda pool: pool.fit_key(need.shape))
+            best_first = sorted(room, key=lambda pool: pool.fit_key(need.shape), reverse=not is_certain)
+            best_first.sort(key=lambda pool: pool.has_unneeded_gpus(need.shape))
 
             missing = need.count
-            for available, pool in product((freed, free), fullest_first):
+            for available, pool in product(rounds, best_first):
                 taken = places.get(pool, self._state.kinds.zero)
                 count = min(missing, room[pool], need.fitting(pool, tuple(map(sub, available[pool], taken))))
                 if count:

@@ -134,7 +134,7 @@ def test_why_a_framework_does_not_run(shared: Cluster) -> None:
     rows = shared.json("why", framework_id)
     shared.ok("teardown", framework_id)
 
-    assert f"job nowhere ({shared.framework(framework_id)['number']}): it asks for more resources." in words
+    assert f"job nowhere ({shared.framework(framework_id)['number']}): " in words and "rack==r9" in words
     assert {row["hostname"] for row in rows if row["kind"] == "agent"} == {"h1", "h2"}
 
 

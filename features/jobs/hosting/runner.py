@@ -25,7 +25,7 @@ from .submission import Submission
 
 POLL_INTERVAL_US = 2 * SECOND_US
 """Until the master has named another, and while there are ends to report."""
-STOP_DELAY_US = 1_000
+STOP_DELAY_US = 100_000
 _STOP = "stop:"
 
 OtherKinds = Mapping[str, Callable[[Any], Framework]]
@@ -109,7 +109,7 @@ class SchedulerRunner(Actor):
         # Those that are left are no longer assigned.
         for mailbox, epoch in before.items():
             if self._ended.pop(epoch, None) is None:
-                # The same frame may have confirmed its teardown, and then its end is reported in this turn.
+                # The same frame may have confirmed its teardown, and then its end is reported in a moment.
                 ctx.set_timer(_STOP + mailbox, STOP_DELAY_US)
 
     @handles(SchedulerEnded, ActorFailed, sender=Sender.PORT)

@@ -27,8 +27,9 @@ def test_a_changed_file_is_applied_in_part_and_a_wrong_one_not_at_all(bare: Clus
         "master.history_max_age_ms": ("34560000000", "0", "needs restart"),
         "hostname": ("h", "other", "overridden"),
     }
-    bare.batch("first", shell="sleep 86400")
-    second = bare.cli("submit", *UNTIL_REFUSED, "--", "true")
+    services = [bare.write_file(f"{name}.toml", f'name = "{name}"\ncommand = ["sleep", "86400"]\n') for name in "ab"]
+    bare.ok("service", "apply", services[0])
+    second = bare.cli("service", "apply", *UNTIL_REFUSED, services[1])
     assert second.status != 0 and "frameworks" in second.err, second
     third = bare.cli("run", *UNTIL_REFUSED, "--", "true")
     assert third.status == 69 and "(max_frameworks): tear one down, or raise the limit; trying" in third.err, third

@@ -107,11 +107,11 @@ def _why_not_offered(state: AllocatorState, client: RoleMember, pool: AgentPool,
         return "maintenance", "it could still run when the host's maintenance begins; a shorter time limit may help"
     if obstacle == "hoarding":
         return "hoarding", "with this agent its unanswered offers would hold more of the cluster than they may"
-    if obstacle == "filtered":
+    if pool.agent_id in client.filters and (obstacle == "filtered" or (client.wanted and client.wanted.is_exact)):
         filters = client.filters[pool.agent_id]
         until_us = max(
             [offer_filter.until_us for offer_filter in filters if offer_filter.blocks(bundle[0], pool.version)]
-            or [offer_filter.until_us for offer_filter in filters]  # a quota cut the offer
+            or [offer_filter.until_us for offer_filter in filters]  # the offer was cut, to a quota or to its tasks
         )
         if until_us > now_us:
             return (

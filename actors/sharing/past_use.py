@@ -1,7 +1,7 @@
 """Keeps the allocator's past use in the registry, so that the next leader goes on from it.
 
 It is written when somebody's has grown by half since the last write, when the last task has ended, and hourly while
-tasks run. So the first seconds of a newcomer count, and the writes grow only with the logarithm of a user's time. Decay
+tasks run. So on a young cluster even seconds count, and the writes grow only with the logarithm of a user's time. Decay
 needs no write, because the record has its time.
 """
 
@@ -20,6 +20,8 @@ from ..tables.term_tables import TermPart, TermTables
 WHOLE = 10**15
 """The whole cluster, in the record's unit."""
 GROWTH = 1.5
+NOTABLE_PART = 0.001
+"""A use below this part of the largest waits for the next write."""
 MIN_CHECK_US = 2 * SECOND_US
 CHECK_US_PER_AVERAGE = 1_000
 """Many thousands of users are checked less often."""
@@ -73,7 +75,9 @@ class PastUseWriter(TermPart):
     def _is_outdated(self, averages: Mapping[UsageKey, float], now_us: int) -> bool:
         if now_us - self._written_us >= min(MAX_UNWRITTEN_US, self._usage.half_life_us // 2):
             return True
-        return any(value > GROWTH * self._written.get(key, 0) for key, value in averages.items())
+
+        notable = NOTABLE_PART * max(averages.values())
+        return any(value > max(notable, GROWTH * self._written.get(key, 0)) for key, value in averages.items())
 
     def _write(self, ctx: Context, averages: Mapping[UsageKey, float]) -> bool:
         """Returns whether the write was proposed."""

@@ -62,6 +62,7 @@ _WAIT_REASONS = {
     "quota": "AssociationResourceLimit",
     "maintenance": "ReqNodeNotAvail",
     "unavailable": "ReqNodeNotAvail",
+    "time-limit": "PartitionTimeLimit",
     "unfit": "BadConstraints",
 }
 """By the reason in the leader's queue. Any other is `Resources`."""

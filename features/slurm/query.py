@@ -96,6 +96,8 @@ def _row(view: View, job: FrameworkEntry | FrameworkRecord, tasks: list[TaskEntr
     row["tasks"] = [_task(view, task) for task in tasks]
     if isinstance(job, FrameworkRecord):
         row |= {"outcome": job.outcome, "ended_us": job.since_us, "is_stopping": is_stopping(view, job)}
+    elif with_place and job.time_refusal:
+        row["queue"] = {"reason": "time-limit"}  # it has no place
     elif with_place:
         row["queue"] = queue_row_of(view, job.framework_id)
     return row

@@ -127,11 +127,12 @@ def test_each_obstacle_is_named_and_only_a_lasting_one_asks_for_a_host() -> None
 @pytest.mark.parametrize("keys", [{"constraints": ["hostname:UNIQUE"]}, {"ports": 1}])
 def test_a_job_that_turns_free_room_down_is_promised_no_start(keys: dict[str, Any]) -> None:
     sim = cluster(1, resources="cpus:4;mem:1024;ports:[1000-1000]")
-    batch(sim, "choosy", 600, cpus=1, instances=2, **keys)
+    job = batch(sim, "choosy", 600, cpus=1, instances=2, **keys)
     sim.run(2)  # it is asked again five seconds after its launch
     for _ in range(3):
         sim.run(4)
         assert table(sim) == ["choosy declined -"]
+    assert "ahead of it" not in json.dumps(rows(sim, "why", framework_id=job))
 
 
 def test_a_new_nice_value_reorders_without_a_kill_and_outlasts_the_leader() -> None:

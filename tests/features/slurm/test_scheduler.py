@@ -17,6 +17,7 @@ from mesos_actor.features.slurm.request import LABEL
 from mesos_actor.features.slurm.scheduler import SlurmJob, SlurmState
 from mesos_actor.protocol.ids import FrameworkId, OperationId, id_number
 from mesos_actor.protocol.messages.containers import LaunchContainer
+from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.protocol.messages.scheduler import Teardown
 from mesos_actor.testing import Run, SimCluster, cluster
 from tests.features.jobs.job_cluster import ask, data_of, instruct, outcome, processes, rows
@@ -210,3 +211,15 @@ def test_the_invariants_notice_numbers_that_are_not_reserved(monkeypatch: pytest
 
     with pytest.raises(AssertionError, match="shares its id"):
         run_among_faults(0)
+
+
+def test_waiting_jobs_have_slurms_words_for_their_reasons() -> None:
+    sim = slurm_cluster(lambda _: FOREVER)
+    for minutes in (5, 5, 60, 5, 5):
+        sbatch(sim, f"-c 2 -t {minutes}")
+        sim.run(1)
+    data_of(ask(sim, UpdateTimeLimit(OperationId("limit"), TimeLimit("partition", "main", 0, 600_000)), "cluster"))
+    sim.run(3)
+
+    reasons = [job.entries[0].reason for job in jobs_of(rows(sim, QUERY, queue=""))]
+    assert reasons == ["None", "None", "PartitionTimeLimit", "Resources", "Priority"]

@@ -6,7 +6,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.cluster.real_cluster import LIMIT_S, Cluster
+from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 REFUSAL = "a time limit of 3h is above the maximum of 2h for the partition 'main'"
 CRON = 'name = "c"\nschedule = "0 0 1 1 *"\n[[task]]\nname = "t"\ncommand = ["sleep", "999"]\n'
@@ -45,5 +45,9 @@ def test_every_command_shows_the_default_and_refuses_more_than_the_maximum(clust
     assert "an unlimited time is above" in cluster.cli("update", job, "--time-limit", "0").err
 
     cluster.ok("update", job, "--time-limit", "2h")
+    cluster.ok("time-limit", "set", "--partition", "main", "--default", "none", "--max", "10m")
+    cluster.ok("release", number)
+    until(lambda: slurm("squeue -h -o %r") == "PartitionTimeLimit", "the job waits for a higher maximum")
+
     cluster.ok("time-limit", "remove", "--partition", "main")
     cluster.ok("update", job, "--time-limit", "3h")

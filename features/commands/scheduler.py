@@ -40,6 +40,8 @@ _CLOSE = "close"
 _TIME_LIMIT = "time-limit/"
 """With a number, the id of the question whether a queue's time limit is allowed."""
 
+LATE_COMMANDS = 3
+"""Agents that `spread` asks for on behalf of commands that may be started before the offers arrive."""
 Rules = tuple[tuple[Constraint, ...], str]
 """Constraints and a strategy. Relations such as `hostname:UNIQUE` hold among the single commands with equal rules."""
 
@@ -113,7 +115,7 @@ class CommandGroup(Group):
         demand = super().demand(role, waiting)
         if demand.gang or demand.spare or not demand.spread:
             return demand
-        spare = min(self.placement.agents_in_use, EXTRA_CANDIDATES)
+        spare = min(self.placement.agents_in_use + LATE_COMMANDS, EXTRA_CANDIDATES)
         return replace(demand, count=demand.count + spare, spare=spare)
 
 

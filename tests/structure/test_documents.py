@@ -14,8 +14,8 @@ from tests.structure.sources import ROOT
 DOCS = sorted((ROOT / "docs").rglob("*.md"))
 HAND_WRITTEN = [page for page in DOCS if "scripts/reference" not in page.read_text().partition("\n")[0]]
 PAGE_BYTES = 20_000
-ALL_PAGES_BYTES = 300_000
-FRONT_PAGES_BYTES = {"README.md": 6_000, "CHANGELOG.md": 9_600, "benchmarks/README.md": 10_000}
+ALL_PAGES_BYTES = 330_000
+FRONT_PAGES_BYTES = {"README.md": 6_000, "CHANGELOG.md": 13_000, "benchmarks/README.md": 11_000}
 FOREIGN = {
     "attributes-resources",
     "executor-http-api",

@@ -37,7 +37,8 @@ class AJobThatFitsStarts(ClusterInvariant):
     def look(self, event: Event) -> None:
         if (master := self.leader_on(event.host)) is None or (state := state_of(master.allocator)) is None:
             return
-        if master.offers or state.claims or any(plan.spare_quota for plan in state.plans.values()):
+        awaits_schedulers = master.led.tables.timers.is_armed("returning")  # a new leader does, for a few seconds
+        if awaits_schedulers or master.offers or state.claims or any(plan.spare_quota for plan in state.plans.values()):
             self._missed = {}
             return
 

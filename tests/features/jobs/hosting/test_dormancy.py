@@ -203,6 +203,20 @@ def test_the_problems_of_equal_jobs_are_listed_only_a_few_times() -> None:
     assert [problem["framework_id"] for problem in rows(queue.sim, "problems")] == [*equal[:-1], other]
 
 
+def test_a_new_leader_does_not_wait_long_for_a_scheduler() -> None:
+    queue = Queue()
+    sim = queue.sim
+    running = queue.submit(seconds=100, cpus=1)
+    assert queue.with_scheduler() == [running]
+    queue.restart_leader()
+    sim.until(lambda: bool(processes(sim)))
+    processes(sim)[0].pause(50_000_000)
+
+    service = submit(sim, "service", {"name": "web", "command": ["sleep", "100"]})
+
+    sim.until(lambda: service in queue.started, within_s=4)
+
+
 def test_a_change_of_a_dormant_job_replaces_its_stored_wait() -> None:
     queue = Queue()
     held = queue.submit(hold=True)

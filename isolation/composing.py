@@ -40,7 +40,9 @@ Make = Callable[[ContainerizerConfig], Containerizer]
 def _process(config: ContainerizerConfig) -> Containerizer:
     from .pipeline.pipeline import ProcessContainerizer
 
-    return ProcessContainerizer(config.work_dir, config.executor_environment, sources=config.sources)
+    return ProcessContainerizer(
+        config.work_dir, config.executor_environment, sources=config.sources, settings=config.settings
+    )
 
 
 def _linux(config: ContainerizerConfig) -> Containerizer:

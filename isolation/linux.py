@@ -56,6 +56,7 @@ class LinuxContainerizer(ProcessContainerizer):
             exit_repeat_us,
             (*isolators_of(config), *more),
             config.sources,
+            config.settings,
         )
 
 

@@ -12,6 +12,9 @@ class ContainerSettings(msgspec.Struct, frozen=True, kw_only=True):
     """Default limit on a container's processes and threads; 0: no limit. Only with cgroups."""
     disk_watch_interval_ms: int = 15_000
     """How often a sandbox's disk limit is checked; only with cgroups (Mesos: --container_disk_watch_interval, 15 s)."""
+    home_max_bytes: int = 0
+    """Disk limit for each home directory that the agent makes for a member of a team. 0: 1/10 of the file system, and
+    at most 20 GiB."""
     output_file_bytes: int = 0
     """The size at which a task's stdout or stderr is rotated. 0: 1/200 of the file system that holds the sandboxes,
     from 1 to 256 MiB (Kubernetes: containerLogMaxSize, 10 MiB)."""

@@ -75,7 +75,7 @@ class VolumesPort:
                 usage = measured(str(path))
                 return VolumeTended(request, used_bytes=usage.used_bytes, incomplete=usage.incomplete)
             if request.action == "limit":
-                _limit(path, request.size_bytes)
+                limit_directory(path, request.size_bytes + HEADROOM_BYTES)
             elif request.action == "create":
                 for folder in (*reversed(path.parents[:3]), path):  # not the disk itself, which must exist
                     if not folder.is_dir():
@@ -94,20 +94,20 @@ class VolumesPort:
         self._threads.close()
 
 
-def _limit(path: Path, size_bytes: int) -> None:
-    """Set the volume's project quota, if its disk has them. Raises OSError.
+def limit_directory(path: Path, limit_bytes: int) -> None:
+    """Set the project quota of a volume or a home, if its disk has them. Raises OSError.
 
     Only an empty directory joins its project: files cannot be renamed from one project into another.
     """
     try:
         quotas = ProjectQuotas(str(path))
     except QuotaError:
-        return  # the volume is only measured
+        return  # it is only measured
     with closing(quotas), closed_after(os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW)) as descriptor:
         project = FIRST_VOLUME_PROJECT + os.fstat(descriptor).st_ino
         if project > LAST_VOLUME_PROJECT:
             raise OSError(f"{path} gets no project quota: its inode number is too large")
-        quotas.set_limit(project, size_bytes + HEADROOM_BYTES)
+        quotas.set_limit(project, limit_bytes)
         if quotas.project() != project:  # a listing waits for the directory's lock, which a task can hold
             with os.scandir(descriptor) as entries:
                 if next(entries, None) is None:

@@ -16,6 +16,7 @@ from typing import Any
 
 from msgspec.structs import asdict, replace
 
+from ...protocol.container_settings import ContainerSettings
 from ...protocol.fair_bounds import is_full_for
 from ...protocol.ids import Address, ContainerId, FrameworkId, Principal
 from ...protocol.messages.base import Message
@@ -33,6 +34,8 @@ from ...protocol.messages.containers import (
 )
 from ...protocol.messages.values import Command
 from ...protocol.ports import Outlet
+from ..disk.homes import Homes
+from ..disk.usage import LoopSchedule
 from ..launcher.client import IDLE_S
 from .container_table import Cleaner, Container, ContainerTable
 from .exit_reports import EXIT_REPEAT_US, NEVER_RAN, NOT_KNOWN, ExitReporter
@@ -72,10 +75,12 @@ class ProcessContainerizer:
         exit_repeat_us: int = EXIT_REPEAT_US,
         isolators: Sequence[BaseIsolator] = (),
         sources: Sources = DEFAULT_SOURCES,
+        settings: ContainerSettings = ContainerSettings(),  # noqa: B008 - frozen
     ) -> None:
         self._work_dir = work_dir.absolute()
         self._isolation = Isolation(isolators, self._work_dir)
-        self._preparation = Preparation(self._work_dir, self._isolation, executor_environment, sources)
+        self._homes = Homes(self._work_dir, settings, lambda: self._table.containers)
+        self._preparation = Preparation(self._work_dir, self._isolation, executor_environment, sources, self._homes)
         self._exit_repeat_us = exit_repeat_us
         self._table = ContainerTable(self._work_dir, self._isolation, launcher_idle_s)
         self._client = self._table.client
@@ -94,6 +99,7 @@ class ProcessContainerizer:
         self._measurements = Measurements(self._threads, self._reporter.send, self._isolation.usage)
         self._cleaner = Cleaner(self._isolation, outlet, self._exit_repeat_us)
         make_sandboxes(self._work_dir)
+        self._homes.start(self, LoopSchedule(name="homes"))
         self._isolation.start(self)
         self._table.start(outlet, self._reporter, self._cleaner)
 
@@ -116,6 +122,7 @@ class ProcessContainerizer:
         self._threads.close()
         self._cleaner.close()
         self._isolation.close()
+        self._homes.close()
         self._client.close()
 
     @property

@@ -22,6 +22,7 @@ import msgspec
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
+from ..disk.homes import Homes
 from ..images.errors import FULL_ERRNOS
 from ..privacy.plan import with_privacy
 from .command import CommandError, Owner, argv_of, directory_of, environment_of, host_identity, limits_of, owner_of
@@ -55,10 +56,12 @@ class Preparation:
         isolation: Isolation,
         executor_environment: Callable[[ContainerId], dict[str, str]] | None,
         sources: Sources,
+        homes: Homes,
     ) -> None:
         self._work_dir = work_dir
         self._isolation = isolation
         self._sources = sources
+        self._homes = homes
         self._executor_environment = executor_environment
 
     def is_slow(self, launch: LaunchContainer) -> bool:
@@ -107,10 +110,13 @@ class Preparation:
 
     def _with_privacy(self, launch: LaunchContainer, sandbox: Sandbox, added: Contribution) -> Contribution:
         try:
-            added = with_privacy(added, launch, sandbox.path, self._work_dir, self._sources.hidden)
+            home = self._homes.provide(launch, sandbox.owner)
+            if home:
+                added = msgspec.structs.replace(added, defaults={**added.defaults, "HOME": home})
+            added = with_privacy(added, launch, sandbox.path, self._work_dir, self._sources.hidden, home)
             ExecContexts(self._work_dir).write(launch.container_id, context_of(added))
         except (InvalidInput, OSError) as error:
-            raise IsolatorError("host", f"cannot prepare the task's secrets and privacy: {error}") from None
+            raise IsolatorError("host", f"cannot prepare the task's home, secrets and privacy: {error}") from None
         return added
 
     def slowly(self, launch: LaunchContainer, sandbox: Sandbox, cancelled: threading.Event) -> Contribution:

@@ -44,10 +44,16 @@ def _view_of_agents_user(confine: dict[str, Any], sandbox: str, kept: Sequence[s
     return _with_own_files(confine, sandbox, kept, cgroup)
 
 
-def _view_of_other_user(confine: dict[str, Any], sandbox: str, kept: Sequence[str], cgroup: str) -> dict[str, Any]:
+def _view_of_other_user(
+    confine: dict[str, Any], sandbox: str, kept: Sequence[str], home: str, cgroup: str
+) -> dict[str, Any]:
     """For a task of an ordinary user under root. It sees only that user's processes, which costs no further fork."""
     if not confine.get("proc") and _may_replace_proc():
         confine = confine | {"proc": True, "hidepid": True}
+    if home:  # the members of a team share its Unix user
+        hidden = [*confine["hidden"], list(Hidden.of(Path(home).parent))]
+        confine = confine | {"hidden": hidden, "kept": [*confine["kept"], home]}
+        kept = [*kept, home]
     return _with_own_files(confine, sandbox, kept, cgroup)
 
 
@@ -88,10 +94,10 @@ ROOT_CAPABILITIES = capabilities.mask_of("root", set(capabilities.DOCKER) - {"MK
 
 
 def with_privacy(
-    added: Contribution, launch: LaunchContainer, sandbox: str, work_dir: Path, hidden: Sequence[Hidden]
+    added: Contribution, launch: LaunchContainer, sandbox: str, work_dir: Path, hidden: Sequence[Hidden], home: str = ""
 ) -> Contribution:
     """Write the launch's secrets, and return the isolators' contribution with what they and `launch.private` need.
-    Raises OSError, InvalidInput."""
+    `home` is from disk/homes.py. Raises OSError, InvalidInput."""
     files = SecretFiles(work_dir)
     user_id = Path(sandbox).stat().st_uid
     confine: dict[str, Any] = dict(added.fields.get("confine", {}))
@@ -125,7 +131,7 @@ def with_privacy(
                 fields["chdir"] = directory  # as the task's user: root may not enter a home directory on NFS
             in_memory = [path for path in kept if path.startswith(f"{MEMORY_DIRECTORY}/")]
             confine = _with_own_memory({"namespaces": ["mount"], "hidden": [], "kept": in_memory} | confine)
-            confine = _view_of_other_user(confine, sandbox, kept, fields.get("cgroup", ""))
+            confine = _view_of_other_user(confine, sandbox, kept, home, fields.get("cgroup", ""))
     elif launch.is_of_a_team and "cgroup" in fields:  # in a user namespace, an image may have the host's /sys
         confine["masked"] = [*confine.get("masked", ()), tree_of(str(Path(fields["cgroup"]).parent))]
     if launch.is_of_a_team and own and not launch.command.image and "hidden" in confine:

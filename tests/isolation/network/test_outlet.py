@@ -15,10 +15,12 @@ from msgspec.structs import replace
 
 from mesos_actor.isolation.confinement import namespaces
 from mesos_actor.isolation.confinement.isolator import RootIsolator
+from mesos_actor.isolation.disk.homes import Homes
 from mesos_actor.isolation.outlet import Outlet
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import BaseIsolator, Isolation, IsolatorError
 from mesos_actor.isolation.pipeline.preparation import Preparation
+from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.messages.containers import LaunchContainer
 from mesos_actor.protocol.messages.values import Command, ContainerSpec, Uri
 from tests.isolation.network.network_bench import ALL, A, Log, agent, of_team
@@ -115,7 +117,7 @@ def elsewhere() -> Iterator[Elsewhere]:
 def test_downloads_and_pulls_connect_from_the_outlet(elsewhere: Elsewhere, tmp_path: Path, command: Command) -> None:
     isolation = Isolation([elsewhere, RootIsolator(tmp_path, outlet=elsewhere.outlet)])
     isolation.start(Log())
-    preparation = Preparation(tmp_path, isolation, None, DEFAULT_SOURCES)
+    preparation = Preparation(tmp_path, isolation, None, DEFAULT_SOURCES, Homes(tmp_path, ContainerSettings(), tuple))
     launch = replace(of_team(A, "ads"), command=command)
     with pytest.raises(IsolatorError, match="418"):
         preparation.slowly(launch, preparation.make_sandbox(launch), threading.Event())

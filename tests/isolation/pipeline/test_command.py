@@ -8,10 +8,12 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from mesos_actor.isolation.disk.homes import Homes
 from mesos_actor.isolation.pipeline.command import CommandError, limits_of, may_raise
 from mesos_actor.isolation.pipeline.fetch import DEFAULT_SOURCES
 from mesos_actor.isolation.pipeline.isolator import Contribution, Isolation, IsolatorError
 from mesos_actor.isolation.pipeline.preparation import Preparation, Sandbox
+from mesos_actor.protocol.container_settings import ContainerSettings
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import ContainerExited, ContainerFailed, LaunchContainer
 from mesos_actor.protocol.messages.values import UNLIMITED, Command, RLimit
@@ -64,7 +66,9 @@ def test_privilege_is_a_capability(tmp_path: Path, content: str, found: bool) ->
 
 def fields(added: Contribution, *rlimits: RLimit) -> dict[str, Any]:
     launch = LaunchContainer(A, FrameworkId("f"), Command(("true",), rlimits=rlimits), Resources())
-    return Preparation(Path("/w"), Isolation(), None, DEFAULT_SOURCES).fields(launch, Sandbox("/s", None), added)
+    return Preparation(
+        Path("/w"), Isolation(), None, DEFAULT_SOURCES, Homes(Path("/w"), ContainerSettings(), tuple)
+    ).fields(launch, Sandbox("/s", None), added)
 
 
 def test_launcher_is_told_where_they_belong() -> None:

@@ -133,7 +133,7 @@ class Framework(Callbacks):
     name: str = ""
     """The display name; if empty, the name of the class."""
     roles: Sequence[str] = ("*",)
-    """The roles in which it receives offers."""
+    """The roles in which it receives offers. If you may not use `*`, your default role replaces it on subscription."""
     priority: int = 0
     """From -1000 to 1000. Its declared demand preempts its team's tasks of lower priority (docs/operate/quotas.md)."""
     takes_revocable: bool = False

@@ -17,7 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from .fair_bounds import is_full_for
-from .ids import Principal, qualified_name
+from .ids import Principal, Role, qualified_name
 from .messages.access import AccessRule, AccessTable
 from .messages.values import Command, FrameworkInfo, Task
 from .ownership import TRUSTED, may_act_for
@@ -131,6 +131,18 @@ class Access:
         users = self.grant(principal).users
         return user in users if user else bool(users)
 
+    def default_role(self, principal: str, volume_owner: str = "") -> Role:
+        """The role of the principal's work that names none: `*` if it may use that, or else its first. No volume can
+        belong to `*`, so for a service with one, its name `volume_owner` takes that place."""
+        usual = volume_owner or DEFAULT_ROLE
+        if self.may_use_role(principal, usual):
+            return Role(usual)
+        return Role(next((role for role in self.grant(principal).roles if role != DEFAULT_ROLE), usual))
+
+    def resolve_role(self, principal: str, role: Role) -> Role:
+        """Return `role`, or the principal's default in place of `*`."""
+        return self.default_role(principal) if role == DEFAULT_ROLE else role
+
     def default_user(self, principal: str) -> str:
         """The Unix user of the principal's tasks that name none; empty: the agent's own."""
         return next(("" if user == AGENT_USER else user for user in self.grant(principal).users), "")
@@ -144,7 +156,9 @@ class Access:
         return SEGMENTS.get(self._segments.get(principal, ""), 0)
 
     def owned_by(self, owner: Principal, info: FrameworkInfo) -> FrameworkInfo:
-        """The info of a new framework of `owner`, with the owner's default user unless it names one."""
+        """The info of a new framework of `owner`, with the owner's default user and role unless it names them."""
+        if names_no_role(info):
+            info = msgspec.structs.replace(info, roles=(self.default_role(owner),))
         return msgspec.structs.replace(info, principal=owner, user=info.user or self.default_user(owner))
 
     def sees_all(self, principal: str) -> bool:
@@ -249,6 +263,19 @@ class Access:
             return None
         what = {"": "run tasks", AGENT_USER: "run tasks as the agent's user"}.get(user, f"run tasks as {user!r}")
         return _refusal(principal, what, "user", self.grant(principal).users)
+
+
+def names_no_role(info: FrameworkInfo) -> bool:
+    """Whether a framework leaves its role to the master. One with Mesos' MULTI_ROLE has chosen `*`, and would ignore
+    the offers for another role."""
+    return info.roles == (DEFAULT_ROLE,) and "MULTI_ROLE" not in (info.capabilities or ())
+
+
+def own_role(role: Role, info: FrameworkInfo) -> Role:
+    """The role that a framework means by `role`. One that was given a default role may go on calling it `*`."""
+    if role == DEFAULT_ROLE and len(info.roles) == 1:
+        return info.roles[0]
+    return role
 
 
 def command_of(task: Task) -> Command:

@@ -57,13 +57,14 @@ class Secrets(TermPart):
     @handles(PutSecret, RemoveSecret, sender=Sender.OWNER)
     def on_order(self, ctx: Context, sender: Address, message: PutSecret | RemoveSecret) -> None:
         name = message.secret.name if isinstance(message, PutSecret) else message.name
-        path = f"{message.role}/{name}"
-        if problem := role_error(message.role) or secrets_error([name]):
+        role = self.access.resolve_role(ctx.principal, message.role)
+        path = f"{role}/{name}"
+        if problem := role_error(role) or secrets_error([name]):
             self.replies.refuse(ctx, sender, message, "invalid", problem)
         elif ctx.principal.startswith("executor:"):
             self.replies.refuse(ctx, sender, message, "unauthorized", "An executor's key does not let it set secrets")
-        elif problem := self.access.roles_error(ctx.principal, [message.role]) or self.store.owner_error(
-            ctx.principal, message.role, [name]
+        elif problem := self.access.roles_error(ctx.principal, [role]) or self.store.owner_error(
+            ctx.principal, role, [name]
         ):
             self.replies.refuse(ctx, sender, message, "unauthorized", problem)
         elif not self.store.keys():

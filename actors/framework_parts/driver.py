@@ -165,6 +165,7 @@ class FrameworkActor(CallbackActor):
         is_same_leader = sender == self.link.leader
         self.subscription.cluster_id = message.cluster_id
         self.subscription.term = message.term
+        self.subscription.adopt_role(message.default_role)
         self.link.leader = sender
         self.subscription.search.current = sender
         self.subscription.search.found()

@@ -5,6 +5,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from ...protocol.backoff import Repeats
 from ...protocol.ids import Address, ClusterId, FrameworkId, OperationId, Role, Term, node_of
 from ...protocol.message_sizes import encoded
@@ -35,6 +37,7 @@ class RoleRequests:
 
     def __init__(self, link: Link) -> None:
         self.link = link
+        self.default_role = Role("*")
         self.suppressed: dict[Role, None] = {}
         self.demands: tuple[Demand, ...] = ()
         #: Unconfirmed role (or DEMAND) -> id of the latest request about it.
@@ -44,17 +47,20 @@ class RoleRequests:
         """Whether roles were revived or suppressed while disconnected."""
         self._asked = 0
 
+    def resolve(self, roles: Sequence[Role]) -> tuple[Role, ...]:
+        """Return `roles` with the framework's default role in place of `*`."""
+        return tuple(self.default_role if role == "*" else role for role in roles)
+
     def revive(self, roles: Sequence[Role]) -> None:
         self.link.check_running()
+        roles = self.resolve(roles)
         for role in roles or tuple(self.suppressed):
             self.suppressed.pop(role, None)
-        self.link.send_to_leader(
-            Revive(self.link.framework_id, tuple(roles), self._operation(roles or self._own_roles()))
-        )
+        self.link.send_to_leader(Revive(self.link.framework_id, roles, self._operation(roles or self._own_roles())))
 
     def suppress(self, roles: Sequence[Role]) -> None:
         self.link.check_running()
-        roles = tuple(roles)
+        roles = self.resolve(roles)
         self.suppressed.update(dict.fromkeys(roles or self._own_roles()))
         self.link.send_to_leader(Suppress(self.link.framework_id, roles, self._operation(roles or self._own_roles())))
 
@@ -169,6 +175,16 @@ class Subscription:
         )
         ctx.send(self.search.current, subscribe)
         ctx.set_timer("subscribe", self.search.pause_us(ctx.rng))
+
+    def adopt_role(self, role: Role) -> None:
+        """Go on as if the author had named the default role that the master has given the framework."""
+        if role == "*":
+            return
+
+        self.link.author.roles = (role,)
+        self.info = replace(self.info, roles=(role,))
+        self.roles.default_role = role
+        self.roles.suppressed = dict.fromkeys(self.roles.resolve(tuple(self.roles.suppressed)))
 
     def persist_id(self, ctx: Context, framework_id: FrameworkId) -> None:
         """Persist the framework id, before anything that depends on it is sent."""

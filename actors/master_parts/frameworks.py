@@ -11,7 +11,8 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from ...protocol.ids import Address, FrameworkId, Node, Principal, node_of
+from ...protocol.access import DEFAULT_ROLE, names_no_role, own_role
+from ...protocol.ids import Address, FrameworkId, Node, Principal, Role, node_of
 from ...protocol.messages.agents import ShutdownFramework
 from ...protocol.messages.bounds import MAX_OUTCOME_BYTES
 from ...protocol.messages.jobs import KIND_LABEL, is_batch
@@ -151,6 +152,7 @@ class Frameworks(TermPart):
         self, subject: Hashable, owner: Principal, info: FrameworkInfo, operation_id: str
     ) -> str | None:
         """Why `owner` may not create this framework, or None. The roles of a retry are not counted twice."""
+        info = replace(info, roles=self.cluster.access.owned_by(owner, info).roles)
         if problem := self.cluster.access.framework_error(owner, info):
             return problem
         problem = self._size_error(subject, replace(info, principal=owner))
@@ -225,9 +227,12 @@ class Frameworks(TermPart):
     def _update(self, ctx: Context, request: Request, message: Subscribe, framework: FrameworkEntry) -> None:
         # As in Mesos, the user cannot change. Neither can the principal.
         info = replace(message.info, user=framework.info.user, principal=framework.info.principal)
+        if names_no_role(info) and self._keeps_default_role(framework):
+            info = replace(info, roles=framework.info.roles)
+
         subject = ("framework", framework.framework_id)
         # A framework keeps the roles that its owner has lost, so that it can still watch and end its tasks.
-        added = set(message.info.roles).difference(framework.info.roles)
+        added = set(info.roles).difference(framework.info.roles)
         problem = self.cluster.access.roles_error(info.principal, sorted(added))
         if _discovery_name(info) != _discovery_name(framework.info):
             problem = problem or self.cluster.access.lost_role_error(info.principal, info.roles)
@@ -240,6 +245,12 @@ class Frameworks(TermPart):
         else:
             command = UpdateFramework(framework.framework_id, info, max_bytes=self._bounds(info.principal)[1])
             self.registry.propose(ctx, subject, command, request)
+
+    def _keeps_default_role(self, framework: FrameworkEntry) -> bool:
+        """Whether `*` in a new subscription means the role that the framework has, rather than a move to `*`."""
+        if len(framework.info.roles) != 1:
+            return False
+        return framework.job is not None or not self.cluster.access.may_use_role(framework.info.principal, DEFAULT_ROLE)
 
     def _bounds(self, owner: Principal) -> tuple[int, int]:
         """How many frameworks, and how many bytes of records, `owner` may have; 0: no bound."""
@@ -307,6 +318,7 @@ class Frameworks(TermPart):
             message.operation_id,
             message.attempt,
             self.settings.framework_heartbeat_ms,
+            own_role(Role(DEFAULT_ROLE), framework.info) if names_no_role(message.info) else Role(DEFAULT_ROLE),
         )
         attempt = (message.incarnation, message.attempt)
         known = (framework.incarnation, framework.attempt)
@@ -324,7 +336,7 @@ class Frameworks(TermPart):
         if framework.connected and framework.address != sender:
             refused = Refused(_replacement(framework, message), "Framework failed over", fatal=True, about="Subscribe")
             ctx.send(framework.address, refused)
-        framework.suppressed = message.suppressed_roles
+        framework.suppressed = tuple(own_role(role, framework.info) for role in message.suppressed_roles)
         framework.incarnation, framework.attempt = attempt
         framework.driver = message.driver
         framework.origin = ctx.origin_of(node_of(sender))

@@ -13,6 +13,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from ...protocol.access import own_role
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import Address, FrameworkId, OfferId, Principal, Role
 from ...protocol.messages import scheduler
@@ -553,6 +554,7 @@ class Offers(TermPart):
 
     @handles(Revive, sender=Sender.FRAMEWORK)
     def on_revive(self, ctx: Context, framework: FrameworkEntry, message: Revive) -> None:
+        message = replace(message, roles=tuple(own_role(role, framework.info) for role in message.roles))
         problem = validation.roles_error(message.roles, framework.info)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
@@ -571,6 +573,7 @@ class Offers(TermPart):
 
     @handles(Suppress, sender=Sender.FRAMEWORK)
     def on_suppress(self, ctx: Context, framework: FrameworkEntry, message: Suppress) -> None:
+        message = replace(message, roles=tuple(own_role(role, framework.info) for role in message.roles))
         problem = validation.roles_error(message.roles, framework.info)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
@@ -586,12 +589,13 @@ class Offers(TermPart):
 
     @handles(RequestDemand, sender=Sender.FRAMEWORK)
     def on_request_demand(self, ctx: Context, framework: FrameworkEntry, message: RequestDemand) -> None:
-        problem = validation.demands_error(message.demands, framework.info) or constraints_error(message.demands)
+        demands = tuple(replace(demand, role=own_role(demand.role, framework.info)) for demand in message.demands)
+        problem = validation.demands_error(demands, framework.info) or constraints_error(demands)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "invalid", problem)
             return
 
-        problem = self.set_demand(ctx, framework, message.demands)
+        problem = self.set_demand(ctx, framework, demands)
         if problem:
             self.replies.refuse(ctx, framework.address, message, "full", problem)
         else:

@@ -181,6 +181,7 @@ def fit_rows(view: View, match: Mapping[str, str], after: int) -> Iterable[Candi
     if problem := needs.resources.error():
         raise InvalidInput(f"needs: {problem}")
     cluster = view.cluster
+    needs = msgspec.structs.replace(needs, role=cluster.access.resolve_role(view.viewer.principal, needs.role))
     text = None
     if after < 1 and cluster.access.may_use_role(view.viewer.principal, needs.role):
         text = cluster.secrets.resolve(needs.role, needs.secrets, {})

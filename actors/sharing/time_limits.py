@@ -91,6 +91,7 @@ def _judge_request(view: View, match: Mapping[str, str], after: int) -> Iterable
     cluster = view.cluster
     table = cluster.time_limits
     needs = request.needs
+    needs = msgspec.structs.replace(needs, role=cluster.access.resolve_role(view.viewer.principal, needs.role))
     framework = cluster.frameworks.get(request.framework_id) if view.viewer.sees(request.framework_id) else None
     if framework is not None and framework.info.roles:
         needs = msgspec.structs.replace(needs, role=framework.info.roles[0])

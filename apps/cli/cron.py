@@ -11,7 +11,7 @@ from ...runtime.connection import Connection, new_id
 from ..terminal.listing import listing
 from ..terminal.parameters import Argument
 from .names import find_live_job
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group
 from .output import Column, Row, fail, note, print_rows
 from .submission import jobs
 
@@ -43,6 +43,7 @@ RUNS = (
 
 def apply(
     file: Annotated[Path, Argument(help="The cron job, as TOML or JSON; - reads standard input.")],
+    role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Create a cron job, or change the future runs of the one with this name; prints its id.
@@ -68,11 +69,14 @@ def apply(
         spec = cron_spec(source.data)
         CronSchedule(spec.schedule, spec.time_zone)
 
+    data = jobs.with_role(cluster, source.data, role)
+    spec = cron_spec(data)
+
     # Only for the refusal: each run gets the default of its own day.
     run = batch_spec(spec.batch({}))
     advice.apply_time_limits(cluster, run, spec.batch({}))
     advice.warn(cluster, f"a run of {spec.name}", spec.role, run.task)
-    print(jobs.submit(cluster, Submission("cron", source.data)))
+    print(jobs.submit(cluster, Submission("cron", data)))
 
 
 @listing

@@ -161,6 +161,9 @@ def _connection(context_name: str, **fields: Any) -> Connection:
     return cluster
 
 
+FileRole = Annotated[
+    str, Option("--role", metavar="ROLE", help="The role, where the file names none. *: your default.")
+]
 AsJson = Annotated[bool, Option("--json", help="Print JSON for programs instead of a table.")]
 TaskName = Annotated[str, Argument(metavar="TASK", help="A task's id, a copy (web.0), or a job with one task.")]
 JobOrTask = Annotated[str, Argument(metavar="JOB|TASK", help="A job's name or number, or a task such as web.0.")]

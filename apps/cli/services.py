@@ -17,13 +17,14 @@ from ..terminal.cells import Quantity
 from ..terminal.listing import listing
 from ..terminal.parameters import Argument, Option
 from .names import find_live_job, the_only
-from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, Group, whole
+from .options import CLUSTER, SLOWEST_CLUSTER, AsJson, FileRole, Group, whole
 from .output import Column, Row, fail, note, print_rows, printable
 from .submission import jobs
 
 if TYPE_CHECKING:
     from ...features.jobs.specs.jobs import ServiceSpec
     from ...protocol.rows.jobs import JobRow
+    from .submission.service_file import Definition
 
 SERVICES = (
     Column("SERVICE", "name"),
@@ -57,6 +58,7 @@ def apply(
     dry_run: Annotated[
         bool, Option("--dry-run", help="Only show what would change, and which copies would be replaced.")
     ] = False,
+    role: FileRole = "*",
     cluster: Connection = SLOWEST_CLUSTER,
 ) -> None:
     """Start a service, or change the one of this name copy by copy; prints its id.
@@ -79,7 +81,8 @@ def apply(
 
     if wait and dry_run:
         raise InvalidInput("--wait: a dry run starts nothing to wait for; leave out one of them")
-    services = read_services(source := JobFile(file))
+    source = JobFile(file)
+    services = [_with_role(cluster, service, role) for service in read_services(source)]
     for service in services:
         if not _running(cluster, service.spec):
             with located(source, service.number):
@@ -96,6 +99,14 @@ def apply(
         awaited[spec.name] = _apply(cluster, spec, data)
     for name, version in awaited.items() if wait else ():
         _wait_until_updated(cluster, name, version)
+
+
+def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:
+    from ...features.jobs.specs.jobs import service_spec
+
+    volume_owner = service.spec.name if service.spec.volume else ""
+    data = jobs.with_role(cluster, service.data, role, volume_owner)
+    return service._replace(data=data, spec=service_spec(data))
 
 
 def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:

@@ -176,6 +176,8 @@ class Cron(Framework):
         if operation_id not in self._orders:
             self._orders[operation_id] = run
             data = self.spec.batch({SCHEDULED_TIME: self.schedule.text(run.scheduled_s)})
+            if self.spec.role == "*":  # the owner's default role may have changed since
+                data["role"] = self.roles[0]
             submission = Submission("batch", data, {CRON_LABEL: self.framework_id})
             self.send_order(submission.message(operation_id, Batch(batch_spec(data))))
 

@@ -94,7 +94,7 @@ class ActorSupervisor(Framework):
                 actors = [location.info for location in self.directory.locate(self.directory.entries)]
                 self.answer(instruction, data=msgspec.json.encode({"name": self.name, "actors": actors}))
                 return
-            if isinstance(order, frames.Spawn) and order.role != self.roles[0]:
+            if isinstance(order, frames.Spawn) and order.role not in ("*", self.roles[0]):
                 text = f"{self.name} has the role {self.roles[0]!r}, not {order.role!r}"
                 raise InvalidInput(f"role: {text}; name that role, or use another namespace")
             locations = self.directory.execute(order, self.now_s)

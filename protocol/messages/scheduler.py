@@ -214,6 +214,8 @@ class Subscribed(Message, frozen=True):
     """The `attempt` of the Subscribe being answered."""
     heartbeat_ms: Annotated[int, Meta(ge=1)] = 15_000
     """The master's setting `framework_heartbeat_ms`."""
+    default_role: Id[Role] = Role("*")
+    """The role that the framework has in place of `*`, if it named no other."""
 
 
 class Offers(Message, frozen=True):

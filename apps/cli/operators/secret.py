@@ -6,6 +6,7 @@ import getpass
 import sys
 from typing import Annotated
 
+from ....features.jobs.shell.roles import ask_role
 from ....protocol.errors import InvalidInput
 from ....protocol.ids import Role
 from ....protocol.messages.access import MAX_SECRET_BYTES, PutSecret, RemoveSecret, SecretValue
@@ -17,7 +18,9 @@ from ..options import CLUSTER, AsJson, Group, SecureConnection
 from ..output import Column, fail, print_rows
 
 Name = Annotated[str, Argument(metavar="NAME", help="The secret's name, which is that of its file in a task.")]
-OfRole = Annotated[str, Option("--role", help="The role whose tasks may use it, with the roles below.")]
+OfRole = Annotated[
+    str, Option("--role", help="The role whose tasks may use it, with the roles below. *: your default.")
+]
 
 SECRETS = (
     Column("ROLE", "role"),
@@ -33,6 +36,7 @@ def set_secret(name: Name, role: OfRole = "*", cluster: SecureConnection = CLUST
     data = getpass.getpass("Value: ").encode() if sys.stdin.isatty() else sys.stdin.buffer.read(MAX_SECRET_BYTES + 1)
     if not 0 < len(data) <= MAX_SECRET_BYTES:
         fail(f"the value is {'too long' if data else 'empty'}; give 1 to {MAX_SECRET_BYTES} bytes on standard input")
+    role = cluster.ask(lambda client: ask_role(client, role))
     cluster.order(PutSecret(new_id(), Role(role), SecretValue(name, data)))
     print(f"secret {name} of role {role}: set; running tasks keep their old value")
 
@@ -44,6 +48,7 @@ def remove(
     cluster: SecureConnection = CLUSTER,
 ) -> None:
     """Delete a secret, unless a job names it. Running tasks keep their copies."""
+    role = cluster.ask(lambda client: ask_role(client, role))
     if not force and (users := _users_of(cluster, name, role)):
         fail(
             f"secret {name} of role {role} is used by {', '.join(users)}, whose tasks could no longer start; "

@@ -10,6 +10,7 @@ import typer
 
 from ....actors.reservations import plans
 from ....actors.reservations.plans import select
+from ....features.jobs.shell.roles import ask_role
 from ....protocol.errors import InvalidInput
 from ....protocol.messages.operations import ChangeResources
 from ....protocol.resources import operations
@@ -168,8 +169,8 @@ def list_volumes(role: OfRole = "", host: OnHost = "", cluster: Connection = CLU
 def create(
     name: Name,
     host: Annotated[str, Option("--host", metavar="HOST", help="A host name, or an agent's id.")],
-    role: ForRole,
     size: Size,
+    role: Annotated[str, Option("--role", metavar="ROLE", help="The role that it belongs to. *: your default.")] = "*",
     path: Annotated[str, Option(metavar="NAME", help="Its name in a sandbox. Default: its id.")] = "",
     disk: Annotated[str, Option(metavar="DIR", help="An additional disk, as the agent declares it.")] = "",
     shared: Annotated[bool, Option("--shared", help="Let several tasks use it at once.")] = False,
@@ -177,6 +178,10 @@ def create(
 ) -> None:
     """Create a volume on the role's reserved disk, or reserve the disk for it."""
     size_milli = _size_milli(size)
+    role = cluster.ask(lambda client: ask_role(client, role))
+    if role == "*":
+        fail("a volume cannot belong to the shared role '*'; name another with --role")
+
     agent, unused = _unused(cluster, host)
     plan = plans.creation(unused, role, name, size_milli, path or name, root=disk, shared=shared)
     _change(cluster, agent, plan, f"created {name}, {scalar_text(plan[-1].result.scalar('disk'))} MB")

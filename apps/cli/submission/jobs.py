@@ -44,6 +44,17 @@ def named(cluster: Connection, name: str) -> list[JobRow]:
     return rows or live(name)
 
 
+def with_role(cluster: Connection, data: dict[str, Any], role: str, volume_owner: str = "") -> dict[str, Any]:
+    """Return a job's keys with its own role, or else `role`, or else the default. Raises InvalidInput if the first two
+    differ."""
+    from ....features.jobs.shell.roles import ask_role
+
+    written = data.get("role", role)
+    if role not in ("*", written):
+        raise InvalidInput(f"--role {role}: the file gives {data['name']} the role {written!r}; leave out one of them")
+    return data | {"role": cluster.ask(lambda opened: ask_role(opened, written, volume_owner))}
+
+
 def submit(
     cluster: Connection, submission: Submission, operation_id: str = "", scheduler: Framework | None = None
 ) -> str:

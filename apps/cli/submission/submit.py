@@ -179,6 +179,9 @@ def _draft_of_file(cluster: Connection, line: Typed, given: TaskOptions, name: s
     with source.located():
         spec = checked_batch(source.data, source.written, name)
         _check_others(cluster, spec)
+
+    if given.keywords["role"] != "*":
+        return _Draft(jobs.with_role(cluster, source.data, given.keywords["role"]), source.written)
     return _Draft(source.data, source.written, spec=spec)
 
 

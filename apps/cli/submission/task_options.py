@@ -124,9 +124,10 @@ def with_task_options(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def refuse_task_options(line: Typed, given: TaskOptions) -> None:
-    """Raise BadParameter if any option of `batch_from_options` was given. Used where none applies."""
+    """Raise BadParameter if any option of `batch_from_options` was given with a file, except --role."""
     for name in _typed(line, given):
-        raise BadParameter(f"{_option(name)} is for a command after --; a file says it for each of its tasks")
+        if name != "role":
+            raise BadParameter(f"{_option(name)} is for a command after --; a file says it for each of its tasks")
 
 
 def changed_fields(line: Typed, given: TaskOptions) -> dict[str, Any]:
@@ -243,7 +244,7 @@ def batch_from_options(
     max_running: Annotated[int, number_option("At most so many instances at once; 0: as many as fit.", 0)] = 0,
     max_failures: Annotated[int, number_option("Go on past so many failed instances; one more ends the run.", 0)] = 0,
     retries: Annotated[int, number_option("Run an instance that fails again, so many times.", 0, 1_000)] = 0,
-    role: Annotated[str, Option(help="The role to take offers in.")] = "*",
+    role: Annotated[str, Option(help="The role whose share and quota it uses. *: your default.")] = "*",
     priority: Annotated[
         int, Option(metavar="N", help="From -1000 to 1000; it preempts your role's tasks of lower priority.")
     ] = 0,

@@ -465,9 +465,9 @@ class Service(Framework):
         if isinstance(data, dict):
             data = {"instances": self.state.spec.instances, **data}
         parsed = service_spec(data)
-        if parsed.name != self.name or parsed.role != self.spec.role:
+        if parsed.name != self.name or parsed.role not in (self.spec.role, *self.roles):
             raise InvalidInput(
-                f"name and role of a service stay as they are ({self.name!r}, {self.spec.role!r}); "
+                f"name and role of a service stay as they are ({self.name!r}, {self.roles[0]!r}); "
                 "remove it and apply the new one"
             )
 

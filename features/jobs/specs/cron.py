@@ -48,7 +48,7 @@ class CronSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     task: list[dict[str, Any]]
     """The groups of tasks of each run, as in a batch."""
     role: str = "*"
-    """The role whose share and quota the tasks use, usually a team's name."""
+    """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
     time_zone: str = "UTC"

@@ -423,7 +423,7 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
     task: tuple[TaskSpec, ...]
     """The groups of tasks, each under a `[[task]]` header."""
     role: str = "*"
-    """The role whose share and quota the tasks use, usually a team's name."""
+    """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
     nice: int = 0
@@ -631,7 +631,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     """Which copies stop when there are to be fewer. `spread` keeps the rest spread over zones and hosts, which can
     leave gaps in their numbers. `highest` stops the highest numbers, as a service with a volume always does."""
     role: str = "*"
-    """The role whose share and quota the tasks use, usually a team's name."""
+    """The role whose share and quota the tasks use, usually a team's name. `*`: your default role."""
     priority: int = 0
     """From -1000 to 1000. Waiting tasks preempt tasks of lower priority in the same team."""
     backoff: Duration = "1s"
@@ -653,7 +653,7 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     `update.parallel`."""
     volume: VolumeTable | None = None
     """A persistent volume for each copy, which then always runs on the same host. The default of `role` is then the
-    service's name, and that of `update.order` is `stop-first`."""
+    service's name if you may use that role, and that of `update.order` is `stop-first`."""
 
     def mounts(self, index: int) -> tuple[VolumeMount, ...]:
         """Where copy `index` sees its volume."""

@@ -167,6 +167,7 @@ class OfferConstraints:
 
     def __init__(self, payload: Json, roles: Collection[str]) -> None:
         self.count = 0
+        self._sole_role = next(iter(roles)) if len(roles) == 1 else ""
         self._groups: dict[str, list[list[_Constraint]]] = {}
         patterns: set[str] = set()
         for role, given in payload.get("offer_constraints", {}).get("role_constraints", {}).items():
@@ -185,5 +186,5 @@ class OfferConstraints:
 
     def excludes(self, offer: Offer) -> bool:
         """Return whether the framework must not see the offer."""
-        groups = self._groups.get(offer.role)
+        groups = self._groups.get(self._sole_role or offer.role)  # the master may have replaced `*`
         return groups is not None and not any(all(constraint.is_met(offer) for constraint in group) for group in groups)

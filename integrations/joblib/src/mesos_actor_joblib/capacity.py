@@ -8,6 +8,7 @@ from typing import Any
 
 from mesos_actor import Resources
 from mesos_actor.features.calls.shell.executor import WORKER_MEM_MB
+from mesos_actor.features.jobs.shell.roles import ask_role
 from mesos_actor.protocol.rows.hosts import HostRow
 from mesos_actor.runtime.connection import Connection
 
@@ -22,8 +23,9 @@ def cluster_capacity(options: Mapping[str, Any]) -> int:
     cluster = Connection(options["masters"], options["key_dir"], options["insecure"], QUERY_TIMEOUT_S)
     with ThreadPoolExecutor(1) as thread:  # the caller may have a running event loop, as in Jupyter
         agents = thread.submit(cluster.query, "agents").result()
+        role = thread.submit(cluster.ask, lambda client: ask_role(client, options["role"])).result()
     share = Resources.of(cpus=options["cpus"], mem=round(options["mem_mb"] + WORKER_MEM_MB / options["slots"], 3))
-    return capacity(agents, share, options["role"])
+    return capacity(agents, share, role)
 
 
 def capacity(agents: Iterable[HostRow], share: Resources, role: str) -> int:

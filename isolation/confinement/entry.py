@@ -6,9 +6,11 @@ matters. Import this module before the fork: loading ctypes takes longer than al
 
 Fields, all optional, built by plan.fields_of:
 
-    namespaces       namespaces to create: user, mount, pid, ipc, uts, net
+    namespaces       namespaces to create: user, mount, pid, ipc, uts, net, cgroup
     joined           kind -> path of an existing namespace to join
     uid_map, gid_map [[inside, outside, 1]] for a new user namespace; outside are our own ids
+    id_mapping       a team's user namespace (user_namespace.py): uid_map, gid_map, its owner, the host's [uid, gid] of
+                     its root, and group_entries to append to /etc/group
     hostname         for a new uts namespace
     loopback         true: bring up lo in a new network namespace
     root             host directory that becomes /; by default the host's root is kept
@@ -16,6 +18,7 @@ Fields, all optional, built by plan.fields_of:
     directories      directories to create in the container's own root if missing
     read_only        true: / is read-only
     proc, sys, dev   true: fresh /proc, /sys (read-only), minimal /dev
+    shm_bytes        the size of /dev/shm in a minimal /dev
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
     volumes          [{source, within, target, read_only}...], mounted in this order
     masked           paths to hide; missing ones are skipped
@@ -27,8 +30,9 @@ Fields, all optional, built by plan.fields_of:
     landlock         "required" or "optional": enter a Landlock domain
     cwd              working directory in the container; never created
     stop_signal      with a pid namespace: the signal that the command gets when the waiter gets SIGTERM
+    output_pipes     with a pid namespace: standard output and error are pipes, which the waiter copies to the files
     rlimits          name -> [soft, hard]; -1: unlimited
-    user             [uid, gid, [group...]] in the container
+    user             [uid, gid, [group...]] on the host; with uid_map, in the container
     bounding         the capability bounding set, as a bit mask
     effective        the command's capabilities, regardless of its user and of no_new_privs
     no_new_privs     true
@@ -47,7 +51,7 @@ from typing import Any
 from ..inside import ROOT_LINKS, closed_after, open_inside
 from ..privacy import hiding
 from ..spawn_errors import SpawnError, step
-from . import mounts, namespaces, privileges, terminal
+from . import mounts, namespaces, privileges, terminal, user_namespace
 from .syscalls import processor_error
 
 KNOWN = frozenset(
@@ -57,6 +61,7 @@ KNOWN = frozenset(
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
         *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
         *("masked", "read_only_paths", "cwd", "directories", "stop_signal"),
+        *("id_mapping", "shm_bytes", "output_pipes"),
     )
 )
 _DIRECTORY = os.O_PATH | os.O_DIRECTORY
@@ -75,33 +80,44 @@ def enter(fields: dict[str, Any]) -> None:
     if fields.get("terminal"):
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)
     kinds = fields.get("namespaces", ())
-    has_image = bool(fields.get("root") or fields.get("overlay"))
+    team_namespace = user_namespace.create(fields["id_mapping"]) if "id_mapping" in fields else None
     maps = {"uid": fields.get("uid_map", []), "gid": fields.get("gid_map", [])}
     namespaces.enter(kinds, fields.get("joined", {}), maps)
-    pid_namespace = namespaces.PidNamespace(fields.get("stop_signal", 0)) if "pid" in kinds else None
-    if pid_namespace is not None:
-        pid_namespace.become_init(launcher)
-    if fields.get("hostname"):
-        namespaces.set_hostname(fields["hostname"])
-    if fields.get("loopback"):
-        namespaces.loopback_up()
-    if "mount" in kinds:
-        mounts.mount_all(fields)
-    if "hidden" in fields:
-        hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
-    if "own_temporary" in fields:
-        hiding.replace_temporary(*fields["own_temporary"])
+
+    pid_namespace = None
+    if "pid" in kinds:
+        pid_namespace = namespaces.PidNamespace(fields.get("stop_signal", 0))
+        pid_namespace.become_init(launcher, pipes_output=bool(fields.get("output_pipes")))
+    _set_up_namespaces(fields, team_namespace)
     if pid_namespace is not None:
         pid_namespace.become_command(lambda: privileges.reduce_init(fields))
     if fields.get("terminal"):
         terminal.take_control()
+
     # As in Docker, an image's user need not be able to reach the directory. On the host's files it must be.
+    has_image = bool(fields.get("root") or fields.get("overlay"))
     cwd = fields.get("cwd", "")
     if cwd:
         _change_directory(cwd if has_image else "/")
-    privileges.reduce(fields)
+    privileges.reduce(fields, team_namespace)
     if cwd and not has_image:
         _change_directory(cwd)
+
+
+def _set_up_namespaces(fields: dict[str, Any], team_namespace: int | None) -> None:
+    if fields.get("hostname"):
+        namespaces.set_hostname(fields["hostname"])
+    if fields.get("loopback"):
+        namespaces.loopback_up()
+    if fields.get("loopback") or "net" in fields.get("joined", ()):
+        namespaces.allow_low_ports()
+
+    if "mount" in fields.get("namespaces", ()):
+        mounts.mount_all(fields, team_namespace)
+    if "hidden" in fields:
+        hiding.hide(fields["hidden"], fields["kept"], fields.get("own_memory", ""))
+    if "own_temporary" in fields:
+        hiding.replace_temporary(*fields["own_temporary"])
 
 
 def _change_directory(path: str) -> None:

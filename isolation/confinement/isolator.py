@@ -3,7 +3,8 @@
 A command with a ContainerSpec gets its own mount, pid, ipc and uts namespaces, the network it requested, and Docker's
 default capabilities and system call filter. It cannot gain privileges. An image becomes its root through an overlay in
 its own mount namespace, so no mount remains on the host; if overlayfs cannot represent the image, it is copied. A
-non-root agent does all this in a user namespace that maps the container's root to the agent's user.
+non-root agent does all this in a user namespace that maps the container's root to the agent's user. A root agent gives
+a team's image a user namespace with many ids (image_identity.py).
 
 Stored under `directory`: `images` (images/store.py), and `roots/<container>` with the container's writes to its root.
 
@@ -15,19 +16,21 @@ Mesos: isolators filesystem/linux, docker/runtime, volume/*, namespaces/*, linux
 
 from __future__ import annotations
 
+import hashlib
 import os
 import socket
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from functools import partial
 from pathlib import Path
 
 import msgspec
 
+from ...protocol import environment
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.values import ContainerSpec
+from ...protocol.messages.values import UNLIMITED, ContainerSpec
 from ...protocol.messages.values import Volume as HostVolume
 from ...protocol.validation import capabilities
 from ...protocol.validation.container import DOCKER
@@ -35,49 +38,58 @@ from ...protocol.validation.image_reference import parse_image_reference
 from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
 from ..images.errors import ImageError
 from ..images.logins import login_of
-from ..images.manifest import resolve_user, run_in_image
+from ..images.manifest import run_in_image
 from ..images.registry import RegistryOptions
-from ..images.rootfs import RootfsPlan, StoredLayer, copy_rootfs, is_in, text_of
+from ..images.rootfs import RootfsPlan, StoredLayer, copy_rootfs, is_in, shift_owners
 from ..images.store import IMAGES_MAX_BYTES, MAX_IMAGE_BYTES, ImageCaches, ImageStore, provide
 from ..images.unpack import Unpacked, unpack_in_helper
 from ..inside import remove_all
 from ..network.isolator import RESOLVER, Joined
 from ..outlet import Outlet, connecting_from
-from ..pipeline.command import CommandError, as_host_user, directory_of, host_identity, owner_of
+from ..pipeline.command import CommandError, directory_of, host_identity, owner_of
 from ..pipeline.fetch import AnyReader, Hidden, PrivateReader
 from ..pipeline.isolator import BaseIsolator, Contribution, IsolatorContext, IsolatorError
 from ..pipeline.paths import SANDBOX_INSIDE, directory_name
-from ..pipeline.volumes import hand_over, source_of
-from .plan import MAX_OPTION_BYTES, Confinement, Overlay, User, Volume, fields_of
+from ..pipeline.volumes import source_of
+from .id_mapping import User
+from .image_identity import Identity, ImageIdentities
+from .plan import MAX_OPTION_BYTES, Confinement, Overlay, Volume, fields_of
 
 HOSTS = "/etc/hosts"
 LOCALHOST = b"127.0.0.1\tlocalhost\n::1\tlocalhost ip6-localhost ip6-loopback\n"
 
 
-def name_volumes(plan: Confinement, directory: Path, host: Path = Path("/")) -> tuple[Volume, ...]:
+def name_volumes(plan: Confinement, directory: Path, host: Path = Path("/"), address: str = "") -> tuple[Volume, ...]:
     """Write the files into `directory` and return their volumes. Omits a file that a volume of `plan` provides. `host`
-    is the host's root. Raises OSError."""
+    is the host's root, and `address` the container's own. Raises OSError."""
     volumes = []
-    for target, content in _contents(plan, host):
+    for target, content in _contents(plan, host, address or "127.0.1.1"):
         if not content or any(Path(target).is_relative_to(volume.target) for volume in plan.volumes):
             continue
         copy = directory / Path(target).name
         copy.write_bytes(content)
         copy.chmod(0o644)
+        if plan.id_mapping:
+            os.chown(copy, *plan.id_mapping.host_ids(0, 0))
         volumes.append(Volume(source=str(copy), target=target, read_only=plan.read_only_root))
     return tuple(volumes)
 
 
-def _contents(plan: Confinement, host: Path) -> Iterator[tuple[str, bytes]]:
-    own = f"127.0.1.1\t{plan.hostname}\n".encode() if plan.hostname else b""
-    if plan.network == "host":
-        yield HOSTS, own + (_read(host, HOSTS) or LOCALHOST)
-        yield RESOLVER, _read(host, RESOLVER)
-    elif plan.network == "join":
-        # The host's name must still lead to the host. The network isolator gives the resolver.
+def _contents(plan: Confinement, host: Path, address: str) -> Iterator[tuple[str, bytes]]:
+    name = plan.hostname or socket.gethostname()
+    own = f"{address}\t{name}\n".encode()
+    if plan.network != "host":  # on the bridge, the network isolator gives the resolver
         yield HOSTS, LOCALHOST + own
-    else:
-        yield HOSTS, LOCALHOST + f"127.0.1.1\t{plan.hostname or socket.gethostname()}\n".encode()
+        return
+
+    hosts = _read(host, HOSTS) or LOCALHOST
+    is_listed = any(name.encode() in line.partition(b"#")[0].split() for line in hosts.splitlines())
+    if plan.hostname:
+        hosts = f"127.0.1.1\t{name}\n".encode() + hosts
+    elif not is_listed:  # the host may know its name by nss-myhostname, which images lack
+        hosts = hosts.rstrip(b"\n") + b"\n" + own
+    yield HOSTS, hosts
+    yield RESOLVER, _read(host, RESOLVER)
 
 
 def _read(host: Path, path: str) -> bytes:
@@ -87,8 +99,6 @@ def _read(host: Path, path: str) -> bytes:
         return b""
 
 
-MAX_ACCOUNTS_BYTES = 1 << 20
-"""Maximum bytes read from an image's /etc/passwd and /etc/group."""
 NETWORKS = {"host": "host", "own": "loopback", "none": "none", BRIDGE: "join"}
 
 
@@ -137,6 +147,7 @@ class RootIsolator(BaseIsolator):
     def start(self, watch: IsolatorContext) -> None:
         """Raises ImageError when the directory cannot be used."""
         self._watch = watch
+        self._identities = ImageIdentities(self._roots.parent, watch, rootless=self._rootless)
         self._caches.open()
         self._roots.mkdir(mode=0o700, parents=True, exist_ok=True)
 
@@ -197,33 +208,28 @@ class RootIsolator(BaseIsolator):
         if layers is None:
             raise ImageError(f"image {spec.image!r} was collected at this very moment; launch again")
         self._collect(store)
-        run = run_in_image(as_host_user(launch).command, image.config)
+
+        run = run_in_image(launch.command, image.config)
         root, overlay, layers = self._prepare_root(layers, launch.container_id)
-        who = resolve_user(
-            run.user,
-            text_of(layers, "/etc/passwd", MAX_ACCOUNTS_BYTES),
-            text_of(layers, "/etc/group", MAX_ACCOUNTS_BYTES),
-        )
-        # A team's ids are the host's. The image could list even a number as the name of root.
-        on_host = host_identity(launch)
-        user = User(who.uid, who.gid, who.groups) if on_host is None else User(on_host.user_id, min(on_host.groups), ())
-        if self._rootless and (user.user_id, user.group_id) != (0, 0):
-            text = f"user: {run.user!r} of the image: an agent that is not root has only its own user, which is root"
-            raise InvalidInput(f"{text} inside; name the user 0:0")
-        if not self._rootless:
-            os.chown(sandbox, user.user_id, user.group_id)
+        identity = self._identities.resolve(launch, sandbox, layers, image.config.user)
+        if identity.mapping is not None:
+            if overlay is not None and not self._identities.can_map_layers():
+                root, overlay, layers = self._prepare_root(layers, launch.container_id, must_copy=True)
+            shift_owners(root, identity.mapping.host_ids)  # of an overlay, only its empty upper directory
+        self._identities.give_sandbox(sandbox, identity)
+
         of_image = run.working_dir if image.config.working_dir else SANDBOX_INSIDE
         cwd = directory_of(launch.command, SANDBOX_INSIDE) or of_image
         # A cwd set by the command is never created: it may be in a volume or the sandbox.
         needed = run.volumes if launch.command.cwd or cwd == SANDBOX_INSIDE else (*run.volumes, cwd)
-        plan = self._plan(launch, spec, user)
+        plan = self._image_plan(launch, spec, identity)
         plan = msgspec.structs.replace(
             plan,
             volumes=(
                 *plan.volumes,
                 *_group_volumes(launch, sandbox),
-                *_persistent_volumes(launch, sandbox, None if self._rootless else (user.user_id, user.group_id)),
-                *name_volumes(plan, self._own(launch.container_id)),
+                *self._persistent_volumes(launch, sandbox, identity),
+                *name_volumes(plan, self._own(launch.container_id), address=self._address(launch, spec)),
             ),
             root=root,
             overlay=overlay,
@@ -235,13 +241,54 @@ class RootIsolator(BaseIsolator):
             stop_signal=run.stop_signal,
         )
         return Contribution(
-            defaults={"HOME": who.home, **run.env},
+            defaults={"HOME": identity.home, **run.env},
             argv=run.argv,
             sandbox=SANDBOX_INSIDE,
             fields={"confine": fields_of(plan)},
         )
 
-    def _prepare_root(self, layers: RootfsPlan, container_id: ContainerId) -> tuple[str, Overlay | None, RootfsPlan]:
+    def _image_plan(self, launch: LaunchContainer, spec: ContainerSpec, identity: Identity) -> Confinement:
+        plan = self._plan(launch, spec, identity.user)
+        if spec.network == BRIDGE and not spec.hostname:
+            # The host's name must still lead to the host, so the container needs another, as in Docker.
+            digest = hashlib.sha256((launch.group_container or launch.container_id).encode()).hexdigest()
+            plan = msgspec.structs.replace(plan, hostname=f"task-{digest[:12]}")
+
+        if self._watch.has_old_launcher:
+            text = "images run as in 0.2.0 until the launcher is replaced: drain this agent, and restart it"
+            self._watch.log("launcher_outdated", level="warning", container=launch.container_id, text=text)
+            return plan
+
+        return msgspec.structs.replace(
+            plan,
+            id_mapping=identity.mapping,
+            group_entries=identity.group_entries,
+            effective=plan.bounding if identity.is_root_inside else (),
+            shows_cgroup=True,
+            pipes_output=not launch.command.terminal,
+            shm_bytes=_memory_limit_bytes(launch),
+        )
+
+    def _address(self, launch: LaunchContainer, spec: ContainerSpec) -> str:
+        """The address to which the container's name leads; empty if it has only loopback."""
+        if spec.network == BRIDGE:
+            return self._network(launch.container_id).address
+
+        host = launch.env.get(environment.HOST_IP, "")
+        if spec.network == "host" and host:
+            with suppress(OSError, UnicodeError):  # an agent may go by a name that only other hosts know
+                return str(socket.getaddrinfo(host, None)[0][4][0])
+        return ""
+
+    def _persistent_volumes(self, launch: LaunchContainer, sandbox: str, identity: Identity) -> Iterator[Volume]:
+        for volume in launch.volumes:
+            source = self._identities.give_volume(volume, sandbox, identity)
+            target = Path(SANDBOX_INSIDE, volume.path)
+            yield Volume(source=str(source), target=str(target), read_only=volume.read_only)
+
+    def _prepare_root(
+        self, layers: RootfsPlan, container_id: ContainerId, *, must_copy: bool = False
+    ) -> tuple[str, Overlay | None, RootfsPlan]:
         """Prepare the image as a root. Returns its directory, the overlay to mount (None for a copy) and its layers."""
         own = self._own(container_id)
         remove_all(own)  # left by an agent that died after preparing this launch
@@ -252,7 +299,7 @@ class RootIsolator(BaseIsolator):
             <= MAX_OPTION_BYTES
         )
         plain = not any(character in f"{upper}" for character in ",:\\")
-        if short and plain and not layers.why_copy(user_xattr=self._rootless):
+        if short and plain and not must_copy and not layers.why_copy(user_xattr=self._rootless):
             for path in (upper, work):
                 path.mkdir(mode=0o700, parents=True)
             mode, owner, group = layers.root_attributes()
@@ -360,8 +407,9 @@ def _group_volumes(launch: LaunchContainer, sandbox: str) -> Iterator[Volume]:
         yield Volume(source=source.name, within=str(source.parent), target=target, read_only=volume.read_only)
 
 
-def _persistent_volumes(launch: LaunchContainer, sandbox: str, owner: tuple[int, int] | None) -> Iterator[Volume]:
-    for volume in launch.volumes:
-        source = hand_over(volume, sandbox, owner)
-        target = Path(SANDBOX_INSIDE, volume.path)
-        yield Volume(source=str(source), target=str(target), read_only=volume.read_only)
+def _memory_limit_bytes(launch: LaunchContainer) -> int:
+    """The memory that the container may use: the host's, if it has no limit."""
+    limit_bytes = launch.limits.mem_bytes or launch.resources.mem_bytes()
+    if limit_bytes in (0, UNLIMITED):
+        return os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    return limit_bytes

@@ -15,13 +15,14 @@ import errno
 import os
 import stat
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from ..inside import INNER_LINKS, ROOT_LINKS, closed_after, make_inside, open_inside
 from ..spawn_errors import SpawnError
 from . import syscalls as linux_calls
 from .syscalls import MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY
+from .user_namespace import map_layers
 
 _NO_SUID_DEV = MOUNT_ATTR_NOSUID | MOUNT_ATTR_NODEV
 _DATA = _NO_SUID_DEV | MOUNT_ATTR_NOEXEC
@@ -29,7 +30,7 @@ _DIRECTORY = os.O_PATH | os.O_DIRECTORY | os.O_CLOEXEC
 _ANYTHING = os.O_PATH | os.O_CLOEXEC
 
 SHM_BYTES = 64 << 20
-"""The size of /dev/shm, as Docker's default."""
+"""The size of /dev/shm without `shm_bytes`, as Docker's default."""
 NODES = (("null", 1, 3), ("zero", 1, 5), ("full", 1, 7), ("random", 1, 8), ("urandom", 1, 9), ("tty", 5, 0))
 """The devices every container has, with their numbers (Documentation/admin-guide/devices.txt)."""
 
@@ -86,16 +87,16 @@ def _step(what: str) -> Iterator[None]:
         raise SpawnError("spawn", f"cannot {what}: {error.strerror}{advice}") from None
 
 
-def mount_all(fields: dict[str, Any]) -> None:
+def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None:
     """Build the container's file system and make it the root. The caller must be in its own mount namespace.
 
-    `fields` are described in entry.py.
+    `fields` are described in entry.py. `user_namespace` is a descriptor of the one that `id_mapping` describes.
     """
     namespaces = fields.get("namespaces", ())
     # The root and the volumes are detached from the host's paths before any of those is covered.
     root = None
     if fields.get("overlay"):
-        root = _overlay(*fields["overlay"])
+        root = _overlay(fields["overlay"], user_namespace)
     elif fields.get("root"):
         root = _taken_root(fields["root"])
     volumes = [_taken_volume(volume) for volume in fields.get("volumes", ())]
@@ -103,9 +104,7 @@ def mount_all(fields: dict[str, Any]) -> None:
     with _step("detach the mounts of the container from the host's"):
         linux_calls.set_propagation(linux_calls.MS_SLAVE if root is None else linux_calls.MS_PRIVATE)
     inside = _root(root, read_only=bool(fields.get("read_only")))
-    for path in fields.get("directories", ()):
-        with _step(f"make the directory {path} in the container"):
-            os.close(make_inside(inside.root, path))
+    _complete_image(inside.root, fields)
     if fields.get("proc"):
         with _step("mount /proc"):
             options = {"hidepid": "ptraceable"} if fields.get("hidepid") else {}
@@ -139,6 +138,39 @@ def _root(root: int | None, *, read_only: bool) -> Inside:
         return Inside(root, may_create=True)
 
 
+def _complete_image(root: int, fields: dict[str, Any]) -> None:
+    """Add directories and groups to the image. Call it before any other mount, so that no link leads to the host."""
+    mapping = fields.get("id_mapping")
+    for path in fields.get("directories", ()):
+        with _step(f"make the directory {path} in the container"):
+            _make_directory(root, path, mapping and mapping["root"])
+    if not mapping:
+        return
+
+    for volume in fields.get("volumes", ()):
+        with suppress(OSError):  # the mount reports it, unless another volume covers the path
+            _make_directory(root, volume["target"].rpartition("/")[0], mapping["root"])
+
+    if mapping["group_entries"]:
+        flags = os.O_WRONLY | os.O_APPEND | os.O_NONBLOCK
+        with (
+            _step("add the user's groups to the image's /etc/group"),
+            suppress(FileNotFoundError),  # nothing in this image looks groups up
+            closed_after(open_inside(root, "/etc/group", flags, ROOT_LINKS)) as file,
+        ):
+            os.write(file, mapping["group_entries"].encode())
+
+
+def _make_directory(root: int, path: str, owner: Sequence[int] | None) -> None:
+    """Create `path` with its parents, and give the new ones to `owner`. In an image with mapped ids, only they
+    belong to the host's root."""
+    with closed_after(make_inside(root, path)) as directory:
+        above = "."
+        while owner and os.stat(above, dir_fd=directory).st_uid == 0:
+            os.chown(above, owner[0], owner[1], dir_fd=directory)
+            above += "/.."
+
+
 # -- from the host ---------------------------------------------------------------
 
 
@@ -151,11 +183,14 @@ def _taken_root(path: str) -> int:
         return mount
 
 
-def _overlay(store: str, options: dict[str, str]) -> int:
+def _overlay(overlay: Sequence[Any], user_namespace: int | None) -> int:
     """Create a detached overlay mount of the layers (Documentation/filesystems/overlayfs.rst)."""
+    store, options = overlay
     here = os.open(".", _DIRECTORY)
     with _step(f"put the layers of the image in {store!r} together"):
         os.chdir(store)
+        if user_namespace is not None:
+            map_layers(options["lowerdir"].split(":"), user_namespace)
         mount = linux_calls.new_mount("overlay", options, MOUNT_ATTR_NODEV)
     os.fchdir(here)
     os.close(here)
@@ -206,6 +241,10 @@ def _sys(inside: Inside, namespaces: Sequence[str], joined: dict[str, str]) -> N
             mount = linux_calls.new_mount("sysfs", {}, _DATA | MOUNT_ATTR_RDONLY)
         inside.attach(mount, "/sys")
 
+    if "cgroup" in namespaces:  # its top is the container's own cgroup, where runtimes read their limits
+        with _step("mount /sys/fs/cgroup"):
+            inside.attach(linux_calls.new_mount("cgroup2", {}, _DATA | MOUNT_ATTR_RDONLY), "/sys/fs/cgroup")
+
 
 def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> None:
     """Mount a /dev in which only the individually mounted devices work. A node that a privileged process creates there
@@ -218,13 +257,15 @@ def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> 
         inside.attach(top, "/dev")
         for name, target in LINKS:
             os.symlink(target, name, dir_fd=top)
+        if "id_mapping" in fields:  # a syslog daemon creates /dev/log
+            os.chown(".", *fields["id_mapping"]["root"], dir_fd=top)
     dev = Inside(top, may_create=True)
     for path, (mount, node) in found.items():
         with _step(f"mount the device {path}"):
             dev.attach(mount, path.removeprefix("/dev/"), node)
     with _step("mount /dev/pts, /dev/shm and /dev/mqueue"):
         dev.attach(_terminals(fields), "pts")
-        options = {"size": str(SHM_BYTES), "mode": "1777"}
+        options = {"size": str(fields.get("shm_bytes", SHM_BYTES)), "mode": "1777"}
         dev.attach(linux_calls.new_mount("tmpfs", options, _DATA), "shm")
         dev.attach(linux_calls.new_mount("mqueue", {}, _DATA), "mqueue")
 
@@ -232,7 +273,7 @@ def _dev(inside: Inside, fields: dict[str, Any], *, in_user_namespace: bool) -> 
 def _terminals(fields: dict[str, Any]) -> int:
     """A new mount for /dev/pts. The node /dev/ptmx uses the one beside it (Documentation/filesystems/devpts.rst)."""
     options = {"newinstance": "", "ptmxmode": "0666", "mode": "0620"}
-    if "user" not in fields.get("namespaces", ()):
+    if "user" not in fields.get("namespaces", ()) and "id_mapping" not in fields:
         options["gid"] = "5"  # the standard tty group, which may be unmapped in a user namespace
     return linux_calls.new_mount("devpts", options, MOUNT_ATTR_NOSUID | MOUNT_ATTR_NOEXEC)
 

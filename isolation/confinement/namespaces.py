@@ -1,7 +1,8 @@
 """Moves the launcher's child into new namespaces. With a pid namespace, the child becomes three processes.
 
     waiter    the process that the launcher forked, outside the pid namespace. It lives as long as the container,
-              forwards signals to the command, and exits with the command's status or signal.
+              forwards signals to the command, and exits with the command's status or signal. It also copies an
+              image's output from pipes, because `>/dev/stderr` would truncate a file.
     init      process 1 in the namespace. It reaps orphans and exits when the command does; the kernel then kills
               all other processes in the namespace. During a kill it waits for them, so they get the grace period.
     command   the process that calls exec.
@@ -18,6 +19,7 @@ Standard library only. Raises SpawnError. Kernel documents: namespaces(7), pid_n
 from __future__ import annotations
 
 import contextlib
+import errno
 import fcntl
 import os
 import select
@@ -31,7 +33,7 @@ from ..launcher.cgroup_members import write_file
 from ..portable_calls import pidfd_open
 from ..spawn_errors import SpawnError, step
 from . import syscalls as linux_calls
-from .wait_loops import FAILED, PASSED_ON, run_init, run_waiter
+from .wait_loops import FAILED, PASSED_ON, OutputPipe, run_init, run_waiter
 
 KINDS = {
     "user": linux_calls.CLONE_NEWUSER,
@@ -108,6 +110,16 @@ def loopback_up() -> None:
         fcntl.ioctl(control, _SIOCSIFFLAGS, struct.pack("16sH14x", b"lo", flags | _IFF_UP))
 
 
+def allow_low_ports() -> None:
+    """Let every user bind the ports below 1024 of this network namespace, as Docker does."""
+    with step("allow ports below 1024 in the container's network"):
+        try:
+            write_file("/proc/sys/net/ipv4/ip_unprivileged_port_start", b"0")
+        except OSError as error:
+            if error.errno != errno.EROFS:  # a container around the agent forbids it; most tasks need no such port
+                raise
+
+
 # -- the pid namespace ---------------------------------------------------------------
 
 
@@ -119,13 +131,21 @@ class PidNamespace:
         self._waiters_end, self._inits_end = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
         self._waiters_end.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
 
-    def become_init(self, launcher: int) -> None:
+    def become_init(self, launcher: int, *, pipes_output: bool) -> None:
         """Return in the new process 1. The caller stays behind as the waiter and never returns."""
         signal.pthread_sigmask(signal.SIG_BLOCK, (*PASSED_ON, signal.SIGCHLD))
         with step("fork into the pid namespace"):
+            pipes = [OutputPipe(stream, *os.pipe()) for stream in (1, 2) if pipes_output]
             init = os.fork()
         if init:
-            self._wait(init, launcher)
+            self._wait(init, launcher, pipes)
+
+        for pipe in pipes:
+            os.fchmod(pipe.writer, 0o666)  # every user of the image may open /dev/stdout
+            os.dup2(pipe.writer, pipe.stream)
+            os.close(pipe.reader)
+            os.close(pipe.writer)
+
         self._waiters_end.close()
         linux_calls.prctl(linux_calls.PR_SET_PDEATHSIG, signal.SIGKILL)
         poll = select.poll()
@@ -148,17 +168,18 @@ class PidNamespace:
     def _reap(self, command: int, confine_init: Callable[[], None]) -> NoReturn:
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, (signal.SIGTERM,))  # stays pending instead of being dropped
-            _drop_privileges("mesos-init", self._inits_end)
+            _drop_privileges("mesos-init", [self._inits_end.fileno()])
             confine_init()
             run_init(command, self._inits_end.fileno())
         finally:
             os._exit(FAILED)
 
-    def _wait(self, init: int, launcher: int) -> NoReturn:
+    def _wait(self, init: int, launcher: int, pipes: Sequence[OutputPipe]) -> NoReturn:
         try:
             self._inits_end.close()
-            _drop_privileges("mesos-waiter", self._waiters_end)
-            run_waiter(init, self._waiters_end.fileno(), self._command(), launcher, self._stop_signal)
+            of_pipes = [descriptor for pipe in pipes for descriptor in pipe]
+            _drop_privileges("mesos-waiter", [self._waiters_end.fileno(), *of_pipes])
+            run_waiter(init, self._waiters_end.fileno(), self._command(), launcher, self._stop_signal, pipes)
         finally:
             os._exit(FAILED)
 
@@ -174,12 +195,13 @@ class PidNamespace:
         return -1
 
 
-def _drop_privileges(name: str, kept: socket.socket) -> None:
+def _drop_privileges(name: str, kept: Sequence[int]) -> None:
     """Close all descriptors except `kept`, drop all privileges except CAP_KILL, and prevent tracing by the command."""
     nothing = os.open("/dev/null", os.O_RDWR)
     for descriptor in range(3):
-        os.dup2(nothing, descriptor)
-    close_all_but(kept.fileno())
+        if descriptor not in kept:
+            os.dup2(nothing, descriptor)
+    close_all_but(*kept)
     os.chdir("/")
     linux_calls.set_name(name)
     linux_calls.prctl(linux_calls.PR_SET_DUMPABLE, 0)
@@ -190,10 +212,15 @@ def _drop_privileges(name: str, kept: socket.socket) -> None:
         linux_calls.set_capabilities(0, 0, 0)
 
 
-def close_all_but(kept: int) -> None:
+def close_all_but(*kept: int) -> None:
     """Close all descriptors except the standard streams and `kept`."""
-    os.closerange(3, kept)
+    first = 3
+    for descriptor in sorted(kept):
+        if descriptor >= first:
+            os.closerange(first, descriptor)
+            first = descriptor + 1
+
     try:  # conda's Python would try each number
-        linux_calls.syscall(linux_calls.SYS_CLOSE_RANGE, kept + 1, _MAX_DESCRIPTORS, 0)
+        linux_calls.syscall(linux_calls.SYS_CLOSE_RANGE, first, _MAX_DESCRIPTORS, 0)
     except OSError:  # before Linux 5.9
-        os.closerange(kept + 1, _MAX_DESCRIPTORS)
+        os.closerange(first, _MAX_DESCRIPTORS)

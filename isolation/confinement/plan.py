@@ -17,6 +17,7 @@ from ...protocol.errors import InvalidInput
 from ...protocol.validation import capabilities
 from ...protocol.validation.container import hostname_error
 from . import seccomp
+from .id_mapping import IdMapping, User
 
 MAX_VOLUMES: Final = 256
 MAX_GROUPS: Final = 1_000
@@ -45,14 +46,6 @@ class Volume(msgspec.Struct, frozen=True, kw_only=True):
     within: str = ""
 
 
-class User(msgspec.Struct, frozen=True):
-    """The user that the command runs as. Ids are those inside the user namespace, if there is one."""
-
-    user_id: int
-    group_id: int
-    groups: tuple[int, ...] = ()
-
-
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     """An overlay root, mounted in the container's own mount namespace so that no mount remains on the host.
 
@@ -76,6 +69,15 @@ class Confinement(msgspec.Struct, frozen=True, kw_only=True):
     network_path: str = ""
     root_ids: tuple[int, int] | None = None
     """If set, it gets a user namespace whose root is this user and group, which must be the agent's own."""
+    id_mapping: IdMapping | None = None
+    """If set, the command runs in a user namespace with these ids, and so do the layers of `overlay`."""
+    group_entries: str = ""
+    """With `id_mapping`: text to append to the image's /etc/group."""
+    shows_cgroup: bool = False
+    """With `root`: /sys/fs/cgroup is the container's own cgroup, read-only."""
+    pipes_output: bool = False
+    """Standard output and error are pipes, which can be opened again without loss."""
+    shm_bytes: int | None = None
     hostname: str = ""
     root: str = ""
     """The directory that becomes /, with its own /proc, /sys and /dev. Mount points are created in it."""
@@ -115,9 +117,21 @@ def fields_of(confinement: Confinement, machine: str = "") -> dict[str, Any]:
         "loopback": plan.network == "loopback" or None,
         "stop_signal": plan.stop_signal or None,
         "cwd": cwd and _path("cwd", cwd),
+        "output_pipes": plan.pipes_output or None,
+        "shm_bytes": plan.shm_bytes,
         **_files(plan),
         **_privileges(plan, machine or platform.machine()),
     }
+    if plan.shows_cgroup:
+        fields["namespaces"].append("cgroup")
+    if plan.id_mapping is not None:
+        fields["id_mapping"] = {
+            "owner": plan.id_mapping.owner.user_id,
+            "root": list(plan.id_mapping.host_ids(0, 0)),
+            "uid_map": [list(extent) for extent in plan.id_mapping.user_extents()],
+            "gid_map": [list(extent) for extent in plan.id_mapping.group_extents()],
+            "group_entries": plan.group_entries,
+        }
     if plan.root_ids is not None:
         fields["namespaces"].insert(0, "user")
         fields["uid_map"], fields["gid_map"] = ([[0, outside, 1]] for outside in plan.root_ids)

@@ -24,13 +24,16 @@ _NO_KEYRING = (errno.ENOSYS, errno.EPERM, errno.EDQUOT)
 are used up; all its tasks have one user, and share that user's keyring anyway."""
 
 
-def reduce(fields: dict[str, Any]) -> None:
-    """Apply the limits, user and privileges in `fields`, and drop all other privileges."""
+def reduce(fields: dict[str, Any], user_namespace: int | None = None) -> None:
+    """Apply the limits, user and privileges in `fields`, and drop all other privileges. The capabilities apply in
+    `user_namespace`, which is a descriptor of one or of a process in it."""
     _hide_memory()
     for name, (soft, hard) in fields.get("rlimits", {}).items():
         with step(f"set the resource limit {name} to {soft}:{hard}"):
             resource.setrlimit(getattr(resource, f"RLIMIT_{name.upper()}"), (soft, hard))
     _leave_session_keyring()
+    if user_namespace is not None:
+        _join_as(fields["user"], user_namespace)
     bounding = fields.get("bounding")
     effective = fields.get("effective")
     no_new_privs = bool(fields.get("no_new_privs"))
@@ -40,7 +43,8 @@ def reduce(fields: dict[str, Any]) -> None:
             linux_calls.prctl(linux_calls.PR_SET_SECUREBITS, linux_calls.SECBIT_NOROOT_LOCKED)
     if bounding is not None:
         _bound(bounding)
-    _become(fields.get("user"), keep=bool(effective))
+    if user_namespace is None:
+        _become(fields.get("user"), keep=bool(effective))
     _hide_memory()  # a change of user resets it to fs.suid_dumpable
     if effective is not None:
         _keep_only(effective)
@@ -93,6 +97,16 @@ def _bound(bounding: int) -> None:
                 if error.errno == errno.EINVAL:
                     return  # past this kernel's last capability
                 raise
+
+
+def _join_as(user: list[Any], user_namespace: int) -> None:
+    """The user changes first, so the command is never in the namespace as the host's root. Joining gives up all
+    capabilities on the host, and resets the secure bits and the bounding set."""
+    with step("join the container's user namespace"):
+        linux_calls.prctl(linux_calls.PR_SET_SECUREBITS, linux_calls.SECBIT_NO_SETUID_FIXUP)
+        _become(user, keep=False)
+        _hide_memory()
+        linux_calls.setns(user_namespace, linux_calls.CLONE_NEWUSER)
 
 
 def _become(user: list[Any] | None, *, keep: bool) -> None:

@@ -50,6 +50,7 @@ MOUNT_ATTR_RDONLY = 0x1
 MOUNT_ATTR_NOSUID = 0x2
 MOUNT_ATTR_NODEV = 0x4
 MOUNT_ATTR_NOEXEC = 0x8
+_MOUNT_ATTR_IDMAP = 0x100000
 MS_SLAVE = 1 << 19
 MS_PRIVATE = 1 << 18
 _MNT_DETACH = 2
@@ -74,6 +75,7 @@ PR_CAP_AMBIENT = 47
 PR_CAP_AMBIENT_RAISE = 2
 PR_CAP_AMBIENT_CLEAR_ALL = 4
 SECBIT_NOROOT_LOCKED = 0b11
+SECBIT_NO_SETUID_FIXUP = 0b100
 
 _AT_FDCWD = -100
 _AT_EMPTY_PATH = 0x1000
@@ -221,6 +223,12 @@ def change_mount(mount: int, attributes: int, *, recursive: bool) -> None:
     wanted = _MountAttributes(attr_set=attributes, propagation=MS_PRIVATE)
     flags = _AT_EMPTY_PATH | (_AT_RECURSIVE if recursive else 0)
     syscall(_SYS_MOUNT_SETATTR, mount, b"", flags, ctypes.byref(wanted), ctypes.sizeof(wanted))
+
+
+def map_mount_ids(mount: int, user_namespace: int) -> None:
+    """Make a detached mount take the owners of its files for ids in this user namespace."""
+    wanted = _MountAttributes(attr_set=_MOUNT_ATTR_IDMAP, userns_fd=user_namespace)
+    syscall(_SYS_MOUNT_SETATTR, mount, b"", _AT_EMPTY_PATH, ctypes.byref(wanted), ctypes.sizeof(wanted))
 
 
 def set_propagation(propagation: int) -> None:

@@ -12,7 +12,8 @@ import resource
 import select
 import signal
 import struct
-from typing import NoReturn
+from collections.abc import Sequence
+from typing import NamedTuple, NoReturn
 
 from ..portable_calls import pidfd_open, pidfd_send_signal
 from . import syscalls as linux_calls
@@ -33,9 +34,19 @@ INPUT, OUTPUT, TERMINAL = range(3)
 """The relay's descriptors of the input pipe, the output file and the command's side of the terminal."""
 READ_BYTES = 4_096
 MAX_LAST_READS = 256
-"""Limit on the relay's reads after the command's exit, because its descendants may still be writing."""
+"""Limit on the reads after the command's exit, because its descendants may still be writing."""
+
+PIPE_READ_BYTES = 64 << 10
 
 _STATUS = struct.Struct("i")
+
+
+class OutputPipe(NamedTuple):
+    """A pipe that the waiter copies to its descriptor `stream`. It keeps `writer` open, so the pipe never ends."""
+
+    stream: int
+    reader: int
+    writer: int
 
 
 def run_init(command: int, waiter: int) -> NoReturn:
@@ -52,22 +63,45 @@ def run_init(command: int, waiter: int) -> NoReturn:
     os._exit(0)  # the kernel then kills all processes in this namespace
 
 
-def run_waiter(init: int, from_init: int, command: int, launcher: int, stop_signal: int) -> NoReturn:
+def run_waiter(
+    init: int, from_init: int, command: int, launcher: int, stop_signal: int, pipes: Sequence[OutputPipe]
+) -> NoReturn:
     """Forward signals to the pidfd `command` until the process `init` has ended. Then end with the status that it has
     written to the socket `from_init`, or else with its own. PASSED_ON and SIGCHLD must be blocked."""
     os.set_blocking(from_init, False)
     _forbid_core_dump()
+    awaited = (*PASSED_ON, signal.SIGCHLD)
+    signals = linux_calls.signal_descriptor(struct.pack("Q", sum(1 << number - 1 for number in awaited)))
+    poll = select.poll()
+    poll.register(signals, select.POLLIN)
+    for pipe in pipes:
+        os.set_blocking(pipe.reader, False)
+        poll.register(pipe.reader, select.POLLIN)
+
     while True:
-        received = signal.sigwaitinfo((*PASSED_ON, signal.SIGCHLD))
+        ready = dict(poll.poll())
+        _copy_output([pipe for pipe in pipes if pipe.reader in ready], max_reads=1)
+        received = signal.sigtimedwait(awaited, 0) if signals in ready else None
+        if received is None:
+            continue
+
         is_stop = received.si_signo == signal.SIGTERM and stop_signal
         if received.si_signo == signal.SIGCHLD:
             pid, status = os.waitpid(init, os.WNOHANG)
             if pid:
+                _copy_output(pipes, MAX_LAST_READS)
                 told = _read(from_init)
                 _end_with(_STATUS.unpack(told)[0] if told else status)
         elif is_stop or received.si_pid != launcher:
             with contextlib.suppress(OSError):  # the command has just exited
                 pidfd_send_signal(command, stop_signal if is_stop else received.si_signo)
+
+
+def _copy_output(pipes: Sequence[OutputPipe], max_reads: int) -> None:
+    for pipe in pipes:
+        with contextlib.suppress(OSError):  # the pipe is empty, or a full disk loses output as for other tasks
+            for _ in range(max_reads):
+                os.write(pipe.stream, os.read(pipe.reader, PIPE_READ_BYTES))
 
 
 def run_relay(master: int, command: int, forwards_sigterm: bool) -> NoReturn:

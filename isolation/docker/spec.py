@@ -231,6 +231,8 @@ def create_parameters(
         host["SecurityOpt"] = ["no-new-privileges"]
     pids = default_pids(launch.resources, launch.team_name, pids_limit)
     host |= engine_limits(launch.resources, launch.limits, pids, disk)
+    if "Memory" in host:
+        host["ShmSize"] = host["Memory"]
     if spec.dropped_capabilities:
         kept = capabilities.remaining(spec.dropped_capabilities)
         host["CapDrop"] = [name for name in capabilities.DOCKER if name not in kept]
@@ -286,7 +288,7 @@ def mounted_secrets(launch: LaunchContainer, sandbox: str) -> list[dict[str, Any
     if not launch.secrets:
         return []
     try:
-        directory = SecretFiles(Path(sandbox).parents[2]).write_for_engine(launch.container_id, launch.secrets)
+        directory = SecretFiles(Path(sandbox).parents[2]).write_for_all_users(launch.container_id, launch.secrets)
     except (InvalidInput, OSError) as error:
         raise CommandError(f"secrets: cannot be stored: {error}") from None
     return [_mount(Volume(*pair, read_only=True)) for pair in secret_mounts(launch, str(directory), SANDBOX_INSIDE)]

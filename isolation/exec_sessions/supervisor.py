@@ -89,16 +89,22 @@ def _become_command(plan: dict[str, Any], task: int, report: int) -> NoReturn:
 def _confine(plan: dict[str, Any], task: int) -> None:
     if plan["cgroup"]:
         enter_cgroup(plan["cgroup"])
-    if plan["user"] and not plan["namespaces"] & CLONE_NEWUSER:
+
+    # As for the task, a team's user namespace comes last, and `user` has the host's ids.
+    joined_last = CLONE_NEWUSER if plan.get("has_id_mapping") else 0
+    if plan["user"] and (joined_last or not plan["namespaces"] & CLONE_NEWUSER):
         for descriptor in range(3):
-            os.fchown(descriptor, plan["user"][0], -1)  # lets the user open /dev/stdin and the like
+            os.fchown(descriptor, *plan["user"][:2])  # lets the user open /dev/stdin and the like
     if plan["namespaces"]:
-        _join(task, plan["command_pid"], plan["namespaces"])
-    privileges.reduce(plan | {"seccomp": bytes.fromhex(plan.get("seccomp", ""))})
+        _join(task, plan["command_pid"], plan["namespaces"], joined_last)
+
+    fields = plan | {"seccomp": bytes.fromhex(plan.get("seccomp", ""))}
+    privileges.reduce(fields, task if joined_last else None)
 
 
-def _join(task: int, pid: int, namespaces: int) -> None:
-    """Join the namespaces of the process with the pidfd `task` and this pid. Raises SpawnError or OSError."""
+def _join(task: int, pid: int, namespaces: int, postponed: int) -> None:
+    """Join the namespaces of the process with the pidfd `task` and this pid, except those in `postponed`. Raises
+    SpawnError or OSError."""
     own = Path("/proc/self/ns/user").stat()
     theirs = os.open(f"/proc/{pid}/ns", os.O_PATH | os.O_DIRECTORY)
     root = os.open(f"/proc/{pid}/root", os.O_PATH | os.O_DIRECTORY)
@@ -106,7 +112,7 @@ def _join(task: int, pid: int, namespaces: int) -> None:
     try:
         prctl(PR_SET_DUMPABLE, 0)  # a task that is root in the user namespace could otherwise trace this process
         sys.meta_path.clear()  # from here on, an import would load the container's files
-        setns(task, namespaces)
+        setns(task, namespaces & ~postponed)
         # In a user namespace made since the plan, the task controls the mounts, which set-user-ID programs trust.
         if not namespaces & CLONE_NEWUSER and not os.path.samestat(own, os.stat("user", dir_fd=theirs)):
             raise SpawnError("spawn", "the task's command has moved to another user namespace")

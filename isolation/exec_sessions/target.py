@@ -141,6 +141,7 @@ class Targets:
             "nested_sandbox": sandbox if spawn.nested_id else "",
             "cgroup": target.cgroup and f"{target.cgroup}/cgroup.procs",
             "namespaces": _namespaces(target),
+            "has_id_mapping": "id_mapping" in context.confine,
             "pid": spawn.pid,
             "command_pid": target.pid,
             "rlimits": {
@@ -159,6 +160,8 @@ def _namespaces(target: Target) -> int:
     """Return the CLONE_NEW flags of the namespaces to join. Raises CommandError unless the kernel confirms the stored
     context, without which the task's privileges are unknown."""
     stored = {*target.context.confine.get("namespaces", ()), *target.context.confine.get("joined", ())}
+    if "id_mapping" in target.context.confine:
+        stored.add("user")
     for kind in KINDS:
         name = PROC_NAMES.get(kind, kind)
         if Path(f"/proc/{target.pid}/ns/{name}").samefile(f"/proc/self/ns/{name}") == (kind in stored):

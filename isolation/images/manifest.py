@@ -367,6 +367,16 @@ def resolve_user(user: str, passwd: str, group: str) -> ImageUser:
     return found
 
 
+def accounts_of(passwd: str, limit: int) -> dict[str, int]:
+    """The ids of the last `limit` users in an image's /etc/passwd, by name. An image's own users come last."""
+    accounts = {}
+    for line in _lines(passwd, 7)[-limit:]:
+        user_id = _number(line[2])
+        if user_id is not None and re.fullmatch(r"[\w.$-]{1,32}", line[0], re.ASCII):
+            accounts[line[0]] = user_id
+    return accounts
+
+
 def _number(text: str) -> int | None:
     return int(text) if text.isascii() and text.isdigit() and len(text) < 11 else None
 

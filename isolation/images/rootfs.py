@@ -15,6 +15,7 @@ import fcntl
 import heapq
 import os
 import stat
+from collections.abc import Callable
 from pathlib import Path
 
 import msgspec
@@ -176,6 +177,34 @@ def copy_rootfs(plan: RootfsPlan, target: str) -> None:
         raise from_os_error(f"root file system {target}", error) from None
     except NotADirectory as error:
         raise ImageError(f"root file system: a layer has files below {str(error)!r}, which is none") from None
+
+
+def shift_owners(root: str, host_ids: Callable[[int, int], tuple[int, int]]) -> None:
+    """Give each file of a new copy to the `host_ids` of its user and group. Raises OSError."""
+    linked: set[int] = set()
+
+    def shift(folder: int, name: str) -> None:
+        found = os.stat(name, dir_fd=folder, follow_symlinks=False)
+        if found.st_ino in linked:
+            return
+        if found.st_nlink > 1 and not stat.S_ISDIR(found.st_mode):
+            linked.add(found.st_ino)
+
+        os.chown(name, *host_ids(found.st_uid, found.st_gid), dir_fd=folder, follow_symlinks=False)
+        if found.st_mode & (stat.S_ISUID | stat.S_ISGID):  # chown has cleared them; a symlink has none
+            os.chmod(name, stat.S_IMODE(found.st_mode), dir_fd=folder)
+
+    waiting: list[Parts] = [()]
+    with Tree(root) as tree:
+        while waiting:
+            parts = waiting.pop()
+            folder = tree.directory(parts)
+            shift(folder, ".")
+            for name, is_directory in entries_of(folder):
+                if is_directory:
+                    waiting.append((*parts, name))
+                else:
+                    shift(folder, name)
 
 
 def _set_directory(descriptor: int, found: os.stat_result | None, xattrs: dict[str, bytes]) -> None:

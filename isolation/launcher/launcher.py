@@ -43,7 +43,18 @@ from .container import Container
 from .exit_log import ExitLog, LogDamaged
 from .spawn import UMASK, Program, close_descriptors
 from .supervision import Watcher
-from .wire import LISTING_CHUNK, LOCK_NAME, LOG_NAME, MAX_CONTAINERS, READ_BYTES, SOCKET_NAME, VERSION, pack, unpacker
+from .wire import (
+    LISTING_CHUNK,
+    LOCK_NAME,
+    LOG_NAME,
+    MAX_CONTAINERS,
+    READ_BYTES,
+    REVISION,
+    SOCKET_NAME,
+    VERSION,
+    pack,
+    unpacker,
+)
 
 START_DELAY_S = 0.005
 """How long after a container's start the report of that start waits for the exit."""
@@ -465,7 +476,7 @@ class Launcher:
         self._greeting = True
         self._greeted = False
         welcome = {"k": "welcome", "version": VERSION, "pid": os.getpid(), "damage": self._log.damage}
-        self._unsent += pack(welcome)
+        self._unsent += pack(welcome | {"revision": REVISION})
 
     def _list(self) -> None:
         """Send the listing to a new agent, once the previous agent's queued launches have started. The agent reports an

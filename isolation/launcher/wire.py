@@ -7,7 +7,7 @@ To the launcher: `hello` version · `launch` id argv env cwd out err [user] [lim
 [team] [stop_signal] · `input` id offset data end operation · `kill` id grace_ms · `forget` ids · `ping` · `shutdown`
 (once nothing runs).
 
-From the launcher: `welcome` version pid [damage] · `refused` text · `listed` containers [more] ·
+From the launcher: `welcome` version pid [damage] [revision] · `refused` text · `listed` containers [more] ·
 `started` id pid · `failed` id reason text · `exited` id code killed text used ·
 `taken` id operation size closed text ·
 `pong` · `bad` text.
@@ -21,6 +21,8 @@ from typing import Any
 import msgpack
 
 VERSION = 1
+REVISION = 1
+"""Rises when a launch gets fields that an earlier launcher would refuse. That of 0.2.0 sends none."""
 SOCKET_NAME = "launcher.sock"
 LOCK_NAME = "launcher.lock"
 OUTPUT_NAME = "launcher.log"

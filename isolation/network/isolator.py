@@ -71,6 +71,7 @@ class Joined(msgspec.Struct, frozen=True):
     """The path of its network namespace."""
     resolver: str
     """The host file to use as /etc/resolv.conf; if empty, the container keeps its own."""
+    address: str = ""
 
 
 class NetworkIsolator(BaseIsolator):
@@ -133,7 +134,7 @@ class NetworkIsolator(BaseIsolator):
         if endpoint is None:
             return None
         name = self._plan_of(endpoint).link(endpoint.number)
-        return Joined(self._host.namespace_path(name), self._resolvers.get(container_id, ""))
+        return Joined(self._host.namespace_path(name), self._resolvers.get(container_id, ""), endpoint.address)
 
     @contextmanager
     def outlet(self, launch: LaunchContainer) -> Iterator[Outlet | None]:

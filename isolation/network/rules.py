@@ -37,7 +37,8 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     container sees the real source address, except for the subnet and 127.0.0.1, which are masqueraded because replies
     would bypass the host. Other ports of a container are open only to the host and to the containers of its team; if it
     is routed, only to root on the host. Traffic from a container is dropped if its source address is wrong or its
-    destination is the host's loopback.
+    destination is the host's loopback. A team can bind ports below 1024, but no server sees it connect from one: NFS
+    and others would take it for root.
 
     A tracked connection can outlive its container, and the address may then be another team's. So teams are compared
     for every packet. It can also outlive a port's owner and keep its translation, until the sweep deletes it. So a
@@ -89,6 +90,10 @@ def rules(plan: Plan, endpoints: Collection[Endpoint]) -> str:
     ct status dnat accept
     meta skuid 0 accept
     drop
+  }}
+  chain to_host {{
+    type filter hook input priority 0; policy accept;
+    iifname @routed ct direction original meta l4proto {{ tcp, udp }} th sport < 1024 drop
   }}
   chain forward {{
     type filter hook forward priority 0; policy accept;

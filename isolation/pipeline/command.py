@@ -28,7 +28,7 @@ from ..launcher.spawn import DEFAULT_PATH
 from .fetch import Reader
 
 INHERITED = ("PATH", "HOME", "LANG")
-"""The only variables that a task inherits from the agent. Others may contain secrets."""
+"""The only variables that a task without an image inherits from the agent. Others may contain secrets."""
 
 
 _NONE: Mapping[str, str] = {}
@@ -87,12 +87,12 @@ def directory_of(command: Command, sandbox: str) -> str:
 
 @functools.lru_cache(maxsize=1_000)
 def _inherited(user: str, has_image: bool) -> dict[str, str]:
-    kept = {name: os.environ[name] for name in INHERITED if name in os.environ}
-    kept.setdefault("PATH", DEFAULT_PATH)
     # The sandbox's path is too long for the Unix sockets that programs create below TMPDIR.
-    kept["TMPDIR"] = "/tmp"
-    if has_image:  # the host need not know an image's user
+    kept = {"PATH": DEFAULT_PATH, "TMPDIR": "/tmp"}
+    if has_image:  # it has its own programs, locales and users
         return kept
+
+    kept |= {name: os.environ[name] for name in INHERITED if name in os.environ}
     owner = owner_of(user)
     if owner is not None:
         kept["HOME"] = owner.home

@@ -130,6 +130,11 @@ class ProcessContainerizer:
         """The launcher's process id; 0 while there is none."""
         return self._client.pid
 
+    @property
+    def has_old_launcher(self) -> bool:
+        """For isolators: whether the launcher is of an earlier release."""
+        return self._client.is_outdated
+
     def is_live(self, container_id: ContainerId) -> bool:
         """Whether the sandbox may be in use: its container has not exited, or the state is not known yet. Thread-safe.
         Also accepts the sandbox's directory name, which is shortened for very long ids."""

@@ -58,14 +58,14 @@ def hand_over(volume: BoundVolume, sandbox: str, owner: tuple[int, int] | None) 
     try:
         if not path.is_dir():
             raise InvalidInput(f"volume: the directory {path} is missing; restore it, or destroy the volume")
-        if owner is not None and not volume.read_only and not (volume.shared and _has_entries(path)):
+        if owner is not None and not volume.read_only and not (volume.shared and has_entries(path)):
             os.chown(path, *owner)
     except OSError as error:
         raise InvalidInput(f"volume: cannot use {path}: {error.strerror}") from None
     return path
 
 
-def _has_entries(directory: Path) -> bool:
+def has_entries(directory: Path) -> bool:
     with os.scandir(directory) as entries:  # `iterdir` would read all of a task's millions of entries
         return any(entries)
 

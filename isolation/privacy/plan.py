@@ -105,7 +105,7 @@ def with_privacy(
     kept = [sandbox]
     own = ""
     if launch.secrets:
-        own = str(files.write(launch.container_id, launch.secrets, user_id))
+        own = str(_write_secrets(files, launch, confine, user_id))
         kept.append(own)
         env[environment.SECRETS] = SECRETS_INSIDE if launch.command.image else own
         if launch.command.image:
@@ -140,6 +140,14 @@ def with_privacy(
     if launch.team_name and _may_mount():
         confine["no_new_privs"] = True  # `crontab` and the like would start processes outside all limits
     return replace(added, env=env, fields=fields | ({"confine": confine} if confine else {}))
+
+
+def _write_secrets(files: SecretFiles, launch: LaunchContainer, confine: dict[str, Any], user_id: int) -> Path:
+    if launch.command.image and os.geteuid() == 0:
+        if confine["effective"]:  # it starts as root, and may become any user
+            return files.write_for_all_users(launch.container_id, launch.secrets)
+        user_id = confine["user"][0]
+    return files.write(launch.container_id, launch.secrets, user_id)
 
 
 def _with_own_memory(confine: dict[str, Any]) -> dict[str, Any]:

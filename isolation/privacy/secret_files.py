@@ -24,6 +24,7 @@ from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ForgetContainer, LaunchContainer, RecoverContainers
 from ...protocol.ownership import LOCAL
 from ...protocol.ports import Outlet
+from ..confinement.id_mapping import NOBODY
 from ..containerizer import Containerizer
 from ..inside import closed_after, open_inside, remove_all
 from ..pipeline.fetch import MEMORY_DIRECTORY
@@ -32,6 +33,7 @@ from ..pipeline.records import ExecContexts
 from .probe import hiding_error
 
 _LOCK = threading.Lock()
+_FOR_ALL_USERS = "files"
 
 
 class SecretFiles:
@@ -72,25 +74,33 @@ class SecretFiles:
         os.chown(own, user_id, -1)
         return own
 
-    def write_for_engine(self, container_id: ContainerId, secrets: Iterable[SecretValue]) -> Path:
+    def write_for_all_users(self, container_id: ContainerId, secrets: Iterable[SecretValue]) -> Path:
         """Store the secrets of a container whose user only its image knows. The returned directory is readable for all,
         but only the agent's user and root can reach it. Also raises InvalidInput."""
-        inner = self.write(container_id, (), os.geteuid()) / "files"
+        inner = self.write(container_id, (), os.geteuid()) / _FOR_ALL_USERS
         inner.mkdir()
         inner.chmod(0o755)
         for secret in secrets:
             path = inner / directory_name("secret", secret.name)
             path.write_bytes(secret.data)
             path.chmod(0o444)
+            if os.geteuid() == 0:  # ssh refuses a key of its own user that others may read
+                os.chown(path, NOBODY, -1)
         return inner
 
     def read(self, container_id: ContainerId, names: Iterable[str]) -> tuple[SecretValue, ...]:
         """Return secrets of a container. Its user may have replaced the files, so only its own are read."""
         found = []
         with closed_after(os.open(self.directory() / directory_name("container_id", container_id), os.O_PATH)) as own:
+            owner = os.fstat(own).st_uid
+            folder = "."
+            if owner == 0 and os.access(f"{_FOR_ALL_USERS}/", os.F_OK, dir_fd=own):
+                owner = NOBODY
+                folder = _FOR_ALL_USERS
+
             for name in names:
-                with os.fdopen(open_inside(own, name, os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
-                    if os.fstat(file.fileno()).st_uid != os.fstat(own).st_uid:
+                with os.fdopen(open_inside(own, f"{folder}/{name}", os.O_RDONLY | os.O_NONBLOCK), "rb") as file:
+                    if os.fstat(file.fileno()).st_uid != owner:
                         raise PermissionError(f"the file of the secret {name!r} is not the task's")
                     found.append(SecretValue(name, file.read(MAX_SECRET_BYTES) or b""))
         return tuple(found)

@@ -19,7 +19,8 @@ import pytest
 
 from mesos_actor.isolation.cgroups.limits import Limits, writes_of
 from mesos_actor.isolation.cgroups.tree import CgroupTree
-from mesos_actor.isolation.confinement.plan import Confinement, User, Volume, fields_of
+from mesos_actor.isolation.confinement.id_mapping import User
+from mesos_actor.isolation.confinement.plan import Confinement, Volume, fields_of
 
 if TYPE_CHECKING:
     Kit = Any

@@ -279,6 +279,16 @@ def test_teams_reach_only_their_own_containers_and_published_ports(bench: Networ
             outside.sendto(b"answer", sender)
             assert (client.recv(99), sender[0], 32_768 <= sender[1] <= 60_999) == (b"answer", HOST, True)
 
+        # Servers such as NFS take a port below 1024 for root's. A team answers from one, but asks from none.
+        low = stack.enter_context(socket_at("ma0123abcd-3", 700))
+        low.sendto(b"question", (OUTSIDE, 9_000))
+        assert outside.recvfrom(99)[1][1] >= 32_768
+        root.settimeout(low.gettimeout())
+        low.sendto(b"as root", (HOST, root.getsockname()[1]))
+        root.sendto(b"question", ("172.29.0.3", 700))
+        low.sendto(b"answer", low.recvfrom(99)[1])
+        assert root.recv(99) == b"answer"
+
         # The published port moves to the other team, while its client goes on sending from one port.
         isolator.cleanup(launches[0].container_id)
         isolator.prepare(replace(of_team("a", "lab"), resources=ports), "")

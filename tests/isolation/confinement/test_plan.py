@@ -8,11 +8,11 @@ import msgpack
 import pytest
 
 from mesos_actor.isolation.confinement import entry as confinement
+from mesos_actor.isolation.confinement.id_mapping import IdMapping, User
 from mesos_actor.isolation.confinement.plan import (
     MAX_VOLUMES,
     Confinement,
     Overlay,
-    User,
     Volume,
     fields_of,
 )
@@ -56,7 +56,10 @@ def test_every_field_is_carried_out_by_somebody() -> None:
 
     of_preparation = {"terminal", "hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"}
     of_preparation |= {"devices", "rlimits"}
-    assert {name for plan in plans for name in fields_of(plan, "x86_64")} | of_preparation == confinement.KNOWN
+    of_team = Confinement(id_mapping=IdMapping(User(9, 9), User(0, 0), 1 << 31), pipes_output=True, shm_bytes=1)
+    assert {
+        name for plan in (*plans, of_team) for name in fields_of(plan, "x86_64")
+    } | of_preparation == confinement.KNOWN
 
 
 LAYERS = Overlay(store="/store", lower=("s/2", "s/1"), upper="/roots/a/upper", work="/roots/a/work")

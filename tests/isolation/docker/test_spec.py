@@ -157,6 +157,7 @@ def test_everything_at_once() -> None:
                 {"Type": "bind", "Source": "/srv", "Target": "/data", "ReadOnly": True},
             ],
             "ReadonlyRootfs": True,
+            "ShmSize": 64 << 20,
             "RestartPolicy": {"Name": "no"},
             "CpuShares": 512,
             "Memory": 64 << 20,

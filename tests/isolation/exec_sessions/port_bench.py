@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 from msgspec.structs import replace
 
 from mesos_actor.isolation.exec_sessions.port import ExecPort
@@ -24,9 +26,11 @@ DESCRIBE = (
 class RunningTask:
     """Launches `command`, and waits until it has printed `ready`."""
 
-    def __init__(self, bench: RealBench, command: Command, ready: str, has_cgroups: bool = False) -> None:
+    def __init__(
+        self, bench: RealBench, command: Command, ready: str, has_cgroups: bool = False, **fields: Any
+    ) -> None:
         self._bench, self.name = bench, ContainerId("task")
-        self.launch = LaunchContainer(self.name, FRAMEWORK, command, Resources.of(cpus=1, mem=64))
+        self.launch = LaunchContainer(self.name, FRAMEWORK, command, Resources.of(cpus=1, mem=64), **fields)
         bench.send(self.launch)
         self.pid = bench.expect(ContainerStarted, self.name).pid
         self.output = bench.wait_for_file(bench.sandbox(self.name) / "stdout", ready)

@@ -166,8 +166,9 @@ def test_an_image_cannot_make_a_teams_user_root(bench: Bench, tmp_path: Path) ->
     archive_bytes = Path(shutil.make_archive(str(tmp_path / "image"), "tar", layout)).read_bytes()
 
     image, carried = ContainerSpec("oci-archive:image.tar"), Uri("image.tar", data=archive_bytes)
-    name = bench.launch("id -u; cat $MESOS_ACTOR_SECRETS/db", image, "nobody", carried)
-    assert bench.output(name).split() == [str(pwd.getpwnam("nobody").pw_uid), "swordfish"]
+    name = bench.launch("id -u; cat $MESOS_ACTOR_SECRETS/db; : >made", image, "nobody", carried)
+    assert bench.output(name).split() == ["0", "swordfish"]
+    assert (bench.work_dir / "sandboxes" / "f" / name / "made").owner() == "nobody"
 
     (shadow := bench.work_dir.with_name("shadow")).touch(0o600)
     refused = bench.launch("true", image, "nobody", Uri(str(shadow)))

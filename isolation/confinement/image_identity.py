@@ -1,0 +1,153 @@
+"""Whom a container with an image runs as, and who may use its sandbox and volumes. id_mapping.py has the rules."""
+
+from __future__ import annotations
+
+import errno
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Mapping
+from pathlib import Path
+
+import msgspec
+
+import mesos_actor
+
+from ...protocol.errors import InvalidInput
+from ...protocol.messages.containers import LaunchContainer
+from ...protocol.messages.operations import BoundVolume
+from ..images.manifest import accounts_of, resolve_user
+from ..images.rootfs import RootfsPlan, text_of
+from ..pipeline.command import as_host_user, host_identity, owner_of
+from ..pipeline.isolator import IsolatorContext
+from ..pipeline.volumes import hand_over, has_entries
+from .id_mapping import LATER_ACCOUNTS, MAX_ACCOUNTS, IdMapping, User, choose_mapping, open_to_users
+from .id_ranges import IdRanges
+
+MAX_ACCOUNTS_BYTES = 1 << 20
+"""Maximum bytes read from an image's /etc/passwd and /etc/group."""
+PROBE_TIMEOUT_S = 60.0
+
+
+class Identity(msgspec.Struct, frozen=True):
+    """The user of a container. `mapping` is set for a team's user namespace."""
+
+    user: User
+    home: str
+    is_root_inside: bool
+    mapping: IdMapping | None = None
+    accounts: Mapping[str, int] = {}
+    """With a mapping: the ids of the image's users, by name."""
+    group_entries: str = ""
+    """With a mapping: text to append to the image's /etc/group."""
+
+
+class ImageIdentities:
+    """The identities of one agent's containers. Thread-safe. Methods raise CommandError, InvalidInput, OSError."""
+
+    def __init__(self, work_dir: Path, watch: IsolatorContext, *, rootless: bool) -> None:
+        self._work_dir = work_dir
+        self._watch = watch
+        self._rootless = rootless
+        self._ranges = IdRanges(work_dir / "id_ranges")
+        self._lock = threading.Lock()
+        self._can_map_layers: bool | None = None
+
+    def _team_user(self, launch: LaunchContainer) -> User | None:
+        """The Unix user in whose user namespace the launch runs; None if it gets none."""
+        on_host = host_identity(launch)
+        if on_host is None or on_host.user_id == 0 or self._watch.has_old_launcher:
+            return None
+
+        name, _, group = launch.command.user.partition(":")
+        account = None if name.isdecimal() and group.isdecimal() else owner_of(name)
+        groups = tuple(account.reader().groups) if account else ()
+        return User(on_host.user_id, min(on_host.groups), groups)
+
+    def resolve(self, launch: LaunchContainer, sandbox: str, layers: RootfsPlan, image_user: str) -> Identity:
+        """The identity of a launch whose image names `image_user`."""
+        passwd = text_of(layers, "/etc/passwd", MAX_ACCOUNTS_BYTES)
+        group = text_of(layers, "/etc/group", MAX_ACCOUNTS_BYTES)
+
+        owner = self._team_user(launch)
+        if owner is not None:
+            who = resolve_user(image_user, passwd, group)
+            volume_owners = {hand_over(volume, sandbox, None).stat().st_uid for volume in launch.volumes}
+            mapping = choose_mapping(owner, self._ranges.first_id_of(owner.user_id), who, volume_owners)
+            accounts = accounts_of(passwd, MAX_ACCOUNTS)
+            entries = mapping.group_entries(accounts)
+            if entries and not group.endswith("\n"):
+                entries = f"\n{entries}"
+            return Identity(mapping.host_user(who), who.home, who.uid == 0, mapping, accounts, entries)
+
+        name = as_host_user(launch).command.user or image_user
+        who = resolve_user(name, passwd, group)
+        if self._rootless and (who.uid, who.gid) != (0, 0):
+            text = f"user: {name!r} of the image: an agent that is not root has only its own user, which is root"
+            raise InvalidInput(f"{text} inside; name the user 0:0")
+        return Identity(User(who.uid, who.gid, who.groups), who.home, who.uid == 0)
+
+    def give_sandbox(self, sandbox: str, identity: Identity) -> None:
+        """Make the sandbox usable for the container's users."""
+        if not self._rootless:
+            owner = identity.mapping.owner if identity.mapping else identity.user
+            os.chown(sandbox, owner.user_id, owner.group_id)
+            self._open_to_accounts(Path(sandbox), identity, writable=True)
+
+    def give_volume(self, volume: BoundVolume, sandbox: str, identity: Identity) -> Path:
+        """Make a persistent volume usable for the container's users, and return its directory."""
+        path = hand_over(volume, sandbox, None)
+        if self._rootless:
+            return path
+
+        # An entry point has given it to a user of its image, such as a database's, which may be running.
+        mapping = identity.mapping
+        if mapping and identity.is_root_inside and mapping.is_subordinate(path.stat().st_uid):
+            return path
+
+        hand_over(volume, sandbox, (identity.user.user_id, identity.user.group_id))
+        if mapping and path.stat().st_uid == mapping.owner.user_id:
+            # The list's rights show as the group's, and PostgreSQL refuses data that a group may write.
+            self._open_to_accounts(path, identity, writable=not has_entries(path))
+        return path
+
+    def _open_to_accounts(self, directory: Path, identity: Identity, *, writable: bool) -> None:
+        mapping = identity.mapping
+        if mapping is None or mapping.owner_inside.user_id != 0:
+            return
+
+        user_ids = [identity.user.user_id, *map(mapping.host_user_id, (*identity.accounts.values(), *LATER_ACCOUNTS))]
+        try:
+            open_to_users(directory, filter(mapping.is_subordinate, user_ids), writable=writable)
+        except OSError as error:
+            # The last three: the list does not fit into a block.
+            if error.errno not in (errno.EOPNOTSUPP, errno.E2BIG, errno.ERANGE, errno.ENOSPC):
+                raise
+            text = f"only the image's root can enter {directory}, which takes no access control list: {error.strerror}"
+            self._watch.log("directory_not_shared", level="warning", text=text)
+
+    def can_map_layers(self) -> bool:
+        """Whether overlayfs takes idmapped layers from the work directory. Tried once."""
+        with self._lock:
+            if self._can_map_layers is None:
+                problem = layer_mapping_error(self._work_dir)
+                self._can_map_layers = not problem
+                if problem:
+                    text = (
+                        f"a team's image is copied for each task, because its layers cannot be mounted with other ids "
+                        f"({problem}): that needs Linux 5.19, and a work directory on ext4, XFS or Btrfs"
+                    )
+                    self._watch.log("images_copied", level="warning", text=text)
+            return self._can_map_layers
+
+
+def layer_mapping_error(work_dir: Path) -> str:
+    """Try idmapped layers in a new process, and return why they fail; empty if they work. Raises InvalidInput."""
+    packages = str(Path(mesos_actor.__file__).parents[1])
+    program = f"import sys; sys.path.append({packages!r}); from {__package__}.user_namespace import probe; probe()"
+    command = [sys.executable, "-I", "-S", "-c", program, "images", "id_ranges"]
+    try:
+        return subprocess.check_output(command, cwd=work_dir, text=True, timeout=PROBE_TIMEOUT_S).strip()
+    except subprocess.SubprocessError as error:
+        raise InvalidInput(f"cannot find out whether this host has idmapped mounts; launch again: {error}") from None

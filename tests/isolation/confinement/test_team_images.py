@@ -1,0 +1,197 @@
+"""A team's images in real containers. The team's Unix user is `nobody`."""
+
+from __future__ import annotations
+
+import os
+import pwd
+import shutil
+import subprocess
+import sys
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from mesos_actor.isolation.confinement import image_identity, isolator
+from mesos_actor.isolation.confinement.id_ranges import FIRST_ID
+from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.images.unpack import unpack_here
+from mesos_actor.isolation.launcher import client, wire
+from mesos_actor.isolation.pipeline.pipeline import ProcessContainerizer
+from mesos_actor.isolation.pipeline.records import ExecContexts
+from mesos_actor.isolation.pipeline.volumes import directory_of
+from mesos_actor.protocol.ids import ContainerId
+from mesos_actor.protocol.messages.access import SecretValue
+from mesos_actor.protocol.messages.containers import ContainerExited, LaunchContainer
+from mesos_actor.protocol.messages.operations import BoundVolume, VolumeDirectory
+from mesos_actor.protocol.messages.values import Command, ContainerSpec, SecretUse, Volume
+from mesos_actor.protocol.resources.bundle import Resources
+from tests.cluster.command_line.hiding import can_hide
+from tests.isolation.benches import FRAMEWORK, RealBench
+from tests.isolation.exec_sessions.port_bench import DESCRIBE, RunningTask
+from tests.isolation.images.image_files import archive, link, member, write_layout
+
+BUSYBOX = Path("/usr/bin/busybox")
+pytestmark = pytest.mark.skipif(
+    os.geteuid() != 0 or not BUSYBOX.exists() or not can_hide(), reason="needs root, namespaces and a static busybox"
+)
+TEAM = pwd.getpwnam("nobody").pw_uid
+SECRETS = (SecretValue("db", b"swordfish\n"),)
+VOLUME = BoundVolume(VolumeDirectory("ads", "data", "1"), "/var/lib/data")
+
+
+class TeamBench(RealBench):
+    """With a persistent volume, the host's directory `shared`, and images that start as root and as `app`."""
+
+    def __init__(self, top: Path) -> None:
+        self.top = top
+        self.serial = 0
+        self.shared = top / "shared"
+        self.shared.mkdir()
+        self.volume = directory_of(top / "work", VOLUME.directory)
+        self.volume.mkdir(mode=0o700, parents=True)
+
+        layer = archive(
+            member("bin/busybox", BUSYBOX.read_bytes(), mode=0o755),
+            link("bin/sh", "bin/busybox", hard=True),
+            member("etc/passwd", b"root:x:0:0::/:/bin/sh\napp:x:472:472::/:/bin/sh\n"),
+            member("etc/group", b"root:x:0:\napp:x:472:"),
+            member("home/app", uid=472, gid=472, mode=0o2700),
+        )
+        for user in ("root", "app"):
+            write_layout(top / user, [layer], packed=False, User=user, WorkingDir="/srv/new")
+        super().__init__(top / "work", self._containerizer)
+
+    def _containerizer(self, path: Path) -> ProcessContainerizer:
+        root = isolator.RootIsolator(path, [str(self.shared)])
+        return ProcessContainerizer(path, launcher_idle_s=5, isolators=[root])
+
+    def command(self, script: str, starts_as: str = "root") -> Command:
+        spec = ContainerSpec(f"oci:{self.top / starts_as}", network="own", volumes=(Volume(str(self.shared), "/host"),))
+        return Command((script,), shell=True, user="nobody", container=spec)
+
+    def run(self, script: str, starts_as: str = "root", **fields: Any) -> list[str]:
+        """The words that the script prints. Each of its commands must succeed."""
+        self.serial += 1
+        name = ContainerId(f"c{self.serial}")
+        command = self.command(f"set -e; {script}\necho done", starts_as)
+        self.send(LaunchContainer(name, FRAMEWORK, command, Resources.of(mem=200), private=True, **fields))
+        self.expect(ContainerExited, name)
+
+        words = (self.sandbox(name) / "stdout").read_text().split()
+        assert words[-1:] == ["done"], (self.sandbox(name) / "stderr").read_text()
+        return words[:-1]
+
+
+@pytest.fixture
+def team(monkeypatch: pytest.MonkeyPatch) -> Iterator[TeamBench]:
+    monkeypatch.setattr(isolator, "unpack_in_helper", unpack_here)
+    top = Path(tempfile.mkdtemp(dir="/tmp"))  # other users cannot enter pytest's directories
+    top.chmod(0o711)
+    bench = TeamBench(top)
+    yield bench
+    bench.close()
+    for directory in ((bench.work_dir / "secrets").resolve(), top):
+        shutil.rmtree(directory, ignore_errors=True)  # the containerizer's cleanup may still be removing files
+
+
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_an_entry_point_prepares_its_files_and_drops_to_its_own_user(
+    team: TeamBench, monkeypatch: pytest.MonkeyPatch, is_copied: bool
+) -> None:
+    if is_copied:
+        monkeypatch.setattr(image_identity, "layer_mapping_error", lambda _: "Invalid argument")
+    script = """stat -c %u / /bin/sh /srv /srv/new /var/lib /etc/hosts; stat -c %u:%a /home/app
+        mkdir /var/lib/data/own; chown app /var/lib/data/own; echo given >$MESOS_SANDBOX/given
+        su app -c 'set -e; cat /run/secrets/db $MESOS_SANDBOX/given; touch $MESOS_SANDBOX/made /var/lib/data/own/rows
+            httpd -p 80; grep CapEff /proc/self/status >/dev/stdout'"""
+
+    words = team.run(script, secrets=SECRETS, volumes=(VOLUME,))
+
+    assert words == [*"000000", "472:2700", "swordfish", "given", "CapEff:", "0" * 16]
+    assert (team.sandbox("c1") / "given").stat().st_uid == TEAM
+    assert (team.volume / "own/rows").stat().st_uid >= FIRST_ID
+    assert not is_copied or "images_copied" in dict(team.inbox.logged)
+    for private in (team.sandbox("c1") / "given", team.volume / "own", team.work_dir / "secrets/c1/files/db"):
+        assert private.exists()
+        for user, group in ((472, 472), (1_000, pwd.getpwuid(TEAM).pw_gid)):
+            assert subprocess.call(["test", "-e", private], user=user, group=group, extra_groups=[]) == 1
+
+
+def test_its_root_has_the_teams_rights_on_the_host_and_no_more(
+    team: TeamBench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(os, "getgrouplist", lambda _, primary: [primary, 4_242])
+    for name, owner, group in (("roots", 0, 0), ("others", 472, 472), ("groups", 0, 4_242)):
+        (team.shared / name).write_text(f"{name}\n")
+        (team.shared / name).chmod(0o640)
+        os.chown(team.shared / name, owner, group)
+    attempts = (
+        *("cat /host/roots", "cat /host/others", "su app -c 'cat /host/others'", "chown 0 /host/groups"),
+        *("touch /host/new", "mknod /disk b 7 0", "unshare -U true", "umount /host", "ip link set lo down"),
+        *("cat /proc/1/environ", "kill -0 1", "mkdir /sys/fs/cgroup/own", "hostname other"),
+    )
+    script = "".join(f"if {attempt}; then echo {attempt}; fi; " for attempt in attempts)
+
+    assert team.run(f"{script} cat /host/groups; su app -c 'cat /host/groups'") == ["groups", "groups"]
+
+
+def test_a_volume_stays_usable_whichever_user_the_next_version_starts_as(team: TeamBench) -> None:
+    rows = team.volume / "rows"
+    rows.touch(0o600)
+    os.chown(rows, TEAM, pwd.getpwuid(TEAM).pw_gid)  # as 0.2.0, or a task without an image, has left it
+    append = "id -u >>/var/lib/data/rows; stat -c %U /var/lib/data /home/app; cp /run/secrets/db $MESOS_SANDBOX"
+
+    for starts_as, first in (("app", ":"), ("root", "chown -R app:app /var/lib/data"), ("root", ":"), ("app", ":")):
+        assert team.run(f"{first}; {append}", starts_as, volumes=(VOLUME,), secrets=SECRETS) == ["app", "app"]
+
+    assert rows.read_text().split() == ["472", "0", "0", "472"]
+
+
+@pytest.mark.parametrize("starts_as", ["root", "app"])
+def test_a_session_is_confined_like_its_task_also_after_a_restart(
+    team: TeamBench, starts_as: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(Targets, "engine_name", lambda *_: "")  # without cgroups, only Docker Engine has images
+    command = team.command(f"{DESCRIBE}; exec sleep 1000", starts_as)
+    command = replace(command, secret_uses=(SecretUse("db", variable="PASSWORD"),))
+    task = RunningTask(team, command, "described", private=True, secrets=SECRETS)
+    inbox = team.inbox
+    team.restart_agent()
+    inbox.messages = team.inbox.messages  # where the port `exec` answers
+
+    assert "PASSWORD=swordfish" in task.output
+    assert task.run(DESCRIBE) == (task.output, 0)
+
+
+def test_a_container_is_what_images_expect(team: TeamBench) -> None:
+    script = """df -m /dev/shm | awk 'END {print $2}'; grep -x $$ /sys/fs/cgroup/cgroup.procs | wc -l; hostname -i
+        echo first >&2; echo second >/dev/stderr; seq 100000 >/dev/stdout"""
+
+    assert team.run(script) == ["200", "1", "127.0.1.1", *map(str, range(1, 100_001))]
+    assert (team.sandbox("c1") / "stderr").read_text() == "first\nsecond\n"
+
+
+def test_the_previous_releases_launcher_gets_only_what_it_knows(
+    team: TeamBench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(client, "REVISION", wire.REVISION + 1)
+    team.launcher_pid()
+
+    assert team.run("id -u") == [str(TEAM)]
+    confine = ExecContexts(team.work_dir).read(ContainerId("c1")).confine
+    assert not confine.keys() & {"id_mapping", "shm_bytes", "output_pipes"}
+    assert "launcher_outdated" in dict(team.inbox.logged)
+
+
+def test_a_host_without_user_namespaces_says_so() -> None:
+    program = "from mesos_actor.isolation.confinement import entry; entry.enter({'id_mapping': {'owner': 0}})"
+    script = 'echo 0 >/proc/sys/user/max_user_namespaces; exec "$0" -c "$1"'
+    done = subprocess.run(
+        ["unshare", "-Ur", "sh", "-c", script, sys.executable, program], capture_output=True, check=False
+    )
+
+    assert b"SpawnError: a team's image needs a user namespace" in done.stderr

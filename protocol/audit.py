@@ -19,7 +19,7 @@ MAX_OWN_LINES = 2_000
 """Lines of one principal, so that no principal can evict those of another."""
 MAX_REFUSED_LINES = 200
 """Refused orders among them, so that a principal cannot evict its own effective orders with refused ones."""
-ROUTINE_VERBS = (("Subscribe ", "SubmitJob "), ("StartExec ", "AttachContainer ", "SignalContainer "))
+ROUTINE_VERBS = (("Subscribe ", "SubmitJob "), ("StartExec ", "AttachContainer ", "StartForward ", "SignalContainer "))
 MAX_ROUTINE_LINES = 500
 """Submissions among them, and separately requests to containers, so that daily work evicts no order."""
 MAX_CHARS = 400

@@ -8,11 +8,13 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from ...protocol.ids import Address, ContainerId
-from ...protocol.messages.containers import ProbeResult, StartCheck
+from ...protocol.messages.containers import LISTENERS, ProbeResult, StartCheck
+from ...protocol.messages.values import READINESS, TCP, Check
 from ...protocol.senders import Sender
 from ...protocol.task_state import TaskState
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
+from ..task_ports import main_port, unchecked_port
 from .check_results import after_probe
 from .exec_sessions import ExecSessions
 from .status_updates import CHECKS, StatusUpdates
@@ -41,7 +43,12 @@ class Checks:
         launch = replace(self._sessions.launch_of(run), principal=principal, team_name=team)
         for purpose, check in run.task.checks().items():
             delay_ms = max(0, check.delay_ms - _running_ms(ctx, run))
-            ctx.send(CHECKS, StartCheck(launch, run.pid, purpose, replace(check, delay_ms=delay_ms)))
+            is_for_clients = purpose == READINESS and check.port == main_port(run.task)
+            ctx.send(CHECKS, StartCheck(launch, run.pid, purpose, replace(check, delay_ms=delay_ms), is_for_clients))
+
+        port = unchecked_port(run.task, self._workload.frameworks[run.framework_id].info)
+        if port:
+            ctx.send(CHECKS, StartCheck(launch, run.pid, LISTENERS, Check(TCP, port=port)))
         self.report(ctx, run.container_id)
 
     @handles(ProbeResult, sender=Sender.PORT)
@@ -49,6 +56,10 @@ class Checks:
         run = self._running(result.container_id)
         if run is None or run.stream.checks is None:
             return
+        if result.purpose == LISTENERS:
+            self._reports.send_state(ctx, run, TaskState.RUNNING, result.text)
+            return
+
         check = run.task.checks()[result.purpose]
         state, text = after_probe(run.stream.checks, check, result, _running_ms(ctx, run))
         run.stream.checks = replace(state, unreported=(result.purpose, text)) if text else state

@@ -1,4 +1,4 @@
-"""Reports clients' requests to containers (exec, attach, signal) to the leader's audit log, while a table is enforced.
+"""Reports exec, attach, forward and signal to the leader's audit log, while a table is enforced.
 
 Reports are collected for a second, so that a client cannot flood the leader through the agent. They are sent once.
 """
@@ -10,7 +10,7 @@ from collections import deque
 from ...protocol.audit import MAX_CHARS, MAX_ITEMS, served
 from ...protocol.messages.access import ContainersEntered, OrderServed
 from ...protocol.messages.bounds import MAX_FEW
-from ...protocol.messages.exec_sessions import AttachContainer, SignalContainer, StartExec
+from ...protocol.messages.exec_sessions import AttachContainer, SignalContainer, StartExec, StartForward
 from ..actor import SECOND_US, Context
 from ..composition import timer
 from .registration import Registration
@@ -34,7 +34,7 @@ class ExecAudit:
         ctx: Context,
         principal: str,
         source: str,
-        request: StartExec | AttachContainer | SignalContainer,
+        request: StartExec | AttachContainer | StartForward | SignalContainer,
         refusal: str = "",
     ) -> None:
         """Report a request from the address `source`. An executor's requests to its own container are no orders."""
@@ -45,6 +45,8 @@ class ExecAudit:
             text += f" command={' '.join(argument[:MAX_CHARS] for argument in request.command.argv[:MAX_ITEMS])}"
         elif isinstance(request, SignalContainer):
             text += f" signal={request.signal}"
+        elif isinstance(request, StartForward):
+            text += f" port={request.port[:MAX_CHARS]}"
         if not self._held:
             ctx.set_timer(TIMER, SECOND_US)
         held = self._held.setdefault((principal, type(request), not refusal), deque(maxlen=MAX_HELD))

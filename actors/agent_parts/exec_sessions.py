@@ -1,4 +1,4 @@
-"""Exec sessions, attachments and signals: authorization, bounds, and the routing of answers to the port `exec`.
+"""Exec sessions, attachments, forwards and signals: authorization, bounds, and routing to the port `exec`.
 
 A session runs as the task's user, with its environment, working directory and resource limits. Sessions are not
 persisted: they end with the agent's process.
@@ -19,6 +19,7 @@ from ...protocol.ids import Address, ContainerId, OperationId, Principal, local,
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import ContainerExited, LaunchContainer
 from ...protocol.messages.exec_sessions import (
+    BATCH_BYTES,
     CHUNK_BYTES,
     AttachContainer,
     CloseExec,
@@ -26,23 +27,27 @@ from ...protocol.messages.exec_sessions import (
     EndAttachment,
     ExecResult,
     OpenAttachment,
+    OpenForward,
     ReadExec,
     SendSignal,
     SignalContainer,
     SpawnExec,
     StartExec,
+    StartForward,
     WriteExec,
 )
 from ...protocol.messages.scheduler import Refused
-from ...protocol.messages.values import Command
+from ...protocol.messages.values import Command, NamedPort, Task
 from ...protocol.ownership import EXECUTOR_PRINCIPAL, LOCAL, may_act_for
 from ...protocol.resources.bundle import Resources
 from ...protocol.senders import Sender
 from ...protocol.validation.container import DOCKER
+from ...protocol.validation.network import MAX_PORT
 from ...protocol.validation.templates import MAX_SIGNAL
 from ..actor import SECOND_US, Context, handles
 from ..composition import timer
 from ..settings import AgentSettings
+from ..task_ports import holds_port, inner_port, listed_ports
 from .exec_audit import ExecAudit
 from .launches import as_user, with_mesos_environment
 from .registration import Registration
@@ -64,6 +69,9 @@ KILLED = 9
 NO_ID = OperationId("")
 
 OnResult = Callable[[Context, ExecResult], None]
+Start = StartExec | AttachContainer | StartForward
+Opening = SpawnExec | OpenAttachment | OpenForward
+_EVENTS = {SpawnExec: "exec", OpenAttachment: "attach", OpenForward: "forward"}
 
 
 class ExecRefused(MesosActorError):
@@ -86,14 +94,17 @@ class ExecSession(msgspec.Struct):
     account: Principal
     """The principal whose limit the session counts against: the client, or for an executor its framework's."""
     container_id: ContainerId
-    attached_to: ContainerId | None = None
-    """None: the session runs a command of its own."""
+    kind: type[Opening]
     is_read: bool = True
     waiting: dict[type[Message], tuple[OperationId, OnResult]] = {}
     """The newest unanswered request of each type."""
     end: ExecResult | None = None
     on_end: OnResult | None = None
     """Called once with `end`, whether or not a request is waiting."""
+
+    @property
+    def is_forward(self) -> bool:
+        return self.kind is OpenForward
 
 
 def end_of(exited: ContainerExited, session: str = "") -> ExecResult:
@@ -121,12 +132,21 @@ class ExecSessions:
     def __contains__(self, name: str) -> bool:
         return name in self._running or name in self._ended
 
-    @handles(StartExec, AttachContainer, SignalContainer, ReadExec, WriteExec, ControlExec, sender=Sender.ANYBODY)
+    @handles(
+        StartExec,
+        AttachContainer,
+        StartForward,
+        SignalContainer,
+        ReadExec,
+        WriteExec,
+        ControlExec,
+        sender=Sender.ANYBODY,
+    )
     def on_request(
         self,
         ctx: Context,
         sender: Address,
-        request: StartExec | AttachContainer | SignalContainer | ReadExec | WriteExec | ControlExec,
+        request: Start | SignalContainer | ReadExec | WriteExec | ControlExec,
     ) -> None:
         """Serve a ZeroMQ client. Each request renews the session's lease."""
         operation_id = request.operation_id
@@ -141,7 +161,9 @@ class ExecSessions:
                 return
             if "/" in request.session:
                 raise ExecRefused("invalid", f"session: {request.session!r} has a '/', which is reserved for HTTP")
-            if isinstance(request, StartExec | AttachContainer):
+            if isinstance(request, StartForward):
+                self._start_forward(ctx, source, request, reply)
+            elif isinstance(request, StartExec | AttachContainer):
                 self.start(ctx, ctx.principal, source, request, reply)
             else:
                 self.forward(ctx, ctx.principal, request, reply)
@@ -156,7 +178,7 @@ class ExecSessions:
         ctx: Context,
         principal: Principal,
         source: str,
-        request: StartExec | AttachContainer,
+        request: Start,
         then: OnResult,
         nested_id: str = "",
     ) -> ExecSession:
@@ -164,7 +186,7 @@ class ExecSessions:
         client's address. For `nested_id`, see SpawnExec. Raises ExecRefused."""
         if request.session in self:
             session = self.find(principal, request.session)
-            kind = SpawnExec if session.attached_to is None else OpenAttachment
+            kind = session.kind
             if kind in session.waiting:
                 session.waiting[kind] = (session.waiting[kind][0], then)
             else:
@@ -177,34 +199,30 @@ class ExecSessions:
             raise ExecRefused("unauthorized", problem)
         account = owner if principal.startswith(EXECUTOR_PRINCIPAL) else principal
         launch = replace(launch, principal=owner, team_name=self._workload.access.team_in_role(owner, entry.role))
-        session = ExecSession(principal, account, entry.container_id)
-        order: SpawnExec | OpenAttachment
-        if isinstance(request, StartExec):
-            if nested_id:
-                _check_not_docker(launch)
-            order = SpawnExec(
-                NO_ID, request.session, _with_command(launch, request.command), entry.pid, request.terminal, nested_id
-            )
-        elif request.input and not launch.command.terminal:
-            raise ExecRefused("invalid", "input: the task has no terminal; attach without input, or launch it with one")
-        else:
-            order = OpenAttachment(NO_ID, request.session, launch, entry.pid, request.input, request.from_start)
-            session.attached_to = entry.container_id
-        team_of = self._workload.access.team_of
-        own = sum(team_of(other.account) == team_of(session.account) for other in self._running.values())
-        if len(self._running) >= MAX_SESSIONS or own >= MAX_SESSIONS_PER_PRINCIPAL:
-            text = f"an agent runs {MAX_SESSIONS} sessions, {MAX_SESSIONS_PER_PRINCIPAL} for one key or team; end one"
-            raise ExecRefused("full", text)
+        order = _order_for(request, entry, launch, nested_id)
+        session = ExecSession(principal, account, entry.container_id, type(order))
+        self._check_room(session)
+
         self._running[request.session] = session
         self.audit.note(ctx, principal, source, request)
-        ctx.log(
-            "attach" if session.attached_to else "exec",
-            principal=principal,
-            container=request.container_id,
-            session=request.session,
-        )
+        ctx.log(_EVENTS[session.kind], principal=principal, container=request.container_id, session=request.session)
         self._ask(ctx, session, order, then)
         return session
+
+    def _start_forward(self, ctx: Context, source: str, request: StartForward, then: OnResult) -> None:
+        task = _command_task(self._entered(ctx, ctx.principal, source, request))
+        port = msgspec.json.encode(_find_port(task, request.port))
+        self.start(ctx, ctx.principal, source, request, lambda ctx, result: then(ctx, replace(result, data=port)))
+
+    def _check_room(self, session: ExecSession) -> None:
+        """Forwards stay open for days and have no process, so they are counted apart from the other sessions."""
+        team_of = self._workload.access.team_of
+        alike = [other for other in self._running.values() if other.is_forward == session.is_forward]
+        own = sum(team_of(other.account) == team_of(session.account) for other in alike)
+        if len(alike) >= MAX_SESSIONS or own >= MAX_SESSIONS_PER_PRINCIPAL:
+            what = "forwards" if session.is_forward else "sessions"
+            text = f"an agent runs {MAX_SESSIONS} {what}, {MAX_SESSIONS_PER_PRINCIPAL} for one key or team; end one"
+            raise ExecRefused("full", text)
 
     def _access_error(self, principal: Principal, entry: TaskRun | Executor) -> str | None:
         """Why the principal may not have a session in the container, or None. The container may be older than the
@@ -257,7 +275,7 @@ class ExecSessions:
         self.send_signal(ctx, run, run.task.warning.signal, then)
 
     def _entered(
-        self, ctx: Context, principal: Principal, source: str, request: StartExec | AttachContainer | SignalContainer
+        self, ctx: Context, principal: Principal, source: str, request: Start | SignalContainer
     ) -> TaskRun | Executor:
         """Like `container`, and audit a refusal."""
         try:
@@ -308,9 +326,9 @@ class ExecSessions:
         return launch
 
     def on_container_exited(self, ctx: Context, exited: ContainerExited) -> None:
-        """End the attachments to the container, each after its remaining output."""
+        """End the attachments and forwards to the container, each after its remaining output."""
         for name, session in list(self._running.items()):
-            if session.attached_to == exited.container_id:
+            if session.kind is not SpawnExec and session.container_id == exited.container_id:
                 end = end_of(exited, name)
                 if session.is_read and end.wait_status is not None:
                     ctx.send(EXEC, EndAttachment(name, end.wait_status))
@@ -335,8 +353,9 @@ class ExecSessions:
     ) -> None:
         """Pass a request to the port, and call `then` with the answer. Raises ExecRefused."""
         session = self.find(principal, request.session)
-        if isinstance(request, WriteExec) and len(request.data) > CHUNK_BYTES:
-            raise ExecRefused("invalid", f"data: {len(request.data)} bytes; send at most {CHUNK_BYTES} at a time")
+        max_bytes = BATCH_BYTES if session.is_forward else CHUNK_BYTES
+        if isinstance(request, WriteExec) and len(request.data) > max_bytes:
+            raise ExecRefused("invalid", f"data: {len(request.data)} bytes; send at most {max_bytes} at a time")
         if isinstance(request, ControlExec):
             _check_signal(request.signal)
         if session.end is None:
@@ -348,7 +367,7 @@ class ExecSessions:
         self,
         ctx: Context,
         session: ExecSession,
-        request: SpawnExec | OpenAttachment | ReadExec | WriteExec | ControlExec,
+        request: Opening | ReadExec | WriteExec | ControlExec,
         then: OnResult,
     ) -> None:
         operation_id = self._next_id()
@@ -394,6 +413,49 @@ class ExecSessions:
         on_end, session.on_end = session.on_end, None
         if on_end is not None:
             on_end(ctx, result)
+
+
+def _order_for(request: Start, entry: TaskRun | Executor, launch: LaunchContainer, nested_id: str) -> Opening:
+    """Return what the port `exec` is to do. Raises ExecRefused."""
+    if isinstance(request, StartExec):
+        if nested_id:
+            _check_not_docker(launch)
+        launch = _with_command(launch, request.command)
+        return SpawnExec(NO_ID, request.session, launch, entry.pid, request.terminal, nested_id)
+
+    if isinstance(request, StartForward):
+        task = _command_task(entry)
+        number = inner_port(task, _find_port(task, request.port).number)
+        refusal = "" if holds_port(task, number) else _no_port_text(task, str(number))
+        return OpenForward(NO_ID, request.session, launch, entry.pid, number, refusal)
+
+    if request.input and not launch.command.terminal:
+        raise ExecRefused("invalid", "input: the task has no terminal; attach without input, or launch it with one")
+    return OpenAttachment(NO_ID, request.session, launch, entry.pid, request.input, request.from_start)
+
+
+def _command_task(entry: TaskRun | Executor) -> Task:
+    if isinstance(entry, Executor):  # it outlives its tasks, whose ports then go to others
+        raise ExecRefused("unsupported", "an executor runs this task; only the ports of a command can be forwarded")
+    return entry.task
+
+
+def _find_port(task: Task, word: str) -> NamedPort:
+    """Return the port that `StartForward.port` means; without a name if it is not listed. Raises ExecRefused."""
+    ports = listed_ports(task.discovery, task.resources)
+    found = next((port for port in ports if word in ("", port.name, str(port.number))), None)
+    if found is None and word.isdecimal():
+        found = NamedPort(int(word))
+    if found is None or not 1 <= found.number <= MAX_PORT:
+        raise ExecRefused("invalid", _no_port_text(task, word))
+    return found
+
+
+def _no_port_text(task: Task, word: str) -> str:
+    own = ", ".join(f"{port.name} ({port.number})" for port in listed_ports(task.discovery, task.resources))
+    if not own:
+        return f"{task.task_id} has no ports; give its job one with `ports = 1`, and listen on $PORT0"
+    return f"{task.task_id} has no port {word:.100}; choose among {own:.500}, or add it to the job's `ports`"
 
 
 def _check_signal(number: int) -> None:

@@ -32,6 +32,7 @@ from ...protocol.task_state import Reason, TaskState
 from ..actor import Context, handles
 from ..composition import timer
 from ..settings import AgentSettings
+from ..task_ports import unchecked_port
 from .agent_resources import AgentResources
 from .executors import Executors
 from .launches import (
@@ -387,7 +388,7 @@ class Tasks:
     def report_running(self, ctx: Context, run: TaskRun) -> None:
         """Report RUNNING, unless it was already reported or the task is being killed."""
         if run.stream.state is TaskState.STAGING and run.kill_grace_ms is None:
-            if run.task.has_checks:
+            if run.task.has_checks or unchecked_port(run.task, self._workload.frameworks[run.framework_id].info):
                 run.stream.checks = CheckState()
             self._reports.report_start(ctx, run)
             self.start_time_limit(ctx, run)

@@ -19,21 +19,19 @@ from typing import TYPE_CHECKING
 
 from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
 from ...protocol.messages.jobs import claimed_properties
-from ...protocol.messages.values import NamedPort
 from ...protocol.resources.entry import MAX_ROLE_CHARS
 from ...protocol.task_state import TaskState
 from ..access.visibility import Viewer
 from ..tables.cluster_state import ClusterState
 from ..tables.entries import FrameworkEntry, TaskEntry
 from ..tables.framework_index import ending_of
+from ..task_ports import listed_ports
 
 if TYPE_CHECKING:
     from ...protocol.rows import JsonObject
 
 
 ALL = "all"
-MAX_PORTS = 100
-"""Limit on the ports that are listed for a task without discovery metadata."""
 MAX_FOR_AGENTS = 2_001
 """The rows that an agent gets for its tasks' variables and templates."""
 MAX_ENDING_CHARS = 1 + 2 * MAX_ROLE_CHARS
@@ -220,15 +218,6 @@ def _name_of(task: TaskEntry) -> str:
     return discovery.name if discovery is not None and discovery.name else task.summary.name.rpartition("/")[2]
 
 
-def _ports_of(task: TaskEntry) -> tuple[NamedPort, ...]:
-    discovery = task.summary.discovery
-    if discovery is not None and discovery.ports:
-        return discovery.ports
-    ranges = sorted(port_range for entry in task.resources if entry.name == "ports" for port_range in entry.ranges)
-    numbers = chain.from_iterable(range(first, min(last, 65_535) + 1) for first, last in ranges)
-    return tuple(map(NamedPort, islice(numbers, MAX_PORTS)))
-
-
 def _endpoint_row(cluster: ClusterState, task: TaskEntry) -> JsonObject:
     agent = (cluster.agents.get(task.agent_id) or cluster.inactive_agents[task.agent_id]).info
     return {
@@ -239,7 +228,7 @@ def _endpoint_row(cluster: ClusterState, task: TaskEntry) -> JsonObject:
         "hostname": agent.hostname,
         "host": host_of(agent.address),
         "ports": [
-            {"number": port.number, "name": port.name or f"port{index}", "protocol": port.protocol}
-            for index, port in enumerate(_ports_of(task))
+            {"number": port.number, "name": port.name, "protocol": port.protocol}
+            for port in listed_ports(task.summary.discovery, task.resources)
         ],
     }

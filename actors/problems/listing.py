@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import asdict, replace
 
-from ...protocol.ids import TaskId, node_of
+from ...protocol.ids import TaskId, id_number, node_of
 from ...protocol.messages.clients import Needs
+from ...protocol.messages.containers import ONLY_LOOPBACK
 from ...protocol.messages.jobs import PLAIN_FRAMEWORK, Fault, FaultKind, Progress
 from ...protocol.messages.raft import DISK_CONDITION, SILENT_CONDITION
 from ...protocol.messages.values import Condition
@@ -285,6 +286,26 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
         yield Problem(kind="job-unfit", severity="warning", title=title, framework_id=framework_id, **_advice(obstacle))
 
 
+def _of_loopback(framework: FrameworkEntry) -> Iterator[Problem]:
+    """Yield a problem if a service's listed addresses refuse. Its copies are alike, so a few stand for all."""
+    for task in islice(framework.tasks.values(), MAX_NAMED):
+        for time_us, _, _, message in task.history:
+            # The same finding of a readiness check begins otherwise, and makes the copy unready.
+            if message.startswith("port ") and ONLY_LOOPBACK in message and task.state is TaskState.RUNNING:
+                yield Problem(
+                    kind="service-loopback",
+                    severity="warning",
+                    title=f"{framework.info.name} does not answer at its address",
+                    text=sentence(quoted(message)),
+                    remedy="If only you need it, leave it so, and forward its port.",
+                    command=command("forward", str(id_number(framework.framework_id))),
+                    since_us=time_us,
+                    framework_id=framework.framework_id,
+                    task_id=task.task_id,
+                )
+                return
+
+
 def _obstacle(fit: Fit, framework: FrameworkEntry) -> Obstacle | None:
     """What keeps one of the tasks that the framework has declared from every host."""
     if framework.time_refusal:
@@ -472,6 +493,8 @@ def problems(view: View) -> list[Problem]:
     for framework in _without_repeats(live):
         if framework.faults_since_us or framework.demands or not framework.is_active:
             found += of_framework(view, fit, framework, names[framework.info.name] == 1)
+        if framework.job is not None and framework.job.properties.has_copies:
+            found += _of_loopback(framework)
     return sorted(found, key=lambda problem: problem.severity != "critical")
 
 

@@ -38,6 +38,7 @@ COMMANDS = {
     "actors": Entry("actors.actors", "List and stop the actors that Python programs have spawned."),
     "slurm": Entry("submission.slurm.slurm", "Install sbatch, srun, squeue and Slurm's other commands."),
     "exec": Entry("exec_client.exec_command", "Run a command inside a running task's container."),
+    "forward": Entry("exec_client.forward_command", "Bring a job's port, such as a notebook's, to this machine."),
     "attach": Entry("exec_client.attach_command", "Connect to a running task's input and output."),
     "signal": Entry("exec_client.signal_command", "Send a signal to a task, or to all tasks of a job."),
     "kill": Entry("work.kill", "End one task."),
@@ -110,7 +111,7 @@ COMMANDS |= {
     "dev": Entry("", "Inspect and test schedulers; set up your shell's completion."),
 }
 SECTIONS = {
-    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec files",
+    "Jobs": "run submit batch service cron actors jobs show logs wait cancel why exec forward files",
     "Cluster": "start stop status page hosts history task host cluster team dev",
 }
 """What `--help` lists."""

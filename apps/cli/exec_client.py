@@ -1,30 +1,36 @@
-"""`mesos-actor exec`, `attach` and `signal`: commands that act in the container of a running task."""
+"""`mesos-actor exec`, `attach`, `forward` and `signal`: commands that act in the container of a running task."""
 
 from __future__ import annotations
 
 import contextlib
 import os
 import signal
+import socket
 from collections.abc import AsyncIterator, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 from ...features.commands.shell.exec_session import SIGNALS, DetachKeys, ExecSession, raw_terminal, window
 from ...features.jobs.shell.orders import signal_number
-from ...protocol.errors import MesosActorError
+from ...features.jobs.summary import has_ended, instance_of, state_of
+from ...protocol.errors import InvalidInput, MesosActorError, NotFound, Unavailable
+from ...protocol.ids import is_sidecar
 from ...protocol.messages.exec_sessions import (
     AttachContainer,
     ControlExec,
     StartExec,
 )
 from ...protocol.messages.values import Command
+from ...protocol.task_state import TaskState
 from ...runtime.agent_client import agent_of, send_signal
 from ...runtime.client import Client, new_id
 from ...runtime.connection import Connection
 from ...runtime.loop_signals import loop_signals
+from ..terminal.cells import printable
 from ..terminal.parameters import Argument, Option
 from .file_transfer import Filter, output_filter
-from .names import chosen_tasks, find_task, resolve
-from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName
+from .names import Target, chosen_tasks, find_job, find_task, label, resolve, tasks_of
+from .options import CLUSTER, JobOrTask, OfJob, Raw, TaskName, number_option
 from .output import note
 
 if TYPE_CHECKING:
@@ -55,6 +61,54 @@ def attach_command(
 ) -> None:
     """Show a running task's output from now on, and exit with the task's status. Detaching leaves the task running."""
     raise SystemExit(cluster.call(lambda client: attach(client, task, job, interactive, raw)))
+
+
+def forward_command(
+    name: JobOrTask,
+    port: Annotated[
+        str, Argument(metavar="[PORT]", help="The name or number of the job's port; by default its first.")
+    ] = "",
+    local_port: Annotated[int, number_option("The port to listen on at 127.0.0.1; 0: any free one.", 0, 65_535)] = 0,
+    job: OfJob = "",
+    cluster: Connection = CLUSTER,
+) -> None:
+    """Print an address on this machine that leads to a TCP port of a job, and serve it until Ctrl-C.
+
+    It needs only the masters' port, and the same rights as `exec`. When the copy is replaced or moves, new connections
+    go to its successor. Every user of this machine can connect to the address.
+    """
+    from ...features.commands.shell.forwarding import Forwarder
+
+    async def serve(client: Client) -> None:
+        target = await resolve(client, name, job, exact=True)
+        find_tasks = partial(_running_tasks, client, target)
+        forwarder = Forwarder(client, find_tasks, port, lambda text: note(printable(f"mesos-actor: {text}")))
+        tunnel = await forwarder.open_tunnel()
+        print(f"http://127.0.0.1:{listener.getsockname()[1]}", flush=True)
+        await forwarder.serve(listener, tunnel)
+
+    try:
+        listener = socket.create_server(("127.0.0.1", local_port), backlog=socket.SOMAXCONN)
+    except OSError as error:
+        cause = os.strerror(error.errno or 0)
+        raise InvalidInput(f"--local-port {local_port}: {cause}; choose another, or leave it out") from None
+    with listener:
+        listener.settimeout(0)
+        cluster.call(serve)
+
+
+async def _running_tasks(client: Client, target: Target) -> list[TaskRow]:
+    """Return the running tasks of the target's job or copy. Raises Unavailable if there are none now, and NotFound if
+    the job has ended."""
+    job = await find_job(client, target.job["framework_id"])
+    if has_ended(job):
+        raise NotFound(f"{label(job)} is {state_of(job)}, so there is nothing to forward to")
+
+    tasks = await tasks_of(client, Target(job, instance_of(target.part)), most=None)
+    running = [task for task in tasks if task["state"] == TaskState.RUNNING and not is_sidecar(task["task_id"])]
+    if not running:
+        raise Unavailable(f"{target.part or label(job)} does not run now; see: mesos-actor why {job['number']}")
+    return running
 
 
 def signal_command(

@@ -17,5 +17,5 @@ class Hello(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
-    with ThreadingHTTPServer(("127.0.0.1", int(os.environ["PORT0"])), Hello) as server:
+    with ThreadingHTTPServer((os.environ["MESOS_ACTOR_HOST_IP"], int(os.environ["PORT0"])), Hello) as server:
         server.serve_forever()

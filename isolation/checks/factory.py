@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from ...protocol.messages.containers import StartCheck
+from ...protocol.messages.containers import LISTENERS, StartCheck
 from ...protocol.messages.values import COMMAND
 from .port import ChecksPort, Prober
 
@@ -16,9 +16,11 @@ def checks_port(work_dir: Path, has_cgroups: bool) -> ChecksPort:
     def make_prober(order: StartCheck) -> Prober:
         # Imported here, so that an agent without checks does not load TLS.
         from ..exec_sessions.target import Targets
-        from .probers import CommandProber, NetworkProber
+        from .probers import CommandProber, ListenerProber, NetworkProber
 
         targets = Targets(work_dir, has_cgroups)
+        if order.purpose == LISTENERS:
+            return ListenerProber(order, targets)
         return CommandProber(order, targets, running) if order.check.kind == COMMAND else NetworkProber(order, targets)
 
     return ChecksPort(make_prober)

@@ -14,7 +14,7 @@ from typing import Protocol
 from ...protocol.errors import Unavailable
 from ...protocol.ids import Address, ContainerId, Principal
 from ...protocol.messages.base import Message
-from ...protocol.messages.containers import ProbeResult, StartCheck, StopChecks
+from ...protocol.messages.containers import LISTENERS, ProbeResult, StartCheck, StopChecks
 from ...protocol.ports import Outlet
 from ...protocol.senders import Sender, may_send
 
@@ -26,6 +26,8 @@ LONG_BATCH_MS = 250
 """Takes the place of BATCH_MS for pauses of at least four times this length."""
 MAX_WAIT_MS = 60_000
 """Longer pauses are divided, because a stopped check stays in its batch until the batch is due."""
+LISTENER_PAUSES_MS = (500, 500, 1_000, 1_000, 2_000, 5_000, 10_000, 10_000, 30_000, 60_000, 180_000, 600_000)
+"""A look at the kernel's table of sockets takes milliseconds, and some ports are never bound."""
 
 Outcome = tuple[int | None, str]
 """`code` and `text` of a ProbeResult."""
@@ -64,7 +66,8 @@ class ChecksPort:
         elif isinstance(message, StartCheck):
             checks = self.checks.setdefault(message.launch.container_id, {})
             if message.purpose not in checks:
-                checks[message.purpose] = self._run(sender, message)
+                run = self._await_listener if message.purpose == LISTENERS else self._run
+                checks[message.purpose] = run(sender, message)
                 self._step([checks[message.purpose]])
 
     def _step(self, batch: list[Generator[int, None, None]]) -> None:
@@ -113,6 +116,23 @@ class ChecksPort:
                     last_code = code
                     last_problem = ""
                 yield from _pause(check.interval_ms)
+
+    def _await_listener(self, agent: Address, order: StartCheck) -> Generator[int, None, None]:
+        """Probe until something listens, and report that only if clients cannot reach it."""
+        container_id = order.launch.container_id
+        with closing(self._make_prober(order)) as prober:
+            for pause_ms in LISTENER_PAUSES_MS:
+                yield from _pause(pause_ms)
+                try:
+                    code, text = yield from _timed(prober.probe(), order.check.timeout_ms)
+                except Unavailable as error:
+                    self._outlet.log("probe_skipped", "info", container=container_id, text=str(error))
+                    continue
+
+                if code:
+                    self._outlet.send(agent, ProbeResult(container_id, LISTENERS, code, text))
+                if code is not None:
+                    return
 
     def _stop(self, container_id: ContainerId) -> None:
         for check in self.checks.pop(container_id, {}).values():

@@ -1,8 +1,7 @@
 """The probes: TCP, HTTP and HTTPS on non-blocking sockets in the agent's own process, and commands.
 
-A probe's socket is made in its task's network namespace. A socket stays in the namespace in which it was created. A
-privileged agent enters the namespace for that one call. Any other agent must first enter the task's user namespace,
-which a process with threads cannot do, so a helper process creates its sockets in batches.
+A probe's socket is made in its task's network. A readiness check of a listed port goes to the address at which clients
+arrive. Any other check only asks whether the program lives, so loopback will do too.
 
 Command probes run as exec sessions and so share the task's container, user and limits.
 """
@@ -15,23 +14,21 @@ import os
 import re
 import socket
 import ssl
-import subprocess
-import sys
 from collections import deque
 from collections.abc import Generator
 from contextlib import closing
-from pathlib import Path
 
 from msgspec.structs import replace
 
 from ...protocol.errors import MesosActorError, Unavailable
 from ...protocol.ids import OperationId
-from ...protocol.messages.containers import StartCheck
+from ...protocol.messages.containers import ONLY_LOOPBACK, StartCheck
 from ...protocol.messages.exec_sessions import ExecResult, ReadExec, SpawnExec
 from ...protocol.messages.values import HTTP, HTTPS, TCP
-from ..confinement.syscalls import CLONE_NEWNET, setns
+from ...protocol.validation.network import is_loopback
 from ..exec_sessions.session import SessionProcess
 from ..exec_sessions.target import Targets
+from ..exec_sessions.task_network import LOOPBACK, LOOPBACK_IPV6, TaskNetwork
 from .port import Probe
 
 MAX_COMMANDS = 128
@@ -100,72 +97,32 @@ def _next_result(results: deque[ExecResult], counts: bool) -> Generator[bool, No
     return results.popleft()
 
 
-BATCH_SOCKETS = 32
-OWN_NAMESPACE = Path("/proc/thread-self/ns/net")
-HELPER = Path(__file__).with_name("socket_helper.py")
-_STREAM = socket.SOCK_STREAM | socket.SOCK_NONBLOCK
+def _loopback_text(port: int, address: str) -> str:
+    return f"port {port} {ONLY_LOOPBACK}, so {address} refuses connections; listen on 0.0.0.0"
 
 
-class TaskSockets:
-    """The source of one check's sockets."""
+class ListenerProber:
+    """Looks where a port is bound, without connecting: a program that has no check expects no probes. The code is None
+    while nothing listens, and 1 if clients cannot reach what does."""
 
     def __init__(self, order: StartCheck, targets: Targets) -> None:
-        self._order = order
-        self._targets = targets
-        self._family = socket.AF_INET6 if order.check.ipv6 else socket.AF_INET
-        #: None until the first probe has looked whether the agent gave the task another network than the host's.
-        self._is_on_host: bool | None = None if order.launch.command.is_on_host_network else False
-        self._namespace: int | None = None
-        self._spare: list[int] = []
+        self._port = order.check.port
+        self._network = TaskNetwork(order.launch, order.pid, targets)
 
-    def take(self) -> Generator[bool, None, socket.socket]:
-        """Return a new non-blocking socket; yields False while it waits. Raises Unavailable."""
-        try:
-            if self._is_on_host is None:
-                self._is_on_host = not self._targets.has_joined_network(self._order.launch)
-            if self._is_on_host:
-                return socket.socket(self._family, _STREAM)
-            if self._namespace is None:
-                self._namespace = self._targets.open_network(self._order.launch, self._order.pid)
-            if not self._spare:
-                try:
-                    return self._create_inside(self._namespace)
-                except PermissionError:
-                    yield from self._ask_helper(self._namespace)
-            return socket.socket(self._family, _STREAM, fileno=self._spare.pop())
-        except (MesosActorError, OSError) as error:
-            raise Unavailable(f"cannot create a socket in the task's network: {error}") from None
+    def probe(self) -> Probe:
+        own_address = yield from self._network.own_address()
+        if own_address in ("", LOOPBACK):
+            return 0, "no other address is listed"
 
-    def _create_inside(self, namespace: int) -> socket.socket:
-        with OWN_NAMESPACE.open("rb", buffering=0) as own:
-            setns(own.fileno(), CLONE_NEWNET)  # proves that this thread may return
-            setns(namespace, CLONE_NEWNET)
-            try:
-                return socket.socket(self._family, _STREAM)
-            finally:
-                setns(own.fileno(), CLONE_NEWNET)
-
-    def _ask_helper(self, namespace: int) -> Generator[bool, None, None]:
-        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        argv = [sys.executable, "-I", "-S", str(HELPER), str(int(self._family)), str(BATCH_SOCKETS)]
-        with ours, theirs, subprocess.Popen(argv, stdin=namespace, stdout=theirs.fileno(), env={}) as helper:
-            theirs.close()
-            try:
-                while helper.poll() is None:
-                    yield False
-            finally:
-                helper.kill()
-            problem, self._spare, _, _ = socket.recv_fds(ours, 1_000, BATCH_SOCKETS)
-        for descriptor in self._spare:
-            os.set_inheritable(descriptor, False)
-        if not self._spare:
-            raise Unavailable(problem.decode().strip() or f"no socket from the helper (status {helper.returncode})")
+        listeners = self._network.listeners(self._port)
+        if not listeners:
+            return None, "nothing listens"
+        if own_address not in listeners and all(map(is_loopback, listeners)):
+            return 1, _loopback_text(self._port, own_address)
+        return 0, "it listens"
 
     def close(self) -> None:
-        """Close the unused sockets and the namespace."""
-        for descriptor in (*self._spare, self._namespace):
-            if descriptor is not None:
-                os.close(descriptor)
+        self._network.close()
 
 
 MAX_RESPONSE_BYTES = 64 << 10
@@ -191,22 +148,49 @@ class NetworkProber:
 
     def __init__(self, order: StartCheck, targets: Targets) -> None:
         self._check = check = order.check
-        self._sockets = TaskSockets(order, targets)
-        self._address = ("::1" if check.ipv6 else "127.0.0.1", check.port)
+        self._network = TaskNetwork(order.launch, order.pid, targets)
+        self._is_for_clients = order.is_for_clients
+        self._loopback = LOOPBACK_IPV6 if check.ipv6 else LOOPBACK
         host = f"{'[::1]' if check.ipv6 else '127.0.0.1'}:{check.port}"
         own = (("Host", host), ("User-Agent", "mesos-actor-check"), ("Accept", "*/*"), ("Connection", "close"))
         headers = {name.lower(): f"{name}: {value}\r\n" for name, value in (*own, *check.headers)}
         self._request = f"GET {check.path} HTTP/1.1\r\n{''.join(headers.values())}\r\n".encode()
 
     def probe(self) -> Probe:
+        port = self._check.port
+        failure = 1 if self._check.kind == TCP else None
+        own_address = (yield from self._network.own_address()) or self._loopback
+        if self._check.ipv6 and ":" not in own_address:
+            own_address = self._loopback  # its author says that it does not serve the listed IPv4 address
+        addresses = (own_address, self._loopback) if self._is_for_clients else (self._loopback, own_address)
+
+        was_refused = False
+        for address in dict.fromkeys(addresses):
+            connection = yield from self._network.socket_for(address)
+            if connection is None:
+                continue
+            try:
+                outcome = yield from self._exchange(connection, address)
+            except ConnectionRefusedError:
+                was_refused = True
+                continue
+            except OSError as error:
+                return failure, f"port {port}: {error.strerror or error}"
+
+            if was_refused and self._is_for_clients:
+                return failure, _loopback_text(port, own_address)
+            return outcome
+        return failure, f"port {port}: {os.strerror(errno.ECONNREFUSED if was_refused else errno.EADDRNOTAVAIL)}"
+
+    def _exchange(self, connection: socket.socket, address: str) -> Probe:
+        """Probe one address, and close the socket. Raises OSError."""
         kind = self._check.kind
         port = self._check.port
-        connection = yield from self._sockets.take()
         try:
             if kind == HTTP:
                 # The handshake's last ACK then travels with the request (HAProxy: `tcp-smart-connect`).
                 connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-            yield from self._connect(connection, waits=kind != HTTP)
+            yield from self._connect(connection, (address, port), waits=kind != HTTP)
             if kind == TCP:
                 return 0, f"port {port}: connected"
             if kind == HTTPS:
@@ -218,28 +202,26 @@ class NetworkProber:
                 except _WOULD_BLOCK:
                     yield True
             code = yield from _read_status(connection, MAX_READS if kind == HTTPS else 1)
-        except OSError as error:
-            return 1 if kind == TCP else None, f"port {port}: {error.strerror or error}"
         finally:
             connection.close()
         return code, f"port {port}: no HTTP response" if code is None else f"HTTP status {code}"
 
-    def _connect(self, connection: socket.socket, waits: bool) -> Generator[bool, None, None]:
+    def _connect(self, connection: socket.socket, address: tuple[str, int], waits: bool) -> Generator[bool, None, None]:
         """Unless it `waits`, the first `send` waits for the connection, or raises the connection's error."""
-        number = connection.connect_ex(self._address)
-        if number == errno.EADDRNOTAVAIL and not self._check.ipv6:
+        number = connection.connect_ex(address)
+        if number == errno.EADDRNOTAVAIL:
             raise Unavailable("the host has no free local port")
         # On loopback, the handshake is normally complete when the first call returns.
         if number == errno.EINPROGRESS:
             if not waits:
                 return
-            while (number := connection.connect_ex(self._address)) == errno.EALREADY:
+            while (number := connection.connect_ex(address)) == errno.EALREADY:
                 yield True
         if number:
             raise OSError(number, os.strerror(number))
 
     def close(self) -> None:
-        self._sockets.close()
+        self._network.close()
 
 
 def _read_status(connection: socket.socket, reads: int) -> Generator[bool, None, int | None]:

@@ -25,6 +25,7 @@ from ...protocol.messages.exec_sessions import (
     EndAttachment,
     ExecResult,
     OpenAttachment,
+    OpenForward,
     ReadExec,
     SendSignal,
     SpawnExec,
@@ -38,6 +39,7 @@ from ..output.files import STREAMS
 from ..pipeline.command import CommandError
 from ..portable_calls import pidfd_send_signal
 from ..sandbox import ReadError, read_piece
+from .forwarding import Forwarding
 from .session import SessionProcess, Streams
 from .target import Targets
 
@@ -110,7 +112,8 @@ class Attachment(Streams):
 
 MAX_ENGINE_THREADS = 4
 ACCEPTS: Mapping[type[Message], Sender] = dict.fromkeys(
-    (SpawnExec, OpenAttachment, EndAttachment, SendSignal, ReadExec, WriteExec, ControlExec, CloseExec), Sender.PORT
+    (SpawnExec, OpenAttachment, OpenForward, EndAttachment, SendSignal, ReadExec, WriteExec, ControlExec, CloseExec),
+    Sender.PORT,
 )
 
 
@@ -128,7 +131,7 @@ class ExecPort:
     def on_message(self, sender: Address, cause: str, principal: Principal, message: Message) -> None:
         if not may_send(ACCEPTS, principal, message):
             self._outlet.log("unexpected_message", "warning", kind=type(message).__name__, sender=sender)
-        elif isinstance(message, SpawnExec | OpenAttachment | SendSignal):
+        elif isinstance(message, SpawnExec | OpenAttachment | OpenForward | SendSignal):
             self._begin(sender, message)
         elif isinstance(message, EndAttachment) and message.session in self._sessions:
             self._sessions[message.session].end(message.wait_status)
@@ -137,7 +140,7 @@ class ExecPort:
         elif isinstance(message, ReadExec | WriteExec | ControlExec) and message.session in self._sessions:
             self._sessions[message.session].on_request(message)
 
-    def _begin(self, agent: Address, request: SpawnExec | OpenAttachment | SendSignal) -> None:
+    def _begin(self, agent: Address, request: SpawnExec | OpenAttachment | OpenForward | SendSignal) -> None:
         send = functools.partial(self._outlet.send, agent)
         targets = Targets(self._work_dir, self._has_cgroups)
         name, action = (
@@ -148,6 +151,8 @@ class ExecPort:
                 self._sessions[name] = SessionProcess(request, targets, send)
             elif isinstance(request, OpenAttachment):
                 self._sessions[name] = Attachment(request, targets, send)
+            elif isinstance(request, OpenForward):
+                self._sessions[name] = Forwarding(request, targets, send, self._sessions.values())
             elif container := targets.engine_name(request.launch):
                 sent = asyncio.get_running_loop().run_in_executor(
                     _engine_threads(), _signal_in_engine, container, request

@@ -101,11 +101,20 @@ class Targets:
         """Whether the container runs on the agent's bridge network. Raises MesosActorError or OSError."""
         return "net" in ExecContexts(self._work_dir).read(launch.container_id).confine.get("joined", ())
 
+    def container_address(self, launch: LaunchContainer) -> str:
+        """Return the container's address on the agent's bridge, if it has one. Raises MesosActorError or OSError."""
+        return ExecContexts(self._work_dir).read(launch.container_id).env.get(environment.CONTAINER_IP, "")
+
+    def network_pid(self, launch: LaunchContainer, pid: int) -> int:
+        """Return a process that is in the container's network namespace. Raises MesosActorError or OSError."""
+        if not ExecContexts(self._work_dir).read(launch.container_id).confine:
+            return pid
+        with self.open(launch, pid) as target:
+            return target.pid
+
     def open_network(self, launch: LaunchContainer, pid: int) -> int:
         """Return a descriptor of the container's own network namespace. Raises MesosActorError or OSError."""
-        if ExecContexts(self._work_dir).read(launch.container_id).confine:
-            with self.open(launch, pid) as target:
-                pid = target.pid
+        pid = self.network_pid(launch, pid)
         descriptor = os.open(f"/proc/{pid}/ns/net", os.O_RDONLY)
         if os.path.samestat(os.fstat(descriptor), Path("/proc/self/ns/net").stat()):
             os.close(descriptor)

@@ -429,6 +429,12 @@ class TemplatesRendered(Message, frozen=True):
 # -- the port `checks`, which probes running tasks ------------------------------------------------------------------
 
 
+LISTENERS = "listeners"
+"""The purpose of the agent's own look at where a service listens, if no readiness check connects to it."""
+ONLY_LOOPBACK = "listens only on loopback"
+"""A part of the text with which either reports that."""
+
+
 class StartCheck(Message, frozen=True):
     """Tells the port to probe a container until StopChecks. A repeat changes nothing."""
 
@@ -438,6 +444,8 @@ class StartCheck(Message, frozen=True):
     purpose: str
     check: Check
     """Its `delay_ms` counts from now."""
+    is_for_clients: bool = False
+    """A probe passes only at the address where clients arrive, not on loopback."""
 
 
 class StopChecks(Message, frozen=True):

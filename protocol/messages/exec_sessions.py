@@ -1,4 +1,4 @@
-"""Exec sessions: commands that a client runs in the container of a running task, attachments, and signals.
+"""Exec sessions: commands that a client runs in the container of a running task, attachments, forwards and signals.
 
 A client sends requests to the agent, which checks them and forwards them to its port `exec`. Every request is answered
 by ExecResult or Refused, and can be repeated safely.
@@ -12,6 +12,8 @@ from .values import Command
 
 CHUNK_BYTES = 64 << 10
 """Limit on the input of one WriteExec and the output of one ExecResult."""
+BATCH_BYTES = 256 << 10
+"""The same for a forward."""
 
 
 class Window(Value, frozen=True):
@@ -45,6 +47,18 @@ class AttachContainer(Message, frozen=True):
     """Whether the session writes to the container's terminal and resizes it. Needs `Command.terminal`."""
     from_start: bool = False
     """Whether the session also gets the earlier output."""
+
+
+class StartForward(Message, frozen=True):
+    """Starts a session that carries TCP connections to a port of a command task. Authorized like StartExec. Its input
+    and output are the batches of runtime/multiplexer.py, and a signal ends it. The answer's `data` is the port, as a
+    NamedPort in JSON."""
+
+    operation_id: Id[OperationId]
+    session: Id[str]
+    container_id: Id[ContainerId]
+    port: Id[str] = ""
+    """The name or the number of one of the task's ports; empty: the first. In a network of its own, any number."""
 
 
 class SignalContainer(Message, frozen=True):
@@ -122,8 +136,22 @@ class OpenAttachment(Message, frozen=True):
     from_start: bool = False
 
 
+class OpenForward(Message, frozen=True):
+    """Tells the port `exec` to carry out a StartForward that the agent has authorized. Answer: ExecResult."""
+
+    operation_id: OperationId
+    session: str
+    launch: LaunchContainer
+    pid: int
+    port: int
+    """In the task's network."""
+    refusal_on_host: str = ""
+    """Set if that port of the host is not the task's. Only the port `exec` knows which network the task was given."""
+
+
 class EndAttachment(Message, frozen=True):
-    """Tells the port `exec` that the container of an attachment has exited. The session ends after its last output."""
+    """Tells the port `exec` that the container of an attachment or a forward has exited. The session ends after its
+    last output."""
 
     session: str
     wait_status: int

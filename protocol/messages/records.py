@@ -155,6 +155,8 @@ class CheckState(Value, frozen=True):
     """Why the health check has killed the task; empty if it has not."""
     unreported: tuple[str, str] | None = None
     """The purpose and the message of the newest result that still needs a status update."""
+    is_on_loopback: bool = False
+    """The last reported failure of the readiness check was that the task listens only on loopback."""
 
 
 class StreamRecord(Record, frozen=True):

@@ -94,7 +94,7 @@ class Check(Value, frozen=True):
     env: Few[tuple[Text, Text]] = ()
     """Names and values of further variables for the command."""
     port: int = 0
-    """A port on the loopback address of the task's network namespace."""
+    """A port in the task's network, on loopback or the task's address. Readiness of its main port needs the latter."""
     path: Text = "/"
     """What `http` and `https` ask for."""
     ipv6: bool = False

@@ -5,7 +5,7 @@ from __future__ import annotations
 from ...features.mesos_api.encoding.codec import READERS
 from ...protocol.ids import Address, Principal, node_of
 from ...protocol.messages.containers import LaunchContainer
-from ...protocol.messages.exec_sessions import OpenAttachment, SendSignal, SpawnExec
+from ...protocol.messages.exec_sessions import OpenAttachment, OpenForward, SendSignal, SpawnExec
 from ...protocol.messages.http import HttpRequest, HttpResponse
 from ...protocol.ownership import TRUSTED
 from ..cluster.cluster import SimCluster
@@ -45,13 +45,13 @@ class ExecStaysWithinTask(KnowsTheRules):
     limits."""
 
     name = "exec-stays-within-task"
-    looks_at = (*KnowsTheRules.looks_at, SpawnExec, OpenAttachment, SendSignal)
+    looks_at = (*KnowsTheRules.looks_at, SpawnExec, OpenAttachment, OpenForward, SendSignal)
 
     def look(self, event: Event) -> None:
         super().look(event)
         spawn = event.message
         agent = self.agent_on(event.host)
-        if not isinstance(spawn, SpawnExec | OpenAttachment | SendSignal):
+        if not isinstance(spawn, SpawnExec | OpenAttachment | OpenForward | SendSignal):
             return
         if agent is None or event.sender != "/agent" or not agent.up:
             return

@@ -13,6 +13,7 @@ from ...isolation.pipeline.helper_process import FetchError
 from ...protocol.ids import Address, ContainerId, Principal, local
 from ...protocol.messages.base import Message
 from ...protocol.messages.containers import (
+    LISTENERS,
     DiskSpace,
     LookAtDisk,
     MeasureSandboxes,
@@ -28,6 +29,7 @@ from ...protocol.messages.exec_sessions import (
     EndAttachment,
     ExecResult,
     OpenAttachment,
+    OpenForward,
     ReadExec,
     SendSignal,
     SpawnExec,
@@ -47,13 +49,14 @@ _LOOK_US = int(FULL_LOOK_S * 1_000_000)
 
 # The simulated port `exec`. Every session behaves like `cat`: it copies its input and exits at the end of it.
 #
-# Attachments echo their input until the container exits. A nested container runs until it gets a signal.
+# Attachments and forwards echo their input until the container exits.
+# A nested container runs until it gets a signal.
 
 
 class FakeSession(msgspec.Struct):
     """One session and all the input that it has received."""
 
-    spawn: SpawnExec | OpenAttachment
+    spawn: SpawnExec | OpenAttachment | OpenForward
     wait_status: int | None
     data: bytes = b""
     reading: ReadExec | None = None
@@ -67,8 +70,8 @@ class FakeExec(AnsweringPort):
         self.sessions: dict[str, FakeSession] = {}
 
     def answers(self, message: Message) -> Iterator[Message]:
-        if isinstance(message, SpawnExec | OpenAttachment):
-            lasts = isinstance(message, OpenAttachment) or message.nested_id or message.launch.command.input
+        if isinstance(message, SpawnExec | OpenAttachment | OpenForward):
+            lasts = not isinstance(message, SpawnExec) or message.nested_id or message.launch.command.input
             self.sessions[message.session] = FakeSession(message, None if lasts else 0)
             yield ExecResult(message.operation_id, message.session)
         elif isinstance(message, SendSignal):
@@ -125,6 +128,8 @@ class FakeProber:
         self._probes = probes
 
     def probe(self) -> Probe:
+        if self._order.purpose == LISTENERS:
+            return 0, "a simulated task listens on all addresses"
         while (passes := self._probes(self._order)) is None:
             yield True
         good, bad = (200, 503) if self._order.check.kind in (HTTP, HTTPS) else (0, 1)

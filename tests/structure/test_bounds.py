@@ -18,6 +18,7 @@ from mesos_actor.protocol.messages.exec_sessions import (
     ReadExec,
     SignalContainer,
     StartExec,
+    StartForward,
     WriteExec,
 )
 from mesos_actor.protocol.messages.operations import (
@@ -32,7 +33,7 @@ from mesos_actor.protocol.resources.bundle import Attribute, Resource
 MODULES = {module.__name__ for module in (agents, clients, executors, jobs, scheduler, watching)}
 FROM_OUTSIDE: list[type[Message]] = [cls for cls in MESSAGES.values() if cls.__module__ in MODULES]
 FROM_OUTSIDE += [ReadFile, WriteFile, FileData, StartExec, ReadExec, WriteExec, ControlExec, ExecResult]
-FROM_OUTSIDE += [AttachContainer, SignalContainer]
+FROM_OUTSIDE += [AttachContainer, StartForward, SignalContainer]
 FROM_OUTSIDE += [AcknowledgeOperation, ApplyOperations, ChangeResources, OperationUpdate, ReconcileOperations]
 """All but what travels between masters, and between an actor and the ports of its own process."""
 KNOWN = JUDGED.keys() | PASSED_ON

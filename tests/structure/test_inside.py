@@ -77,6 +77,7 @@ JOINS = {
     "privacy/plan.secret_mounts": "a validated name of a secret, and a target within the container's root",
     "privacy/secret_files.remove": "a `directory_name` in the agent's own directory; `remove_all` follows no link",
     "exec_sessions/target.open_network": "a number in /proc",
+    "exec_sessions/task_network.listeners": "a number in /proc",
     "pipeline/volumes.source_of": "one checked name, which the agent and the launcher open by open_inside",
     "exec_sessions/engine_supervisor._is_in_container": "a number in /proc",
     "exec_sessions/target.plan": "a cgroup that the kernel named; a sandbox that is entered with the task's rights",

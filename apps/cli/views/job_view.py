@@ -19,7 +19,7 @@ from ...terminal.table import WIDE, Column, View
 from ..names import Target, chosen_tasks, label, read_history, runs_of, tasks_of
 from ..output import print_object
 from .queue_view import queue_text, starts_in
-from .tables import ends_in, progress_of, resource_columns, scalars
+from .tables import ends_in, progress_of, resource_columns, scalars, task_reason
 
 if TYPE_CHECKING:
     from ....protocol.rows import Amounts
@@ -102,7 +102,7 @@ TASKS: Sequence[Column[TaskRow]] = [
     Column("HOST", lambda task: task["hostname"]),
     Column("CPU TIME", lambda task: cpu_time(task.get("cpu_time_ms")), right=True, optional=1),
     Column("MEM", lambda task: size(_memory_bytes(task)) if _memory_bytes(task) else "", right=True, optional=1),
-    Column("REASON", lambda task: "" if task["state"] in ("FINISHED", "RUNNING") else task["message"], prose=True),
+    Column("REASON", task_reason, prose=True),
 ]
 
 

@@ -100,7 +100,8 @@ def _task_state(row: TaskRow) -> str:
     return row["state"] + {True: ",healthy", False: ",unhealthy", None: ""}[row["healthy"]]
 
 
-def _task_reason(row: TaskRow) -> str:
+def task_reason(row: TaskRow) -> str:
+    """Return what is wrong with a task; empty if nothing is."""
     is_well = row["state"] == "FINISHED" or row["healthy"]
     return "" if is_well else row["message"] or row["reason"]
 
@@ -142,7 +143,7 @@ TASKS: Sequence[Column[TaskRow]] = [
     Column("PORTS", lambda task: task["resources"].get("ports", ""), optional=WIDE),
     Column("ROLE", lambda task: task["role"], optional=3),
     Column("FRAMEWORK", lambda task: task["framework_id"], optional=WIDE),
-    Column("REASON", _task_reason, prose=True),
+    Column("REASON", task_reason, prose=True),
 ]
 OFFERS: Sequence[Column[OfferRow]] = [
     Column("OFFER", lambda offer: offer["offer_id"], optional=3),

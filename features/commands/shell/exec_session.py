@@ -34,6 +34,7 @@ from ....runtime.agent_client import result_of
 from ....runtime.client import Client, new_id
 
 T = TypeVar("T")
+Request = StartExec | AttachContainer | ReadExec | WriteExec | ControlExec
 
 REPEAT_S = 5.0
 """Interval of keep-alives, and of repeats of an unanswered request. The agent's lease is six times as long."""
@@ -60,6 +61,17 @@ class DetachKeys:
         return data.removesuffix(self._held)
 
 
+async def ask_until_answered(client: Client, agent: Address, request: Request, limit_s: float = math.inf) -> ExecResult:
+    """Repeat a session's request. Raises Unavailable after `limit_s`, and MesosActorError for a refusal."""
+    deadline = time.monotonic() + limit_s
+    while (left_s := deadline - time.monotonic()) > 0:
+        answer = await client.ask(agent, request, request.operation_id, min(REPEAT_S, left_s))
+        if (result := result_of(answer)) is not None:
+            return result
+        await asyncio.sleep(RECONNECT_S)
+    raise Unavailable(f"the agent at {agent} did not answer within {limit_s:g} s")
+
+
 class ExecSession:
     """One session. `shown` returns the bytes to write to a descriptor for a piece of output, and the input is read from
     the descriptor `source`. The methods raise Unavailable, and MesosActorError for a refusal."""
@@ -73,17 +85,9 @@ class ExecSession:
         self._shown = shown
         self._source = source
 
-    async def ask(
-        self, request: StartExec | AttachContainer | ReadExec | WriteExec | ControlExec, limit_s: float = math.inf
-    ) -> ExecResult:
+    async def ask(self, request: Request, limit_s: float = math.inf) -> ExecResult:
         """Repeat the request until it is answered."""
-        deadline = time.monotonic() + limit_s
-        while (left_s := deadline - time.monotonic()) > 0:
-            answer = await self._client.ask(self._agent, request, request.operation_id, min(REPEAT_S, left_s))
-            if (result := result_of(answer)) is not None:
-                return result
-            await asyncio.sleep(RECONNECT_S)
-        raise Unavailable(f"the agent at {self._agent} did not answer within {limit_s:g} s")
+        return await ask_until_answered(self._client, self._agent, request, limit_s)
 
     async def run(self, interactive: bool) -> int:
         """Return a shell's status. Reads and writes wait without limit; the keep-alives notice a silent agent."""

@@ -20,19 +20,21 @@ from unittest.mock import Mock
 import psutil
 import pytest
 
-from mesos_actor.isolation.checks import probers
 from mesos_actor.isolation.checks.factory import checks_port
-from mesos_actor.isolation.checks.port import Outcome
+from mesos_actor.isolation.checks.port import Outcome, Prober
 from mesos_actor.isolation.checks.probers import (
     MAX_READS,
     MAX_RESPONSE_BYTES,
     MAX_STATUS_BYTES,
+    ListenerProber,
     NetworkProber,
-    TaskSockets,
     _read_status,
 )
+from mesos_actor.isolation.exec_sessions import task_network
 from mesos_actor.isolation.exec_sessions.target import Targets
+from mesos_actor.isolation.exec_sessions.task_network import TaskNetwork
 from mesos_actor.isolation.pipeline.records import ExecContext, ExecContexts
+from mesos_actor.protocol.environment import HOST_IP
 from mesos_actor.protocol.errors import Unavailable
 from mesos_actor.protocol.ids import ContainerId, Principal
 from mesos_actor.protocol.messages.containers import LaunchContainer, ProbeResult, StartCheck
@@ -56,7 +58,11 @@ sys.stdin.read()
 def probe(check: Check, pid: int = 0) -> Outcome:
     command = Command(("x",), container=ContainerSpec(network="own") if pid else None)
     order = StartCheck(LaunchContainer(ContainerId("c"), FRAMEWORK, command, Resources()), pid, HEALTH, check)
-    with contextlib.closing(NetworkProber(order, Targets(Path("/nonexistent"), False))) as prober:
+    return outcome_of(NetworkProber(order, Targets(Path("/nonexistent"), False)))
+
+
+def outcome_of(prober: Prober) -> Outcome:
+    with contextlib.closing(prober):
         steps = prober.probe()
         with pytest.raises(StopIteration) as end:
             for _ in range(PATIENCE_S * 200):
@@ -69,9 +75,9 @@ def probe(check: Check, pid: int = 0) -> Outcome:
 def test_a_task_that_was_kept_off_the_hosts_network_is_never_probed_there(tmp_path: Path) -> None:
     launch = LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources())
     ExecContexts(tmp_path).write(launch.container_id, ExecContext(confine={"joined": {"net": "/run/netns/c"}}))
-    sockets = TaskSockets(StartCheck(launch, os.getpid(), HEALTH, Check("tcp", port=1)), Targets(tmp_path, False))
+    network = TaskNetwork(launch, os.getpid(), Targets(tmp_path, False))
     with pytest.raises(Unavailable, match="in the task's network"):
-        next(sockets.take())
+        next(network.socket_for("127.0.0.1"))
 
 
 @contextlib.contextmanager
@@ -138,7 +144,7 @@ def test_a_probe_connects_in_the_tasks_namespace(monkeypatch: pytest.MonkeyPatch
     if subprocess.run(["unshare", "-Urn", "true"], check=False).returncode:
         pytest.skip("this host allows no user namespaces")
     if uses_helper:
-        monkeypatch.setattr(probers, "setns", Mock(side_effect=PermissionError))
+        monkeypatch.setattr(task_network, "setns", Mock(side_effect=PermissionError))
     argv = ["unshare", "-Urn", sys.executable, "-c", LISTENER]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as task:
         assert task.stdout is not None and task.stdout.readline() == b"listening\n"
@@ -191,3 +197,33 @@ def test_a_probes_headers_replace_its_own() -> None:
 
     assert request.lower().count(b"host:") == 1
     assert b"\r\nhost: example.com\r\n" in request and request.endswith(b"\r\nX-Token: a b\r\n\r\n")
+
+
+@pytest.mark.parametrize(
+    ("listed", "bound", "answers"),
+    [
+        ("127.0.0.2", "127.0.0.1", False),
+        ("127.0.0.2", "127.0.0.2", True),
+        ("127.0.0.2", "0.0.0.0", True),
+        ("localhost", "127.0.0.1", True),
+    ],
+)
+def test_only_readiness_needs_the_listed_address(listed: str, bound: str, answers: bool, tmp_path: Path) -> None:
+    launch = LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources(), default_env={HOST_IP: listed})
+    targets = Targets(tmp_path, False)
+    with socket.create_server((bound, 0)) as server:
+        check = Check("tcp", port=server.getsockname()[1])
+        for_clients = StartCheck(launch, 0, "", check, is_for_clients=True)
+
+        assert outcome_of(NetworkProber(StartCheck(launch, 0, HEALTH, check), targets))[0] == 0
+        for prober in (NetworkProber(for_clients, targets), ListenerProber(for_clients, targets)):
+            code, text = outcome_of(prober)
+            assert (code == 0) == answers
+            assert ("listens only on loopback" in text) != answers
+
+
+def test_an_announced_address_of_another_machine_gets_no_socket(tmp_path: Path) -> None:
+    launch = LaunchContainer(ContainerId("c"), FRAMEWORK, Command(("x",)), Resources())
+    with pytest.raises(StopIteration) as end:
+        next(TaskNetwork(launch, 0, Targets(tmp_path, False)).socket_for("198.51.100.77"))
+    assert end.value.value is None

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from mesos_actor.actors.actor import Actor, Context
+from mesos_actor.actors.agent_parts.exec_sessions import MAX_SESSIONS_PER_PRINCIPAL
 from mesos_actor.actors.executor import Executor
 from mesos_actor.actors.framework import command_task, executor_task
 from mesos_actor.actors.registry_client import MAX_REQUESTS
@@ -19,7 +20,7 @@ from mesos_actor.protocol.messages.access import AccessRule, ChangeAccess
 from mesos_actor.protocol.messages.base import Message
 from mesos_actor.protocol.messages.clients import KillByOperator, Query
 from mesos_actor.protocol.messages.containers import STDIN, ReadFile, WriteFile
-from mesos_actor.protocol.messages.exec_sessions import StartExec
+from mesos_actor.protocol.messages.exec_sessions import StartExec, StartForward
 from mesos_actor.protocol.messages.raft import ReadRegistry, RegistryPiece
 from mesos_actor.protocol.messages.scheduler import (
     Accept,
@@ -115,6 +116,27 @@ def test_sessions_end_with_the_right_to_them() -> None:
     port: Any = agent.host.port("exec")
     assert list(port.sessions) == ["oscar"]
     assert "may not use the role 'ads'" in start("alice", "again").text
+
+
+def test_forwards_have_the_rights_of_exec_and_a_bound_of_their_own() -> None:
+    sim = teams()
+    change_table(sim, rule("olga", rights="view"))
+    task = task_of(sim, "ads")
+    address = sim.leader.cluster.agents[task.agent_id].address
+    port: Any = next(agent for agent in sim.agents if agent.agent_id == task.agent_id).host.port("exec")
+
+    def forward(principal: str, name: str) -> Any:
+        return ask(sim, principal, StartForward(ID, name, task.container_id, "22"), address)
+
+    assert forward("wendy", "hidden").reason == "unknown-container"
+    assert forward("olga", "seen").reason == "unauthorized"
+    assert not any(forward("alice", str(number)).error for number in range(MAX_SESSIONS_PER_PRINCIPAL))
+    assert all(session.spawn.refusal_on_host for session in port.sessions.values())
+    assert forward("alice", "more").reason == "full"
+    assert not ask(sim, "alice", StartExec(ID, "exec", task.container_id, Command(("cat",))), address).error
+
+    change_table(sim, *ALICE_MOVES)
+    assert not port.sessions
 
 
 def test_a_former_member_does_not_dispute_her_old_teams_names() -> None:

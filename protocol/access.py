@@ -17,7 +17,7 @@ from typing import NamedTuple
 import msgspec
 
 from .fair_bounds import is_full_for
-from .ids import Principal, Role, qualified_name
+from .ids import Principal, Role
 from .messages.access import AccessRule, AccessTable
 from .messages.values import Command, FrameworkInfo, Task
 from .ownership import TRUSTED, may_act_for
@@ -169,11 +169,6 @@ class Access:
         """Whether `principal` may see a framework, and its tasks, offers, labels, events and usage."""
         return self.sees_all(principal) or self._is_in_team(principal, framework)
 
-    def share_names(self, first: FrameworkInfo, other: FrameworkInfo) -> bool:
-        """Whether two jobs need different names: the owner of one sees the other, or their qualified names are one."""
-        is_seen = self.may_see(first.principal, other) or self.may_see(other.principal, first)
-        return is_seen or qualified_name("", first.roles) == qualified_name("", other.roles)
-
     def may_see_role(self, principal: str, role: str) -> bool:
         """Whether `principal` may see a role's weight, quota and usage: its own roles, their parents, and `*`."""
         if self.sees_all(principal) or role == DEFAULT_ROLE or self._covers(principal, role):
@@ -199,6 +194,13 @@ class Access:
         if may_act_for(framework.principal, Principal(principal)):
             return True
         return self.has(principal, right) and self.may_see(principal, framework)
+
+    def may_take_over(self, principal: str, framework: FrameworkInfo) -> bool:
+        """Whether the owner of a job has lost its role, and `principal` can run it. The cluster's key cannot: the job
+        would gain all rights."""
+        if principal in TRUSTED or not self.lost_role_error(framework.principal, framework.roles):
+            return False
+        return self.may_run_as(principal, "") and all(self._covers(principal, role) for role in framework.roles)
 
     def team_in_role(self, principal: str, role: str) -> str:
         """The team of the principal's work in `role`: the top-level role, or in the role `*` the principal's own team.

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from ..protocol.access import ORDER_RIGHTS
-from ..protocol.ids import Principal, dns_name
+from ..protocol.ids import Principal, dns_name, qualified_name
 from ..protocol.messages.jobs import MAX_CHUNKS, Job, is_batch
 from ..protocol.messages.registry import (
     FIRST_VERSION,
@@ -22,8 +22,10 @@ from ..protocol.messages.registry import (
     RemoveKeys,
     SetAccess,
     SetSecret,
+    TransferJob,
     UpdateFramework,
 )
+from ..protocol.messages.values import FrameworkInfo
 from ..protocol.ownership import INVITED_PRINCIPAL, may_act_for
 from .accounts import size_of
 from .registry_records import RegistryState
@@ -98,6 +100,9 @@ def ownership_error(state: RegistryState, command: Command, principal: Principal
             if record is not None and isinstance(command, RemoveFramework):
                 allowed = state.access.may(principal, "kill", record.info)
             text = f"Framework {command.framework_id} belongs to another principal than '{principal}'"
+        case TransferJob():
+            allowed = may_act_for(command.principal, principal)
+            text = f"'{principal}' cannot give a job to '{command.principal}'"
         case SetSecret():
             text = state.access.roles_error(principal, [command.path.rpartition("/")[0]]) or ""
             allowed = not text
@@ -124,6 +129,17 @@ BATCH_ADMISSION_PERCENT = 70
 """From version 7 on, batches stop here, in a principal's space and in everybody's, so that a service still fits."""
 
 
+def _share_names(state: RegistryState, first: FrameworkInfo, other: FrameworkInfo) -> bool:
+    """Whether two jobs need different names: those of one top-level role do."""
+    first_ending = qualified_name("", first.roles)
+    other_ending = qualified_name("", other.roles)
+    if state.version >= 7:
+        return dns_name(first_ending) == dns_name(other_ending)
+
+    is_seen = state.access.may_see(first.principal, other) or state.access.may_see(other.principal, first)
+    return is_seen or first_ending == other_ending
+
+
 def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | None:
     """Return the framework that the command refers to by operation or unique name; None if it needs a new one."""
     info = command.admit.info
@@ -135,13 +151,11 @@ def existing_job(state: RegistryState, command: CreateJob) -> FrameworkRecord | 
     if scope is None:
         return None
     named = (record for record in state.frameworks.values() if not record.removed and record.info.name == info.name)
-    jobs = (
-        record
-        for record in named
-        if record.job and record.job.kind == kind and state.access.share_names(record.info, info)
-    )
+    jobs = (record for record in named if record.job and record.job.kind == kind)
     if scope == "principal":
         jobs = (record for record in jobs if record.info.principal == info.principal)
+    else:
+        jobs = (record for record in jobs if _share_names(state, record.info, info))
     return min(jobs, key=lambda record: (record.info.principal != info.principal, record.framework_id), default=None)
 
 
@@ -156,7 +170,7 @@ def job_name_conflict(state: RegistryState, command: CreateJob) -> str | None:
         for record in state.frameworks.values()
         if not record.removed and record.job and record.job.properties.has_copies
     )
-    for service in (service for service in services if state.access.share_names(service.info, info)):
+    for service in (service for service in services if _share_names(state, service.info, info)):
         if service is not own and dns_name(service.info.name) == dns_name(info.name):
             return f"name: {info.name!r} and the service {service.info.name!r} are one name in DNS; choose another"
     return None

@@ -216,6 +216,8 @@ class RegistryState:
         before = self.frameworks.get(record.framework_id)
         needed = size_of(record) - size_of(before)
         taken = sum(account.live_bytes for account in self.team_accounts(principal))
+        if before is not None and before.info.principal not in self.access.teammates(principal):
+            taken += size_of(before)  # it comes from another team's account
         if max_bytes and taken + needed > max_bytes:
             return (
                 f"The frameworks of '{principal}' take {taken} bytes of the registry, and this would be {needed} more;"

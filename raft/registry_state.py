@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from ..protocol import audit, passed_variables
 from ..protocol.errors import InvalidInput
-from ..protocol.ids import AgentId, Principal, agent_id, framework_id, role_error
+from ..protocol.ids import AgentId, OperationId, Principal, agent_id, framework_id, role_error
 from ..protocol.keys import PUBLIC_KEY, UNKNOWN_INVITATION, key_id, redemption_error
 from ..protocol.messages.access import MAX_SECRET_BYTES
 from ..protocol.messages.bounds import MAX_OUTCOME_BYTES
@@ -65,6 +65,7 @@ from ..protocol.messages.registry import (
     SetSecret,
     SetWeight,
     TimeLimitsRecord,
+    TransferJob,
     UpdateAgent,
     UpdateFramework,
     WeightRecord,
@@ -295,7 +296,7 @@ def _count_error(state: RegistryState, job: Job | None) -> str | None:
     return f"The registry holds {others} frameworks, the most it may" if others >= state.max_frameworks else None
 
 
-def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFramework) -> str | None:
+def _bound_error(state: RegistryState, new: FrameworkRecord, command: AdmitFramework | TransferJob) -> str | None:
     """Why this framework would exceed its principal's limits, or None."""
     accounts = state.team_accounts(new.info.principal)
     holder = state.access.holder_text(new.info.principal)
@@ -430,6 +431,30 @@ def _set_job_wait(state: RegistryState, _cluster: ClusterRecord, command: SetJob
     if record is None or record.removed or record.job is None or record.job.next_index != command.next_index:
         return Applied()  # the wait is over already
     return _put_job(state, record, replace(record.job, wait=command.wait), command.max_bytes)
+
+
+def _transfer_job(state: RegistryState, _cluster: ClusterRecord, command: TransferJob) -> Applied | NotApplied:
+    record = state.frameworks.get(command.framework_id)
+    owner = command.principal
+    text = f"Job {command.framework_id} is no service or cron job of your team whose owner has left it"
+    if record is None or record.removed or record.job is None or not record.job.can_change_owner:
+        return NotApplied("unauthorized", text)
+    if record.info.principal == owner:
+        return Applied((record,))
+    if not state.access.may_take_over(owner, record.info):
+        return NotApplied("unauthorized", text)
+
+    user = record.info.user if state.access.may_run_as(owner, record.info.user) else ""
+    info = state.access.owned_by(owner, replace(record.info, user=user))
+    # The former owner chose the operation id, and the new one may use the same.
+    changed = replace(record, info=info, operation_id=OperationId(""))
+    problem = _bound_error(state, changed, command)
+    if problem:
+        return NotApplied("full", problem)
+
+    state.by_operation.pop(state.operation(record.info, record.operation_id), None)
+    state.put(changed)
+    return Applied((changed,), state.make_room(owner, command.max_bytes))
 
 
 def _put_job(state: RegistryState, record: FrameworkRecord, job: Job, max_bytes: int) -> Applied | NotApplied:
@@ -664,6 +689,7 @@ _APPLY: dict[type, Callable[[RegistryState, ClusterRecord, Any], Applied | NotAp
     RemoveFramework: _remove_framework,
     CreateJob: _create_job,
     AppendToJob: _append_to_job,
+    TransferJob: _transfer_job,
     SetJobWait: _set_job_wait,
     SetWeight: _set_weight,
     SetPastUse: _set_past_use,

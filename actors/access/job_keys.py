@@ -12,7 +12,7 @@ from ...protocol.ids import FrameworkId
 from ...protocol.job_keys import SECRET_PREFIX
 from ...protocol.keys import key_id
 from ...protocol.messages.access import SecretValue
-from ...protocol.messages.registry import AddJobKey, RemoveKeys
+from ...protocol.messages.registry import AddJobKey, KeyRecord, RemoveKeys
 from ...protocol.ownership import TRUSTED
 from ..actor import SECOND_US, Context
 from ..composition import timer
@@ -43,7 +43,11 @@ class JobKeys(TermPart):
 
         if not (keys := self.cluster.secrets.keys()):
             return ()
-        seed = hashlib.blake2b(framework.framework_id.encode(), digest_size=32, key=keys[0], person=b"job key").digest()
+
+        subject: str = framework.framework_id
+        if framework.job is not None and not framework.operation_id:  # taken over: a former owner knows the old key
+            subject += f" {framework.info.principal}"
+        seed = hashlib.blake2b(subject.encode(), digest_size=32, key=keys[0], person=b"job key").digest()
         public = _z85(bytes(PrivateKey(seed).public_key))
         if (name := key_id(public)) not in self.table.keys and name not in self._wanted:
             self._wanted[name] = AddJobKey(framework.framework_id, public, ctx.now_us)
@@ -72,7 +76,7 @@ class JobKeys(TermPart):
         }
         held = [key for key in keys.values() if key.framework_id]
         writes: list[AddJobKey | RemoveKeys] = [
-            RemoveKeys(key.key_id) for key in held if not is_valid(key.framework_id)
+            RemoveKeys(key.key_id) for key in held if not is_valid(key.framework_id) or self._is_of_former_owner(key)
         ]
         writes += self._wanted.values()
         for command in writes[:MAX_WRITES]:
@@ -80,6 +84,9 @@ class JobKeys(TermPart):
                 self.registry.propose(ctx, command, command)
         if held or self._wanted:
             self.watch(ctx)
+
+    def _is_of_former_owner(self, key: KeyRecord) -> bool:
+        return key.invited_by != self.cluster.frameworks[FrameworkId(key.framework_id)].info.principal
 
 
 def _z85(data: bytes) -> str:

@@ -1,7 +1,7 @@
 """The `endpoints` query: the addresses of a service's ready tasks, derived from the master's tables.
 
 A service is named by `NAME` (a built-in service), by `TASK.FRAMEWORK` (the tasks of that name in any other framework,
-as in Mesos-DNS), or by a framework id. Among teams, a name may be followed by `.ROLE`. `N.NAME` is one copy of a
+as in Mesos-DNS), or by a framework id. A name may be followed by `.ROLE`. `N.NAME` is one copy of a
 service, and `all.NAME` every copy; both list copies that are not ready yet. The first row has the kind `service`, the
 others `endpoint`. An unknown service has no rows. If the leader changes between two pages, the list starts again with a
 `service` row.
@@ -17,7 +17,7 @@ from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar
+from ...protocol.ids import AgentId, FrameworkId, dns_name, host_of, id_number, is_sidecar, qualified_name
 from ...protocol.messages.jobs import claimed_properties
 from ...protocol.resources.entry import MAX_ROLE_CHARS
 from ...protocol.task_state import TaskState
@@ -136,7 +136,8 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
     """
     if (by_id := cluster.frameworks.get(FrameworkId(service))) is not None:
         return [(by_id, "")] if viewer.sees(service) else []
-    found = (_qualified if cluster.access.enforced else _named)(viewer, cluster, dns_name(service))
+    found = [] if cluster.access.enforced else _named(viewer, cluster, dns_name(service))
+    found = found or _qualified(viewer, cluster, dns_name(service))
     found.sort(
         key=lambda source: (
             not _is_registered(source[0]),
@@ -145,7 +146,20 @@ def _sources(viewer: Viewer, cluster: ClusterState, service: str) -> list[Source
         )
     )
     owned = [source for source in found if source[0].info.principal == found[0][0].info.principal]
+    if owned and _is_registered(owned[0][0]):  # its namesake in another role is another service
+        ending = ending_of(owned[0][0].info.roles)
+        owned = [source for source in owned if ending_of(source[0].info.roles) == ending]
     return [source for source in owned if source[0].info.name == service] or owned
+
+
+def name_for(job: FrameworkEntry, viewer: Viewer, cluster: ClusterState, service: str) -> str:
+    """Return what `service` means in a job's definition: the service of its own role, if that has one. In the shared
+    role `*`, only its owner's services count."""
+    qualified = qualified_name(service, job.info.roles)
+    for other, _ in _sources(viewer, cluster, qualified):
+        if _is_registered(other) and ("*" not in job.info.roles or other.info.principal == job.info.principal):
+            return qualified
+    return service
 
 
 def _endings(name: str) -> list[str]:
@@ -202,7 +216,7 @@ def _qualified(viewer: Viewer, cluster: ClusterState, wanted: str) -> list[Sourc
         found = qualified or [source for source in found if is_in_role(source) or is_operators(source)]
         found = list(filter(is_entitled, found)) or found  # a former member's framework keeps its role
     teams = [access.team_of(source[0].info.principal) for source in found]
-    if len(set(teams)) < 2:
+    if len(set(teams)) < 2 or not access.enforced:
         return found
     own = [source for source, team in zip(found, teams, strict=True) if team == access.team_of(viewer.principal)]
     return list(filter(is_operators, found)) or own

@@ -283,6 +283,8 @@ def framework_row(view: View, framework: FrameworkEntry | FrameworkRecord) -> Jo
 
     if isinstance(framework, FrameworkEntry):
         _add_live_state(view, framework, row)
+        if framework.is_left_to(view.viewer.principal, view.cluster.access):
+            row["can_take_over"] = True
         return row
 
     row["outcome"] = framework.outcome

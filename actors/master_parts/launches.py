@@ -561,7 +561,7 @@ class Launches(TermPart):
             framework.info,
             grant.role,
             tasks,
-            resource_version="" if agent.ledger is None else agent.ledger.version,
+            resource_version=agent.resource_version,
             origin=grant.origin,
             secrets=secrets,
             task_number=self.cluster.last_number,

@@ -99,9 +99,8 @@ class Operators(TermPart):
         elif not self._may_instruct(ctx.principal, framework, message):
             reason = "unauthorized"
             text = f"Framework {message.framework_id} belongs to another principal"
-        elif not (is_control(message) or self.cluster.access.may(ctx.principal, "exec", framework.info)):
+        elif not is_control(message) and (text := self._change_error(ctx.principal, framework)):
             reason = "unauthorized"
-            text = "Changing what another principal runs needs the rights 'kill' and 'exec'"
         elif self._is_full(framework, len(asked)) and message.operation_id not in asked:
             reason = "full"
             text = f"{len(asked)} instructions wait for this framework; ask again later"
@@ -133,7 +132,19 @@ class Operators(TermPart):
     def _may_instruct(self, principal: str, framework: FrameworkEntry, message: Instruct) -> bool:
         access = self.cluster.access
         is_allowed_read = is_read(message) and framework.job is not None and access.may_read(principal, framework.info)
-        return is_allowed_read or access.may(principal, "kill", framework.info)
+        return (
+            is_allowed_read or access.may(principal, "kill", framework.info) or framework.is_left_to(principal, access)
+        )
+
+    def _change_error(self, principal: str, framework: FrameworkEntry) -> str:
+        """Why somebody who may instruct a framework may not change what it runs; empty if they may."""
+        access = self.cluster.access
+        if principal == framework.info.principal and framework.job is not None and framework.job.can_change_owner:
+            # A colleague who takes the job over would run what a former member has put there.
+            return access.lost_role_error(principal, framework.info.roles) or ""
+        if access.may(principal, "exec", framework.info) or framework.is_left_to(principal, access):
+            return ""
+        return "Changing what another user runs needs the rights 'kill' and 'exec'"
 
     def give_up(self, ctx: Context) -> None:
         """Leadership is lost: notify the senders of pending instructions."""
@@ -184,7 +195,7 @@ class Operators(TermPart):
         framework = self.cluster.frameworks.get(message.framework_id)
         if framework is not None and any(name == message.framework_id for name, _ in agent.used):
             viewer = Viewer(self.cluster, framework.info.principal)
-            match = {"service": message.service}
+            match = {"service": endpoints.name_for(framework, viewer, self.cluster, message.service)}
             found = endpoints.candidates(viewer, self.cluster, self.term.number, match, (-1, -1), ctx.now_us)
             rows = list(islice((build() for _, build, _ in found if build is not None), endpoints.MAX_FOR_AGENTS))
             ctx.send(agent.address, ServiceEndpoints(message.framework_id, message.service, msgspec.json.encode(rows)))

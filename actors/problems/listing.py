@@ -25,6 +25,7 @@ from ..tables.entries import AgentEntry, FrameworkEntry
 from ..tables.suspects import Suspect
 from .addresses import of_addresses
 from .fit import AWAY_GRACE_US, Fit, Obstacle, fit_rows, start_agent_command
+from .members import of_lost_role, of_root_users
 from .problem import MAX_NAMED, MAX_QUOTED_CHARS, Problem, Severity, command, counted, named, quoted, sentence
 
 if TYPE_CHECKING:
@@ -270,6 +271,10 @@ def of_framework(view: View, fit: Fit, framework: FrameworkEntry, is_name_unique
         if framework.scheduler_problem or view.now_us - since_us >= FRAMEWORK_GRACE_US:
             yield _away(framework, max(0, since_us), view.now_us)
         return
+    if framework.lost_roles and framework.lost_roles.issuperset(framework.info.roles):
+        yield of_lost_role(framework)
+        return
+
     progress = framework.progress or Progress()
     obstacle = _obstacle(fit, framework)
     is_hopeless = obstacle is not None and obstacle.is_lasting
@@ -487,11 +492,12 @@ def _last_end(framework: FrameworkEntry, task_id: str) -> str:
 def problems(view: View) -> list[Problem]:
     """Return the problems that the asker may see: critical ones first, then by masters, agents and frameworks."""
     found = [*of_masters(view), *of_agents(view), *of_addresses(view), *of_suspects(view), *_of_limits(view)]
+    found += of_root_users(view)
     live = view.viewer.frameworks()
     names = Counter(framework.info.name for framework in (*live, *view.viewer.completed()))
     fit = Fit(view)
     for framework in _without_repeats(live):
-        if framework.faults_since_us or framework.demands or not framework.is_active:
+        if framework.faults_since_us or framework.demands or framework.lost_roles or not framework.is_active:
             found += of_framework(view, fit, framework, names[framework.info.name] == 1)
         if framework.job is not None and framework.job.properties.has_copies:
             found += _of_loopback(framework)

@@ -14,7 +14,19 @@ from typing import TypeVar
 from ...protocol.access import Access
 from ...protocol.decoded_size import decoded_bytes
 from ...protocol.fair_bounds import evicted
-from ...protocol.ids import Address, AgentId, ExecutorId, FrameworkId, Node, Principal, Role, TaskId, id_error, node_of
+from ...protocol.ids import (
+    Address,
+    AgentId,
+    ExecutorId,
+    FrameworkId,
+    Node,
+    OperationId,
+    Principal,
+    Role,
+    TaskId,
+    id_error,
+    node_of,
+)
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import MachineId, Maintenance
 from ...protocol.messages.jobs import PLAIN_FRAMEWORK, claimed_properties, is_batch
@@ -307,6 +319,23 @@ class ClusterState:
         state = state_of(self.allocator)
         if state is not None:
             state.set_preferences(entry.framework_id, _preferences_of(entry))
+
+    def change_owner(self, entry: FrameworkEntry, info: FrameworkInfo) -> None:
+        """Move a disconnected job, which has no executors, from one client key to that of `info`."""
+        former = self.usages[entry.info.principal]
+        entry.usage = self.usages.setdefault(info.principal, PrincipalUsage())
+        for task in entry.tasks.values():
+            for usage, sign in ((former, -1), (entry.usage, 1)):
+                usage.tasks += sign
+                usage.task_bytes += sign * task.size_bytes
+                usage.update_bytes += sign * sum(map(update_bytes, task.waiting))
+        entry.usage.past_bytes += former.past_bytes  # an upper bound, which the next trimming corrects
+
+        _discard(self.frameworks_of, entry.info.principal, entry)
+        self.frameworks_of.setdefault(info.principal, {})[entry] = None
+        entry.operation_id = OperationId("")
+        self.set_info(entry, info)
+        self.changes.note(("framework", entry.framework_id))
 
     def _leave_roles(self, entry: FrameworkEntry) -> None:
         for role in entry.info.roles:

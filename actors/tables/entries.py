@@ -28,7 +28,7 @@ from ...protocol.ids import (
     Term,
     UpdateId,
 )
-from ...protocol.messages.agents import UpdateAccess
+from ...protocol.messages.agents import RunTasks, UpdateAccess
 from ...protocol.messages.base import Message
 from ...protocol.messages.hosts import Cordon, Drain
 from ...protocol.messages.jobs import Job, Progress
@@ -367,6 +367,11 @@ class AgentEntry(msgspec.Struct, eq=False):
             self.used.pop(key, None)
         return resources
 
+    @property
+    def resource_version(self) -> str:
+        """As in RunTasks."""
+        return "" if self.ledger is None else self.ledger.version
+
     def send_access(self, ctx: Context, term: Term, access: Access) -> None:
         """Send the access table to the agent, unless it has it."""
         if self.access_digest != access.digest:
@@ -486,6 +491,14 @@ class FrameworkEntry(msgspec.Struct, eq=False):
         pairs = zip(self.demands, self.time_verdicts, strict=False)
         refusals = (verdict.refusal for demand, verdict in pairs if demand.role not in self.suppressed)
         return next(filter(None, refusals), "")
+
+    def is_left_to(self, principal: str, access: Access) -> bool:
+        """Whether it is a job that `principal` can take over."""
+        return self.job is not None and self.job.can_change_owner and access.may_take_over(principal, self.info)
+
+    def info_update(self, term: Term, agent: AgentEntry) -> RunTasks:
+        """Return the message that tells an agent of the job's new owner: a launch of nothing."""
+        return RunTasks(term, self.framework_id, self.info, self.info.roles[0], (), agent.resource_version)
 
     def is_run_by(self, sender: Address, principal: Principal) -> bool:
         """Whether `sender` is the assigned scheduler of this job."""

@@ -70,12 +70,21 @@ def apply(
         CronSchedule(spec.schedule, spec.time_zone)
 
     data = jobs.with_role(cluster, source.data, role)
+    is_role_chosen = "role" in source.data or data["role"] != spec.role
+    jobs.check_namesakes(cluster, "cron", spec.name, data["role"], is_role_chosen=is_role_chosen)
     spec = cron_spec(data)
 
     # Only for the refusal: each run gets the default of its own day.
     run = batch_spec(spec.batch({}))
     advice.apply_time_limits(cluster, run, spec.batch({}))
     advice.warn(cluster, f"a run of {spec.name}", spec.role, run.task)
+
+    for job in _cron_jobs(cluster, spec.name):
+        if job["name"] == spec.name and jobs.is_in_team(job, spec.role) and job.get("job", {}).get("complete"):
+            jobs.instruct(cluster, job["framework_id"], {"do": "apply", "spec": data})
+            jobs.take_over(cluster, job)
+            print(job["framework_id"])
+            return
     print(jobs.submit(cluster, Submission("cron", data)))
 
 
@@ -121,8 +130,8 @@ def remove(name: Name, cluster: Connection = CLUSTER) -> None:
     print(f"{name}: removed")
 
 
-def _cron_jobs(cluster: Connection) -> list[JobRow]:
-    return [row for row in jobs.named(cluster, "") if row.get("job", {}).get("kind") == "cron"]
+def _cron_jobs(cluster: Connection, name: str = "") -> list[JobRow]:
+    return [row for row in jobs.named(cluster, name) if row.get("job", {}).get("kind") == "cron"]
 
 
 def _id_of(cluster: Connection, name: str) -> str:

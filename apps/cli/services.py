@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, NamedTuple
 
 from ...actors.problems.problem import counted, named
 from ...protocol.durations import duration_ms
@@ -52,6 +52,13 @@ Name = Annotated[str, Argument(help="The service's name.")]
 Wait = Annotated[bool, Option("--wait", help="Return when every copy runs it; with status 1 when it does not come up.")]
 
 
+class _Wanted(NamedTuple):
+    """A service, and the version that it is to run."""
+
+    framework_id: str
+    version: int
+
+
 def apply(
     file: Annotated[Path, Argument(help="The service, as TOML or JSON; - reads standard input.")],
     wait: Wait = False,
@@ -87,7 +94,7 @@ def apply(
         if not _running(cluster, service.spec):
             with located(source, service.number):
                 service.spec.check_names()
-    awaited: dict[str, int] = {}
+    awaited: dict[str, _Wanted] = {}
     for data, spec, _ in services:
         advice.warn(cluster, spec.name, spec.role, [spec] if spec.instances else [])
         if dry_run:
@@ -97,8 +104,8 @@ def apply(
             note(f"{spec.name} is applied once {name} is ready")
             _wait_until_updated(cluster, name, awaited.pop(name))
         awaited[spec.name] = _apply(cluster, spec, data)
-    for name, version in awaited.items() if wait else ():
-        _wait_until_updated(cluster, name, version)
+    for name, wanted in awaited.items() if wait else ():
+        _wait_until_updated(cluster, name, wanted)
 
 
 def _with_role(cluster: Connection, service: Definition, role: str) -> Definition:
@@ -106,30 +113,35 @@ def _with_role(cluster: Connection, service: Definition, role: str) -> Definitio
 
     volume_owner = service.spec.name if service.spec.volume else ""
     data = jobs.with_role(cluster, service.data, role, volume_owner)
+    is_role_chosen = "role" in service.data or role != "*" or data["role"] != service.spec.role
+    jobs.check_namesakes(cluster, "service", service.spec.name, data["role"], is_role_chosen=is_role_chosen)
     return service._replace(data=data, spec=service_spec(data))
 
 
 def _running(cluster: Connection, spec: ServiceSpec) -> list[JobRow]:
     """Any framework can take a service's name and labels. One of another role must not be sent the spec."""
-    found = _services(cluster, spec.name)
+    found = [row for row in _services(cluster, spec.name) if jobs.is_in_team(row, spec.role)]
     return [row for row in found if (row["job"]["complete"] if "job" in row else spec.role in row["roles"])]
 
 
-def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> int:
-    """Create or change a service, and print its id. Returns the version that it is to run."""
+def _apply(cluster: Connection, spec: ServiceSpec, data: Any) -> _Wanted:
+    """Create or change a service, and print its id."""
     from ...features.jobs.hosting.submission import Submission
 
     if running := _running(cluster, spec):
         try:
-            shown = _instruct(cluster, the_only(spec.name, running), {"do": "apply", "spec": data})
+            job = the_only(spec.name, running)
+            shown = _instruct(cluster, job, {"do": "apply", "spec": data})
+            jobs.take_over(cluster, job)
             print(shown["framework_id"], flush=True)
-            return int(shown["version"])
+            return _Wanted(job["framework_id"], int(shown["version"]))
         except Unavailable:
-            if _services(cluster, spec.name):
+            if _running(cluster, spec):
                 raise
             # It was being removed, and has ended just now.
-    print(jobs.submit(cluster, Submission("service", data)), flush=True)
-    return 0
+    framework_id = jobs.submit(cluster, Submission("service", data))
+    print(framework_id, flush=True)
+    return _Wanted(framework_id, 0)
 
 
 def _print_plan(cluster: Connection, spec: ServiceSpec, data: Any, running: list[JobRow]) -> None:
@@ -338,7 +350,7 @@ def _change(cluster: Connection, name: str, what: str, wait: bool, **more: objec
     if not shown["instances"]:
         note(f"mesos-actor: {name} is scaled to 0, so no copy starts; use: mesos-actor service scale {name} N")
     if wait:
-        _wait_until_updated(cluster, name, shown["version"])
+        _wait_until_updated(cluster, name, _Wanted(shown["framework_id"], shown["version"]))
 
 
 def _fail_if_given_up(name: str, row: Row, problem: str) -> None:
@@ -353,15 +365,16 @@ def _fail_if_given_up(name: str, row: Row, problem: str) -> None:
             fail(_failing(row, copy))
 
 
-def _wait_until_updated(cluster: Connection, name: str, version: int) -> None:
-    """Return when every copy runs `version` and is healthy, or its canaries wait for promotion. Ends with status 1 when
-    the update has failed, or a new service does not come up."""
+def _wait_until_updated(cluster: Connection, name: str, wanted: _Wanted) -> None:
+    """Return when every copy runs the version and is healthy, or its canaries wait for promotion. Ends with status 1
+    when the update has failed, or a new service does not come up."""
+    framework_id, version = wanted
     told = ""
     last = ""
     since_s = time.monotonic()
     with activity(f"waiting for {name}") as shown:
         while True:
-            row = _instruct(cluster, _the_service(cluster, name), {"do": "show", "brief": True})
+            row = _instruct(cluster, _the_service(cluster, framework_id), {"do": "show", "brief": True})
             update = row["update"]
             if row["version"] != version:
                 other = f"{name}: version {row['version']} was asked for meanwhile, in place of {version}"

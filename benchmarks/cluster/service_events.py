@@ -43,7 +43,7 @@ class Shop:
         }
         self.env["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
         self.event = ""
-        self.edit("8080", str(self.port))
+        self.edit("31999", str(self.port))
 
     def edit(self, old: str, new: str) -> None:
         file = self.folder / "shop.toml"

@@ -94,6 +94,14 @@ class Instruct(Message, frozen=True):
     data: Data
 
 
+class TakeOverJob(Message, frozen=True):
+    """Makes the sender the owner of a service or cron job of its team, whose owner has lost the role. Answer:
+    OperationResult."""
+
+    operation_id: Id[OperationId]
+    framework_id: Id[FrameworkId]
+
+
 Order = (
     Teardown
     | KillByOperator
@@ -102,6 +110,7 @@ Order = (
     | UpdateQuotas
     | UpdateTimeLimit
     | Instruct
+    | TakeOverJob
     | CordonAgent
     | UncordonAgent
     | ChangeMaintenance

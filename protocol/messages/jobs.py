@@ -110,6 +110,11 @@ class Job(Value, frozen=True):
         return self.next_index >= self.submitted_chunks
 
     @property
+    def can_change_owner(self) -> bool:
+        """Whether it belongs to its team rather than to a person, as its name does."""
+        return self.is_complete and self.properties.name_unique_in == "team"
+
+    @property
     def first_index(self) -> int:
         """The index at which `chunks[0]` is read. A compaction moves the submission up to the chunks that remain."""
         return self.next_index - len(self.chunks)

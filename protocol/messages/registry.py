@@ -364,6 +364,16 @@ class AppendToJob(Message, frozen=True):
     """As in AdmitFramework."""
 
 
+class TransferJob(Message, frozen=True):
+    """Gives a job to `principal`; see TakeOverJob."""
+
+    framework_id: FrameworkId
+    principal: Principal
+    max_frameworks: int
+    max_bytes: int
+    """Both as in AdmitFramework."""
+
+
 class SetJobWait(Message, frozen=True):
     """Stores what a dormant job waits for, if its log still ends at `next_index`. The next chunk deletes that."""
 
@@ -503,6 +513,7 @@ Command = (
     | CreateJob
     | AppendToJob
     | SetJobWait
+    | TransferJob
     | SetWeight
     | SetQuotas
     | PutTimeLimit
@@ -536,6 +547,7 @@ FIRST_VERSION: dict[type[Message], int] = {
     ChangeMembers: 5,
     SetPastUse: 7,
     SetJobWait: 7,
+    TransferJob: 7,
     PutTimeLimit: 7,
 }
 """The version of the rules that introduced a command. A leader refuses the command until all masters can read it."""

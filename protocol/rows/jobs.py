@@ -44,6 +44,8 @@ class JobStanding(TypedDict):
     """Its labels. `mesos-actor/kind` has its kind."""
     outcome: NotRequired[str]
     """After its end: `finished`, `cancelled`, `failed: …`, or another text of its scheduler."""
+    can_take_over: NotRequired[bool]
+    """Its owner has left your team, and `apply` would make it yours."""
     stopping: NotRequired[bool]
     """Present after its end, while tasks may still use their grace periods."""
     tasks: NotRequired[int]

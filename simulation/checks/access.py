@@ -246,7 +246,7 @@ class SecretsStaySecret(ClusterInvariant):
     def look(self, event: Event) -> None:
         message = event.message
         if isinstance(message, PutSecret):
-            self._roles.setdefault(message.secret.data, set()).add(message.role)
+            self._roles.setdefault(message.secret.data, set()).add(self._role_meant(event, message))
         elif not self._roles:
             return
         elif not isinstance(message, LaunchContainer):
@@ -257,6 +257,14 @@ class SecretsStaySecret(ClusterInvariant):
             for secret in filter(None, (*message.secrets, message.pull_secret)) if entry is not None else ():
                 if entry and not any(f"{entry.role}/".startswith(f"{role}/") for role in self._roles[secret.data]):
                     self.fail(f"a task of role {entry.role!r} got the secret {secret.name!r} of another")
+
+    def _role_meant(self, event: Event, message: PutSecret) -> str:
+        """From a member of a team, `*` stands for the default role."""
+        leader = self.sim.leading()
+        source = self.sim.world.nodes.get(node_of(Address(event.sender)))
+        if leader is None or source is None:
+            return message.role
+        return leader.cluster.access.resolve_role(self.sim.world.hosts[source].principal, message.role)
 
     def _search(self, data: object, where: str) -> None:
         encoded = msgspec.msgpack.encode(data)
@@ -308,7 +316,9 @@ class NobodyActsForAnother(ClusterInvariant):
                 name = record.framework_id
                 principal = record.info.principal
                 owner = self._owners.setdefault(name, principal)
-                if principal != owner:
+                if principal != owner and principal != INTRUDER and record.job and not record.operation_id:
+                    self._owners[name] = principal  # a colleague has taken it over
+                elif principal != owner:
                     self.fail(f"framework {name} was {owner}'s and is {principal}'s now")
                 if record.removed and record.outcome == MARK and owner != INTRUDER:
                     self.fail(f"framework {name} of {owner} was ended by an intruder")

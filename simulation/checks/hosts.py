@@ -48,7 +48,7 @@ class QuarantineNeedsEvidence(ClusterInvariant):
         if cluster is None or (framework := cluster.frameworks.get(message.framework_id)) is None:
             return
         self._owners[message.framework_id] = framework.info.principal
-        if isinstance(message, RunTasks) and cluster.withheld:
+        if isinstance(message, RunTasks) and message.tasks and cluster.withheld:
             task = framework.tasks.get(message.tasks[0].task_id)
             if task is not None and (agent := cluster.agents.get(task.agent_id)) is not None:
                 is_barred = agent.quarantine or task.framework_id in cluster.withheld.get(task.agent_id, ())
@@ -118,6 +118,8 @@ class CordonsAreRespected(ClusterInvariant):
 
     def _sent(self, host: str, message: Message) -> None:
         assert isinstance(message, RunTasks | KillTask)
+        if isinstance(message, RunTasks) and not message.tasks:
+            return
         cluster = next(
             (master.actor.cluster for master in self.sim.masters if master.name == host and master.leads), None
         )

@@ -86,6 +86,11 @@ class Cluster(LocalCluster):
         self._processes = ProcessesBelow(directory, keys)
         self._children: list[LocalProcess] = []
         self.spawned = 0
+        self.user_env: dict[str, str] = {}
+        """The variables of the user who runs the commands; empty for the operator."""
+
+    def environment(self) -> dict[str, str]:
+        return super().environment() | self.user_env
 
     @property
     def master(self) -> LocalMember:

@@ -102,13 +102,6 @@ def test_who_may_do_what_to_a_framework(principal: str, roles: str, expected: st
     assert [action for action, allowed in found.items() if allowed] == expected.split()
 
 
-@pytest.mark.parametrize(
-    ("owner", "role", "expected"), [("wendy", "eng/web", False), ("eve", "ads/x", True), ("monitor", "ops", True)]
-)
-def test_jobs_share_names_in_one_top_level_role_or_if_an_owner_sees_both(owner: str, role: str, expected: bool) -> None:
-    assert ACCESS.share_names(framework("dora", "ads/y"), framework(owner, role)) is expected
-
-
 def test_an_order_that_is_not_listed_needs_all_rights() -> None:
     assert [ACCESS.order_error(name, "NewOrder") is None for name in ("bob", "olga", "cluster")] == [False, True, True]
 

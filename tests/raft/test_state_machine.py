@@ -65,6 +65,7 @@ COMMANDS = (
     "AddInvitation",
     "AddJobKey",
     "SetJobWait",
+    "TransferJob",
     "RedeemInvitation",
     "RemoveKeys",
 )

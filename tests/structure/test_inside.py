@@ -69,6 +69,7 @@ OWN_NAMES_ONLY = {
 """Modules that see no path from outside: the kernel's files and our records, under names that we made."""
 
 JOINS = {
+    "disk/homes.provide": "a `directory_name`, in a directory that only the agent can write",
     "output/files.is_empty": "our own names, directly in the sandbox; no link is followed, and nothing is opened",
     "launcher/output_files.redirect": "only the text of a notice",
     "privacy/secret_files.write": "two `directory_name`s, in a directory that becomes the task's only afterwards",

@@ -511,6 +511,7 @@ class Agents(TermPart):
             if framework_id not in self.cluster.frameworks or self.portions.is_removed(framework_id):
                 ctx.send(sender, ShutdownFramework(self.term.number, framework_id))
                 self.cluster.stopping.setdefault(entry.agent_id, set()).add(framework_id)
+        self._correct_owners(ctx, entry, message)
         for double in joined.doubles:
             ctx.send(sender, KillTask(self.term.number, double.framework_id, double.task_id, 0))
         self._repeat_kills(ctx, sender, entry)
@@ -522,6 +523,13 @@ class Agents(TermPart):
         if entry.tasks:
             self.on_tasks(ctx)
         ctx.log("agent_registered", agent=entry.agent_id, sender=sender, tasks=len(entry.tasks))
+
+    def _correct_owners(self, ctx: Context, entry: AgentEntry, message: RegisterAgent) -> None:
+        """Tell the agent of the jobs that were taken over while it was away."""
+        for framework_id, info in message.frameworks:
+            framework = self.cluster.frameworks.get(framework_id)
+            if framework is not None and framework.job is not None and framework.info.principal != info.principal:
+                ctx.send(entry.address, framework.info_update(self.term.number, entry))
 
     def _confirm_registration(
         self, ctx: Context, sender: Address, message: RegisterAgent, entry: AgentEntry, joined: Rejoined

@@ -10,6 +10,7 @@ from typing import Annotated
 
 import msgspec
 
+from ....features.jobs.shell.roles import ask_role
 from ....protocol.access import AGENT_USER, DEFAULT_ROLE, RIGHTS, Access
 from ....protocol.ids import FrameworkId
 from ....protocol.messages.access import AccessRule, AccessTable, ChangeAccess
@@ -257,4 +258,11 @@ def audit(
     print_rows([row for row in rows if since_us <= row["time_us"] <= until_us], LINES, as_json, "no orders match")
 
 
-access = Group("Give principals and groups their roles, Unix users and rights.", set_rule, remove, show, check, off)
+def role(cluster: Connection = CLUSTER) -> None:
+    """Print your default role: the one that your work gets if it names none."""
+    print(cluster.ask(ask_role))
+
+
+access = Group(
+    "Give principals and groups their roles, Unix users and rights.", set_rule, remove, show, check, role, off
+)

@@ -37,7 +37,7 @@ UNIT = "mesos-actor-agent.service"
 UNIT_FILES = (Path("/etc/systemd/system", UNIT), Path("/lib/systemd/system", UNIT))
 UNIT_CONFIG = Path("/etc/mesos-actor/agent.toml")
 TASKS_CGROUP = "/sys/fs/cgroup/system.slice/mesos-actor-tasks.service"
-AGENT_OPTIONS = "work-dir port bind advertise hostname resources attributes isolation cgroup-root config"
+AGENT_OPTIONS = "work-dir port bind advertise hostname resources attributes isolation cgroup-root disk-image config"
 """The options of `start` that `join` passes on. The others can be in the file of --config, or in variables."""
 
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
+import pwd
 import sys
 import tempfile
 import time
@@ -279,7 +281,7 @@ def import_(
 
     \b
     Example, on each of three hosts:
-      mesos-actor registry import saved.json --work-dir /srv/mesos-actor --masters 10.0.0.1,10.0.0.2,10.0.0.3
+      mesos-actor registry import saved.json --work-dir /var/lib/mesos-actor --config /etc/mesos-actor/master.toml
     """
     from ....raft.offline import import_directory
     from ...daemon.config import load_config
@@ -295,11 +297,16 @@ def import_(
     member = own_master(settings, part, own)
     path = _new_place(settings.work_dir, alone=part.role == "both")
     backup = decode_backup(_read(file))
+    created = [directory for directory in (path, *path.parents) if not directory.exists()]
+    owner = _masters_user(path, settings.work_dir, settings.key_dir)
     try:
         path.parent.mkdir(parents=True, exist_ok=True, mode=WORK_DIR_MODE)
     except OSError as error:
         fail(f"work_dir: {path.parent} cannot be made: {error.strerror}; name a directory this user may write to")
     import_directory(path, backup, member, settings.masters or (member,), time.time_ns() // 1_000)
+    if owner is not None:
+        for made in (*path.glob("*"), *filter(Path.exists, (path, *created))):
+            os.lchown(made, *owner)
     print(f"{path}: {_summary(backup)}")
     others = [master for master in settings.masters if master != member]
     if others:
@@ -309,6 +316,25 @@ def import_(
         "warning: never start a former disk of these masters again: it knows another past of the same cluster. The new "
         "disks have ids of their own, so that the others refuse the former ones; remove those."
     )
+
+
+def _masters_user(path: Path, work_dir: Path, key_dir: Path | None) -> tuple[int, int] | None:
+    """Return the user and group to which root must give the registry at `path`, or the master could not open it: those
+    of the master's directories, or else those of the systemd unit. None if the files stay the caller's."""
+    if os.geteuid() != 0:
+        return None
+
+    for directory in (path.parent, work_dir, key_dir):
+        if directory is not None and directory.exists():
+            found = directory.stat()
+            if found.st_uid != 0:
+                return found.st_uid, found.st_gid
+
+    if path.parent != work_dir:  # the unit runs no one-host cluster
+        with contextlib.suppress(KeyError):
+            entry = pwd.getpwnam("mesos-actor")
+            return entry.pw_uid, entry.pw_gid
+    return None
 
 
 def _new_place(work_dir: Path, alone: bool) -> Path:

@@ -55,6 +55,38 @@ def with_role(cluster: Connection, data: dict[str, Any], role: str, volume_owner
     return data | {"role": cluster.ask(lambda opened: ask_role(opened, written, volume_owner))}
 
 
+def is_in_team(job: JobRow, role: str) -> bool:
+    """Whether the job has the same top-level role, in which a name is unique."""
+    return qualified_name("", job["roles"]) == qualified_name("", [role])
+
+
+def check_namesakes(cluster: Connection, kind: str, name: str, role: str, *, is_role_chosen: bool) -> None:
+    """Say so if a new job has the name of one in another role. Raises InvalidInput unless the user or the access table
+    has chosen `role`: an operator who applies a team's file would start it again, with all rights."""
+    namesakes = [job for job in named(cluster, name) if job.get("job", {}).get("kind") == kind and job["name"] == name]
+    if not namesakes or any(is_in_team(job, role) for job in namesakes):
+        return
+
+    other = namesakes[0]["roles"][0]
+    if not is_role_chosen:
+        same = 'write role = "*"' if other == "*" else f"add --role {other}"
+        raise InvalidInput(
+            f"role: {name} exists in the role {other!r}; to change that one, {same}, and for a second one, "
+            f'write role = "{role}"'
+        )
+    note(f"mesos-actor: {name} is new in the role {role!r}; the one in {other!r} stays as it is")
+
+
+def take_over(cluster: Connection, job: JobRow) -> None:
+    """Become the owner of the job if its owner has left the team. Apply a definition first, so that the former owner's
+    does not start with your rights. Raises InvalidInput, Unavailable."""
+    from ....protocol.messages.clients import TakeOverJob
+
+    if job.get("can_take_over"):
+        cluster.order(TakeOverJob(client.new_id(), FrameworkId(job["framework_id"])))
+        note(f"mesos-actor: you have taken {job['name']} over from {job['principal']}, who has left the team")
+
+
 def submit(
     cluster: Connection, submission: Submission, operation_id: str = "", scheduler: Framework | None = None
 ) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import io
 import json
+import os
 import sys
 from collections.abc import Callable, Coroutine
 from pathlib import Path
@@ -573,6 +574,21 @@ def test_import_prepares_one_of_several_masters(cli: Cli, imports: Imports, save
     assert "next: import the same file on 127.0.0.1:5050, 127.0.0.1:5052" in ended.err
     assert "without --initialize" in ended.err
     assert "never start a former disk" in ended.err
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="needs root")
+def test_roots_import_belongs_to_the_owner_of_the_masters_key(cli: Cli, saved: str, tmp_path: Path) -> None:
+    keys = tmp_path / "master-keys"
+    keys.mkdir()
+    os.chown(keys, 1234, 1234)
+    config = tmp_path / "master.toml"
+    config.write_text(f'key_dir = "{keys}"\nmasters = {THREE.split(",")}\nport = 5051')
+    work = tmp_path / "w"
+
+    ended = cli("registry", "import", saved, "--work-dir", str(work), "--config", str(config))
+
+    assert ended.status == 0, ended
+    assert {path.stat().st_uid for path in (work, *work.rglob("*"))} == {1234}
 
 
 def test_import_prepares_a_cluster_of_one_host(

@@ -122,6 +122,7 @@ def test_a_service_that_ends_while_it_is_applied_is_started_anew(
     monkeypatch.setattr(advice, "obstacle", lambda *_: "")
     monkeypatch.setattr(jobs, "instruct", instruct)
     monkeypatch.setattr(jobs, "submit", lambda *_: "c-0001")
+    monkeypatch.setattr(jobs, "with_role", lambda _cluster, data, *_: data | {"role": "*"})
     (tmp_path / "web.toml").write_text('name = "web"\nshell = "true"\n')
     with pytest.raises(SystemExit) as ended:
         app.run(["service", "apply", str(tmp_path / "web.toml")])

@@ -39,7 +39,12 @@ ELSEWHERE = (
     "join TOKEN",  # test_invitations.py
 )
 """The beginnings of commands of which only the options are checked here."""
-LAST = ("teardown ID", "gone AGENT", "access set prometheus --rights view")
+LAST = (
+    "teardown ID",
+    "gone AGENT",
+    "access set @ads --members alice --roles ads --users ads",
+    "access set prometheus --rights view",
+)
 """They take away what other commands need."""
 ENDLESS = ("page", "events -f")
 ADAPTED = {

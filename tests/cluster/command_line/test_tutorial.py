@@ -1,4 +1,5 @@
-"""The tutorial works as it is printed, and so do the first programs of the README and of the guide to schedulers."""
+"""The tutorial works as it is printed, and so do the README's examples and the first program of the guide to
+schedulers. Under root, an invited member of a team types them."""
 
 from __future__ import annotations
 
@@ -9,6 +10,7 @@ import sys
 from pathlib import Path
 
 from mesos_actor.runtime.local_processes import free_ports
+from tests.cluster.members import become_member
 from tests.cluster.real_cluster import LIMIT_S, Cluster, until
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -42,10 +44,22 @@ def once_reported(cluster: Cluster, arguments: list[str], shown: str) -> str:
     return until(answer, f"{arguments[0]} prints\n{shown}")
 
 
+def follow_the_readme(cluster: Cluster) -> None:
+    """Run its command, apply its service, and remove that again."""
+    readme = (ROOT / "README.md").read_text()
+    ((line, shown),) = re.findall(r"^\$ mesos-actor (run .*)\n(.*\n)", readme, re.MULTILINE)
+    assert cluster.ok(*shlex.split(line, comments=True)) == shown
+
+    (service,) = re.findall(r"```toml\n(.*?)```", readme, re.DOTALL)
+    job = cluster.ok("service", "apply", cluster.write_file("readme.toml", service)).strip()
+    until(lambda: len(cluster.rows("tasks", framework_id=job, state="RUNNING")) == 3, "its copies run")
+    cluster.ok("teardown", job)
+
+
 def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
     for name, text in re.findall(r"```\w+\n# (\S+)\n(.*?)```", TUTORIAL, re.DOTALL):
         bare.write_file(name, text)
-    ports = ",".join(f"{port}-{port}" for port in free_ports(2))
+    ports = ",".join(f"{port}-{port}" for port in free_ports(5))
     work_dir = ("--work-dir", str(bare.directory / "work"))
     steps = re.findall(r"^\$ (.*)\n((?:[^$`].*\n)*)", TUTORIAL, re.MULTILINE)
     assert len(steps) > 12
@@ -63,6 +77,8 @@ def test_each_command_prints_what_the_page_shows(bare: Cluster) -> None:
             bare.masters = bare.ready("cluster")["address"]
             until(lambda: "stop" in started.out(), "start has greeted")  # noqa: B023
             printed = started.out()
+            become_member(bare)
+            follow_the_readme(bare)
         elif command == "page":
             printed = until(bare.spawn_cli("page", "--port", "0").out, "page prints its link")
             assert "/page/?token=" in printed

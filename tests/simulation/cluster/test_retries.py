@@ -34,6 +34,7 @@ NOT_IN_A_CALM_RUN = {
         "lost in the tests of teams",
     ),
     **dict.fromkeys(("RegistrationPart", "RegistrationPartReceived"), "lost in the tests of large registrations"),
+    "TakeOverJob": "repeated in the tests of members",
     "ChangeResources": "its answer is lost in the tests of volumes",
     "AcceptGang": "lost only in random runs, which draw gangs",
     "OnBehalf": "the gateway repeats it like any order, and answers 503 after a timeout",

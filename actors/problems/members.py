@@ -1,0 +1,64 @@
+"""The problems of users' rights: users whose tasks run as root, and jobs whose owner has left their team."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from ...protocol.access import AGENT_USER, Access
+from ..inspection.queries import View
+from ..tables.entries import FrameworkEntry
+from .problem import Problem, command, counted, named
+
+
+def of_root_users(view: View) -> Iterator[Problem]:
+    """Yield a problem if somebody who is no operator can run tasks as root. Only operators are told."""
+    cluster = view.cluster
+    access = cluster.access
+    if not access.has(view.viewer.principal, "all"):
+        return
+
+    users = {row["name"] for row in cluster.keys.rows(view.now_us) if row["kind"] == "user" and row["source"] != "job"}
+    names = sorted(name for name in users if _may_be_root(access, name))
+    if not names:
+        return
+
+    hosts = sum("root" not in agent.info.unenforced for agent in cluster.agents.values())
+    if hosts:
+        yield Problem(
+            kind="users-run-as-root",
+            severity="warning",
+            title=f"{counted(len(names), 'user')} can run tasks as root",
+            text=f"The tasks of {named(names)} can change any file on {counted(hosts, 'host')}.",
+            remedy="Create a Unix user for each team on the hosts, and allow the team no other.",
+            command=command("access", "set", "@TEAM", "--members", names[0], "--roles", "TEAM", "--users", "TEAM"),
+            count=len(names),
+        )
+
+
+def _may_be_root(access: Access, principal: str) -> bool:
+    if access.has(principal, "all"):
+        return False
+    return any(access.may_run_as(principal, user) for user in ("root", "0", AGENT_USER))
+
+
+def of_lost_role(framework: FrameworkEntry) -> Problem:
+    """Return the problem of a framework whose owner may use none of its roles."""
+    info = framework.info
+    job = framework.job
+    remedy = "Give the role back, or cancel the job."
+    line = command("cancel", framework.framework_id)
+    if job is not None and job.can_change_owner and "*" not in info.roles:
+        remedy = "Any member of the team takes it over by applying its file."
+        line = command(job.kind, "apply", "FILE")
+
+    progress = framework.progress
+    lacks_copies = bool(job and job.properties.has_copies and progress and progress.ready < progress.wanted)
+    return Problem(
+        kind="owner-left",
+        severity="critical" if lacks_copies else "warning",
+        title=f"{info.name} can start no more tasks",
+        text=f"Its owner {info.principal} may no longer use the role '{info.roles[0]}'.",
+        remedy=remedy,
+        command=line,
+        framework_id=framework.framework_id,
+    )

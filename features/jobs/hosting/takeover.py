@@ -1,0 +1,56 @@
+"""Gives a service or cron job whose owner has left its team to a colleague. Its tasks keep running."""
+
+from __future__ import annotations
+
+from ....actors.actor import Context, handles
+from ....actors.composition import after_commit
+from ....actors.leader_term import LeaderTerm
+from ....actors.registry_client import Operation, request_of
+from ....actors.tables.entries import FrameworkEntry
+from ....protocol.ids import Address
+from ....protocol.messages.clients import TakeOverJob
+from ....protocol.messages.registry import Committed, FrameworkRecord, TransferJob
+from ....protocol.messages.values import FrameworkInfo
+from ....protocol.senders import Sender
+from .pools import SchedulerPools
+from .requests import Jobs
+
+
+class Takeovers:
+    """Handles TakeOverJob. The registry decides, since the access table may change before the commit."""
+
+    def __init__(self, term: LeaderTerm) -> None:
+        self._term = term
+        self._cluster = term.cluster
+        self._pools = term.extensions.get(SchedulerPools)
+        self._jobs = term.extensions.get(Jobs)
+
+    @handles(TakeOverJob, sender=Sender.OWNER)
+    def on_take_over(self, ctx: Context, sender: Address, message: TakeOverJob) -> None:
+        request = request_of(ctx, sender, message)
+        max_frameworks = self._term.tables.settings.max_frameworks_per_principal
+        max_bytes = self._jobs.max_bytes(request.principal)
+        command = TransferJob(message.framework_id, request.principal, max_frameworks, max_bytes)
+        self._term.registry.propose(ctx, command, command, request)
+
+    @after_commit(TransferJob)
+    def job_transferred(self, ctx: Context, operation: Operation, committed: Committed) -> None:
+        record = next(record for record in committed.records if isinstance(record, FrameworkRecord))
+        framework = self._cluster.frameworks.get(record.framework_id)
+        if framework is not None and framework.info.principal != record.info.principal:
+            self._change_owner(ctx, framework, record.info)
+        self._term.registry.answer_done(ctx, operation)
+
+    def _change_owner(self, ctx: Context, framework: FrameworkEntry, info: FrameworkInfo) -> None:
+        ctx.log("job_taken_over", framework=framework.framework_id, former=framework.info.principal, by=info.principal)
+
+        # A scheduler has the rights of the owner for whom it was started.
+        self._pools.remove(ctx, framework)
+        if framework.is_active:
+            self._term.frameworks.disconnect(ctx, framework)
+        self._cluster.change_owner(framework, info)
+        self._pools.add(ctx, framework)
+
+        for agent in self._cluster.agents_of(framework):
+            if agent.connected:
+                ctx.send(agent.address, framework.info_update(self._term.tables.term.number, agent))

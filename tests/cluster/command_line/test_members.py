@@ -1,0 +1,81 @@
+"""What the members of a team do on a real cluster: the shop, their homes, and a colleague's jobs."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+
+from mesos_actor.runtime.local_processes import free_ports
+from tests.cluster.members import UNIX_USER, become_member, can_have_members, invite
+from tests.cluster.real_cluster import LIMIT_S, ROOT, Cluster, until
+
+pytestmark = pytest.mark.skipif(not can_have_members(), reason="needs root, and a Python that other users can run")
+HAS_SHOP_PROGRAMS = Path("/usr/sbin/nginx").exists() and any(Path("/usr/lib/postgresql").glob("*/bin/initdb"))
+
+
+@pytest.mark.thorough
+@pytest.mark.skipif(not HAS_SHOP_PROGRAMS, reason="needs nginx and PostgreSQL")
+def test_the_shop_takes_an_order(bare: Cluster) -> None:
+    ports = sorted(free_ports(6))
+    bare.start_master()
+    bare.start_agent(resources=f"cpus:2;mem:1024;disk:1024;ports:[{','.join(f'{port}-{port}' for port in ports)}]")
+    become_member(bare)
+
+    shop = Path(shutil.copytree(ROOT / "examples/shop", bare.directory / "shop"))
+    definition = shop / "shop.toml"
+    definition.write_text(definition.read_text().replace("31999", str(ports[-1])))
+    env = bare.environment() | {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
+    subprocess.run([shop / "up.sh"], env=env, timeout=4 * LIMIT_S, check=True)
+
+    with urlopen(f"http://127.0.0.1:{ports[-1]}", b"", LIMIT_S) as answer:
+        assert answer.read().strip() == b"Thank you for order 1"
+    assert {(job["principal"], *job["roles"]) for job in bare.rows("frameworks")} == {("alice", "ads")}
+
+
+def problem_kinds(cluster: Cluster) -> list[str]:
+    return [problem["kind"] for problem in cluster.rows("problems")]
+
+
+def check_homes(cluster: Cluster, alice: dict[str, str], bob: dict[str, str]) -> None:
+    home = cluster.cli("run", "--shell", "--", "echo mine >~/notes && echo ~", env=alice).out.strip()
+    assert cluster.cli("run", "--shell", "--", "cat ~/notes", env=alice).out == "mine\n"
+
+    looked = cluster.cli("run", "--shell", "--", f"ls ~/..; cat {home}/notes", env=bob)
+    assert looked.out.split() == [Path(home).name.replace("alice", "bob")]
+    assert "No such file" in looked.err
+
+
+def test_a_team_from_its_invitations_until_a_member_leaves(cluster: Cluster) -> None:
+    alice = invite(cluster, "alice")
+    bob = invite(cluster, "bob")
+    assert problem_kinds(cluster) == ["users-run-as-root"]
+    cluster.ok("access", "set", "@ads", "--members", "alice,bob", "--roles", "ads,lab", "--users", ":agent")
+    assert problem_kinds(cluster) == ["users-run-as-root"]
+    cluster.ok("access", "set", "@ads", "--users", UNIX_USER)
+    assert problem_kinds(cluster) == []
+    check_homes(cluster, alice, bob)
+
+    command = 'shell = "exec sleep 999"\ncpus = 0.1\n'
+    cluster.write_file("service.toml", f'name = "wiki"\n{command}volume = {{ name = "pages", size = 8 }}')
+    cluster.write_file("cron.toml", f'name = "report"\nschedule = "0 0 1 1 *"\n[[task]]\nname = "t"\n{command}')
+    applies = (("service", "apply", "service.toml", "--wait"), ("cron", "apply", "cron.toml"))
+    for apply in applies:
+        assert cluster.cli(*apply, env=alice).status == 0
+        assert cluster.cli(*apply, env=bob).status != 0
+        assert "--role ads" in cluster.cli(*apply).err  # the operator would start a second one, as root
+        assert cluster.cli(*apply, "--role", "lab", env=bob).status == 0
+
+    cluster.ok("access", "set", "@ads", "--members", "bob")
+    assert problem_kinds(cluster) == ["owner-left"] * 2
+    for apply in applies:
+        assert "from alice" in cluster.cli(*apply, env=bob).err
+
+    jobs = [job for job in cluster.rows("frameworks") if "job" in job]
+    assert [(job["principal"], *job["roles"]) for job in jobs] == [("bob", "ads"), ("bob", "lab")] * 2
+    until(lambda: not problem_kinds(cluster), "nothing is wrong")

@@ -76,3 +76,5 @@ class ContainerizerConfig(msgspec.Struct, frozen=True, kw_only=True):
     """Certificates that are trusted for registries, in addition to the host's."""
     insecure_registries: tuple[str, ...] = ()
     """HOST or HOST:PORT of registries that may answer without TLS."""
+    allowed_devices: tuple[str, ...] = ()
+    """Devices, or directories of them, that every task may use."""

@@ -17,7 +17,8 @@ from .cgroups.isolator import CgroupIsolator, TeamWeightsIsolator
 from .cgroups.tree import TREE, make_tree
 from .confinement.isolator import RootIsolator
 from .containerizer import ContainerizerConfig
-from .devices.isolator import DevicesIsolator, discover
+from .devices.discovery import allowed_nodes, discover
+from .devices.isolator import DevicesIsolator
 from .disk.isolator import DiskIsolator
 from .images.registry import RegistryOptions
 from .launcher.client import IDLE_S
@@ -76,7 +77,12 @@ def isolators_of(config: ContainerizerConfig) -> list[BaseIsolator]:
     network = None
     if os.geteuid() == 0:
         isolators.append(
-            DevicesIsolator(lambda container_id: tree.of(container_id).directory, work_dir / "gpus", gpus=discover())
+            DevicesIsolator(
+                lambda container_id: tree.of(container_id).directory,
+                work_dir / "gpus",
+                allowed_nodes(config.allowed_devices),
+                discover,
+            )
         )
         isolators.append(PortsIsolator(lambda container_id: tree.of(container_id).directory))
         network = NetworkIsolator(work_dir, name[-_DIGEST_CHARACTERS:], config.container_subnet)

@@ -199,6 +199,9 @@ class AgentAssembly:
         choice = isolation_of(self.config, self._has_master)
         if choice.warning:
             self._log.event("warning", "isolation", {"text": choice.warning})
+        if self.config.allowed_devices and (choice.name == "process" or os.geteuid() != 0):
+            text = "--allowed-devices needs root and cgroups: this agent denies no device, and gives none to images"
+            self._log.event("warning", "isolation", {"text": text})
         if choice.name == "process" and (self.config.registry_ca or self.config.insecure_registries):
             text = "--registry-ca and --insecure-registries need cgroups; Docker Engine has its own settings for both"
             self._log.event("warning", "isolation", {"text": text})
@@ -215,6 +218,7 @@ class AgentAssembly:
             executor_environment=self._executor_environment,
             cgroup_root=self.config.cgroup_root,
             volume_roots=self.config.volume_roots,
+            allowed_devices=self.config.allowed_devices,
             confine_all=self.config.confine_all,
             container_subnet=self.config.container_subnet,
             registry_auth=self.config.registry_auth,

@@ -250,6 +250,7 @@ _READERS: dict[str, Callable[[str, object], Any]] = {
     "cgroup_root": config_values.cgroup_root,
     "containerizers": config_values.names,
     "volume_roots": config_values.directories,
+    "allowed_devices": config_values.directories,
     "docker_volumes": _volume_grants,
     "registry_auth": _auth_file,
     "registry_ca": _ca_file,

@@ -39,7 +39,7 @@ _DERIVED = ("role_as", "without", "master", "agent", "sources", "overridden")
 _AGENTS_ONLY = (
     *("resources", "attributes", "isolation", "cgroup_root", "containerizers"),
     *("volume_roots", "docker_volumes", "confine_all", "trust_clients", "container_subnet", "disk_image"),
-    *("registry_auth", "registry_ca", "insecure_registries"),
+    *("registry_auth", "registry_ca", "insecure_registries", "allowed_devices"),
 )
 
 
@@ -107,6 +107,8 @@ class StartConfig(msgspec.Struct, frozen=True, kw_only=True):
     """A PEM file with further certificates that are trusted for image registries."""
     insecure_registries: tuple[str, ...] = ()
     """The image registries that may answer in plain HTTP, each as HOST or HOST:PORT."""
+    allowed_devices: tuple[str, ...] = ()
+    """Devices, or directories of them, that every task may use."""
     confine_all: bool = False
     trust_clients: bool = False
     """Without an access table, do not hide the keys and the work directory from the tasks of clients."""

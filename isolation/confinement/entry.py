@@ -21,6 +21,9 @@ Fields, all optional, built by plan.fields_of:
     shm_bytes        the size of /dev/shm in a minimal /dev
     devices          [[path, "c" or "b", major, minor, mode]...]: extra nodes for a minimal /dev, not for the host's
     volumes          [{source, within, target, read_only}...], mounted in this order
+    driver_mounts    like volumes, and mounted before them
+    hooks            with a root: {bundle: an empty directory, programs: [{path, args, env, timeout_s}...]} (hooks.py)
+    warning          a line for the command's standard error
     masked           paths to hide; missing ones are skipped
     read_only_paths  paths to make read-only
     hidden, kept     directories to cover, and those in them that stay (privacy/hiding.py)
@@ -57,6 +60,7 @@ from .syscalls import processor_error
 KNOWN = frozenset(
     (
         *("namespaces", "joined", "uid_map", "gid_map", "hostname", "loopback"),
+        *("driver_mounts", "hooks", "warning"),
         *("root", "overlay", "read_only", "proc", "sys", "dev", "devices", "volumes"),
         *("rlimits", "user", "bounding", "effective", "no_new_privs", "seccomp", "terminal"),
         *("hidden", "kept", "own_memory", "own_temporary", "hidepid", "landlock"),
@@ -76,6 +80,10 @@ def enter(fields: dict[str, Any]) -> None:
         raise SpawnError("spawn", text)
     if problem := processor_error():
         raise SpawnError("spawn", f"this host cannot confine a command: {problem}")
+    if "warning" in fields:
+        with step("write to the task's standard error"):
+            os.write(2, f"mesos-actor: {fields['warning']}\n".encode())
+
     launcher = os.getppid()
     if fields.get("terminal"):
         terminal.start_relay(forwards_sigterm="stop_signal" in fields)

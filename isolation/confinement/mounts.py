@@ -21,6 +21,7 @@ from typing import Any
 from ..inside import INNER_LINKS, ROOT_LINKS, closed_after, make_inside, open_inside
 from ..spawn_errors import SpawnError
 from . import syscalls as linux_calls
+from .hooks import make_bundle, run_hook
 from .syscalls import MOUNT_ATTR_NODEV, MOUNT_ATTR_NOEXEC, MOUNT_ATTR_NOSUID, MOUNT_ATTR_RDONLY
 from .user_namespace import map_layers
 
@@ -99,11 +100,14 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None
         root = _overlay(fields["overlay"], user_namespace)
     elif fields.get("root"):
         root = _taken_root(fields["root"])
-    volumes = [_taken_volume(volume) for volume in fields.get("volumes", ())]
+    wanted = (*fields.get("driver_mounts", ()), *fields.get("volumes", ()))
+    volumes = [_taken_volume(volume) for volume in wanted]
     mask = os.umask(0)
     with _step("detach the mounts of the container from the host's"):
         linux_calls.set_propagation(linux_calls.MS_SLAVE if root is None else linux_calls.MS_PRIVATE)
-    inside = _root(root, read_only=bool(fields.get("read_only")))
+    hooks = fields.get("hooks", {})
+    mount_point = make_bundle(hooks["bundle"]) if hooks else "/"
+    inside = _root(root, mount_point, read_only=bool(fields.get("read_only")))
     _complete_image(inside.root, fields)
     if fields.get("proc"):
         with _step("mount /proc"):
@@ -113,9 +117,11 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None
         _sys(inside, namespaces, fields.get("joined", {}))
     if fields.get("dev"):
         _dev(inside, fields, in_user_namespace="user" in namespaces)
-    for volume, (mount, source) in zip(fields.get("volumes", ()), volumes, strict=True):
+    for volume, (mount, source) in zip(wanted, volumes, strict=True):
         with _step(f"mount the volume {volume['source']!r} on {volume['target']}"):
             inside.attach(mount, volume["target"], source)
+    for hook in hooks.get("programs", ()):
+        run_hook(hook, hooks["bundle"])
     _hide(inside, fields.get("masked", ()), fields.get("read_only_paths", ()))
     if root is not None:
         with _step(f"make {fields['root']} the container's root"):
@@ -125,14 +131,14 @@ def mount_all(fields: dict[str, Any], user_namespace: int | None = None) -> None
     os.umask(mask)
 
 
-def _root(root: int | None, *, read_only: bool) -> Inside:
+def _root(root: int | None, mount_point: str, *, read_only: bool) -> Inside:
     with _step("open the container's root"):
-        top = os.open("/", _DIRECTORY)
+        top = os.open(mount_point, _DIRECTORY)
         if root is None:
             if read_only:
                 linux_calls.change_mount(top, MOUNT_ATTR_RDONLY, recursive=True)
             return Inside(top, may_create=False)
-        # Mount over the host's root, which every user can reach. Existing references still see the old root.
+        # Usually over the host's root, which every user can reach. Existing references still see the old root.
         linux_calls.attach_mount(root, top)
         os.close(top)
         return Inside(root, may_create=True)

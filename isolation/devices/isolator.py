@@ -1,139 +1,32 @@
 """The isolator that restricts device access, and assigns the host's GPUs to containers.
 
-A GPU is a PCI function of class VGA or 3D controller whose driver provides device nodes. A container gets whole GPUs,
-as nodes in its /dev and rules in its device filter. Driver libraries must come from the image. `discover` reads sysfs
-and /dev under a given root, so tests can fake a host; `GpuPool` is pure.
+A container gets whole GPUs (discovery.py), as nodes in its /dev and rules in its device filter. An image also gets
+their driver (drivers.py). `GpuPool` is pure.
 
 The isolator runs after the one that creates the cgroup, and attaches the device filter to that cgroup. A container can
 open only the GPUs assigned to it. Assignments are persisted in one file per container, to survive an agent restart.
 
-Mesos: isolators cgroups/devices, gpu/nvidia. Kernel documents: Documentation/ABI/testing/sysfs-bus-pci,
-Documentation/gpu/drm-uapi.rst.
+Mesos: isolators cgroups/devices, gpu/nvidia.
 """
 
 from __future__ import annotations
 
 import contextlib
-import os
-import re
-import stat
 import threading
 from collections.abc import Callable, Collection, Iterable, Sequence
 from pathlib import Path
-from typing import Final
-
-import msgspec
+from typing import Any
 
 from ...protocol.environment import VISIBLE_GPUS
 from ...protocol.errors import InvalidInput
 from ...protocol.ids import ContainerId
 from ...protocol.messages.containers import LaunchContainer
 from ..cgroups.cgroup import CgroupError
-from ..cgroups.files import text_of
 from ..pipeline.isolator import BaseIsolator, Contribution, Ending, IsolatorContext, IsolatorError
 from ..pipeline.records import Assigned, ContainerRecords, Pool
+from .discovery import Gpu, Node
+from .drivers import driver_fields, driver_variables
 from .filter import DEFAULT_RULES, DeviceRule, attach, program_of
-
-MAX_GPUS: Final = 64
-"""Maximum GPUs discovered per host. As of 2026, hosts have at most 16."""
-
-CLASSES: Final = ("0x0300", "0x0302")
-"""VGA-compatible and 3D controllers; the last two digits of sysfs' `class` are the programming interface."""
-
-NVIDIA: Final = "0x10de"
-_NVIDIA_SHARED: Final = ("nvidiactl", "nvidia-uvm", "nvidia-uvm-tools")
-"""Device nodes needed to use any Nvidia GPU."""
-
-_ADDRESS: Final = re.compile(r"[0-9a-f]{4,}:[0-9a-f]{2}:[0-9a-f]{2}\.[0-7]")
-_RENDER_OR_CARD: Final = re.compile(r"(card|renderD)\d+")
-
-
-class Node(msgspec.Struct, frozen=True, order=True):
-    """A character device of the host."""
-
-    path: str
-    major: int
-    minor: int
-
-
-class Gpu(msgspec.Struct, frozen=True):
-    """A GPU, identified by its PCI `address`. `nodes` are its own device nodes; `shared` ones serve several GPUs."""
-
-    address: str
-    vendor: str
-    device: str
-    nodes: tuple[Node, ...]
-    shared: tuple[Node, ...] = ()
-
-    @property
-    def devices(self) -> tuple[Node, ...]:
-        """For the container's /dev."""
-        return (*self.nodes, *self.shared)
-
-    @property
-    def rules(self) -> tuple[DeviceRule, ...]:
-        """For the container's device filter."""
-        return tuple(DeviceRule("c", n.major, n.minor, "rw") for n in self.devices)
-
-
-def discover(root: str = "/") -> tuple[Gpu, ...]:
-    """The usable GPUs, sorted by address, from /sys, /proc and /dev under `root`. A GPU without its own device node has
-    no usable driver and is skipped. Missing files are not an error."""
-    top = Path(root)
-    try:
-        names = sorted(name for name in os.listdir(top / "sys/bus/pci/devices") if _ADDRESS.fullmatch(name))  # noqa: PTH208
-    except OSError:
-        return ()
-    found: list[Gpu] = []
-    for address in names:
-        device = top / "sys/bus/pci/devices" / address
-        if text_of(device / "class")[:6] not in CLASSES or len(found) >= MAX_GPUS:
-            continue
-        vendor = text_of(device / "vendor")
-        nodes = _drm_nodes(top, device)
-        shared: list[Node] = []
-        if vendor == NVIDIA:
-            nvidia = _nvidia_node(top, address)
-            if nvidia is not None:
-                nodes.append(nvidia)
-                shared = [node for name in _NVIDIA_SHARED if (node := _node(top, f"/dev/{name}")) is not None]
-        if nodes:
-            found.append(Gpu(address, vendor, text_of(device / "device"), tuple(sorted(nodes)), tuple(shared)))
-    return tuple(found)
-
-
-def _drm_nodes(top: Path, device: Path) -> list[Node]:
-    """/dev/dri/card* and renderD* of this device."""
-    try:
-        names = sorted(name for name in os.listdir(device / "drm") if _RENDER_OR_CARD.fullmatch(name))  # noqa: PTH208
-    except OSError:
-        return []
-    return [
-        node for name in names if (node := _node(top, f"/dev/dri/{name}", device / "drm" / name / "dev")) is not None
-    ]
-
-
-def _nvidia_node(top: Path, address: str) -> Node | None:
-    """The node of an Nvidia GPU. The major number is 195; the driver reports the minor number in /proc."""
-    for line in text_of(top / "proc/driver/nvidia/gpus" / address / "information").splitlines():
-        name, _, value = line.partition(":")
-        if name.strip() == "Device Minor" and value.strip().isdigit():
-            return _node(top, f"/dev/nvidia{value.strip()}")
-    return None
-
-
-def _node(top: Path, path: str, numbers: Path | None = None) -> Node | None:
-    """The node at `path`, or None. Its device numbers come from the file `numbers` or from the node itself."""
-    try:
-        status = (top / path.lstrip("/")).lstat()
-    except OSError:
-        return None
-    told = re.fullmatch(r"(\d+):(\d+)", text_of(numbers)) if numbers is not None else None
-    if told is not None:
-        return Node(path, int(told[1]), int(told[2]))
-    if not stat.S_ISCHR(status.st_mode):
-        return None
-    return Node(path, os.major(status.st_rdev), os.minor(status.st_rdev))
 
 
 class NotEnoughGpus(Exception):
@@ -153,7 +46,7 @@ class GpuPool(Pool[str]):
         return tuple(self._gpus[a] for a in self.units_of(container_id))
 
     def assign(self, container_id: str, count: int) -> tuple[Gpu, ...]:
-        """Give the container a total of `count` GPUs, lowest addresses first. Idempotent. If the count changes, the
+        """Give the container a total of `count` GPUs, in the host's order. Idempotent. If the count changes, the
         container keeps as many of its GPUs as possible.
 
         Raises InvalidInput for an invalid count, or NotEnoughGpus without changing anything.
@@ -161,7 +54,7 @@ class GpuPool(Pool[str]):
         if count < 0:
             raise InvalidInput(f"gpus: {count} is no number of GPUs: use 0 or more")
         held = self.units_of(container_id)
-        free = self.unassigned
+        free = [address for address in self._gpus if address not in self._owners]
         if count - len(held) > len(free):
             # The text names no other container, which may be another team's.
             raise NotEnoughGpus(f"{count} GPUs wanted, {len(held) + len(free)} of {len(self._gpus)} can be had")
@@ -178,8 +71,9 @@ MILLI = 1_000
 
 
 class DevicesIsolator(BaseIsolator):
-    """Filters devices and assigns `gpus`. `cgroup_of` returns a container's cgroup directory. `allowed` extends Mesos'
-    default whitelist. Assignments are persisted in `directory`, which is created if missing."""
+    """Filters devices and assigns GPUs. `cgroup_of` returns a container's cgroup directory. `allowed` extends Mesos'
+    default whitelist. Assignments are persisted in `directory`, which is created if missing. `find_gpus` is called
+    again for each launch with GPUs, because a driver's update changes its files."""
 
     name = "devices"
 
@@ -187,15 +81,19 @@ class DevicesIsolator(BaseIsolator):
         self,
         cgroup_of: Callable[[ContainerId], str],
         directory: Path,
-        allowed: Sequence[DeviceRule] = (),
-        gpus: Sequence[Gpu] = (),
+        allowed: Sequence[Node] = (),
+        find_gpus: Callable[[], Sequence[Gpu]] = tuple,
         attach_filter: Callable[[str, Sequence[DeviceRule]], None] = attach,
     ) -> None:
         self._cgroup_of = cgroup_of
         self._records = ContainerRecords(directory, Assigned)
-        self._rules = (*DEFAULT_RULES, *allowed)
+        self._bundle = directory.with_name("hook-bundle")
+        self._allowed = tuple(allowed)
+        self._rules = (*DEFAULT_RULES, *(node.rule for node in allowed))
         program_of(self._rules)  # reject invalid rules now, not at the first launch
-        self._pool = GpuPool(gpus)
+        self._find_gpus = find_gpus
+        self._found_at_start = find_gpus()
+        self._pool = GpuPool(self._found_at_start)
         self._attach = attach_filter
         self._lock = threading.Lock()
 
@@ -203,6 +101,14 @@ class DevicesIsolator(BaseIsolator):
         """Raises OSError when the directory cannot be made."""
         self._watch = watch
         self._records.start()
+        if self._found_at_start:
+            self._bundle.mkdir(mode=0o700, exist_ok=True)
+            watch.log("gpus_found", gpus=", ".join(gpu.address for gpu in self._found_at_start))
+        for warning in sorted({gpu.warning for gpu in self._found_at_start if gpu.warning}):
+            watch.log("gpu_driver_missing", level="warning", text=warning)
+
+    def slow(self, launch: LaunchContainer) -> bool:
+        return bool(self._found_at_start and launch.resources.scalar("gpus"))
 
     def prepare(self, launch: LaunchContainer, sandbox: str) -> Contribution:
         wanted, rest = divmod(launch.resources.scalar("gpus"), MILLI)
@@ -214,7 +120,8 @@ class DevicesIsolator(BaseIsolator):
                 if gpus:
                     addresses = tuple(gpu.address for gpu in gpus)
                     self._records.write(launch.container_id, Assigned(launch.container_id, addresses))
-            rules = (*self._rules, *(rule for gpu in gpus for rule in gpu.rules))
+            gpus = self._refresh(gpus)
+            rules = (*self._rules, *(node.rule for gpu in gpus for node in gpu.devices))
             self._attach(self._cgroup_of(launch.container_id), rules)
         except NotEnoughGpus as error:
             raise IsolatorError("spawn", f"gpus: {error}") from None
@@ -222,14 +129,36 @@ class DevicesIsolator(BaseIsolator):
             raise IsolatorError("spawn", f"devices: {error}") from None
         except OSError as error:
             raise IsolatorError("spawn", f"gpus: cannot write {error.filename}: {error.strerror}") from None
+        if gpus or (self._allowed and launch.command.container):
+            return self._contribution(launch, gpus)
+        return Contribution()
+
+    def _refresh(self, gpus: tuple[Gpu, ...]) -> tuple[Gpu, ...]:
         if not gpus:
-            return Contribution()
-        devices = {device.path: device for gpu in gpus for device in gpu.devices}
-        nodes = [[d.path, "c", d.major, d.minor, 0o666] for d in devices.values()]
-        variable = ",".join(gpu.address for gpu in gpus)
-        # Drivers number only the devices that the filter lets them open.
-        visible = dict.fromkeys(VISIBLE_GPUS, ",".join(map(str, range(len(gpus)))))
-        return Contribution(env={GPU_VARIABLE: variable, **visible}, fields={"confine": {"devices": nodes}})
+            return ()
+
+        present = {gpu.address: gpu for gpu in self._find_gpus()}
+        try:
+            return tuple(present[gpu.address] for gpu in gpus)
+        except KeyError as error:
+            raise IsolatorError("spawn", f"gpus: the GPU {error} has gone; check its driver on this host") from None
+
+    def _contribution(self, launch: LaunchContainer, gpus: Sequence[Gpu]) -> Contribution:
+        nodes = {node.path: node for node in self._allowed}
+        nodes |= {node.path: node for gpu in gpus for node in gpu.devices}
+        confine: dict[str, Any] = {
+            "devices": [[node.path, "c", node.major, node.minor, node.mode] for node in nodes.values()]
+        }
+
+        env = {}
+        if launch.command.image:
+            confine |= driver_fields(gpus, self._bundle)
+            env = driver_variables(gpus)
+        if gpus:
+            env[GPU_VARIABLE] = ",".join(gpu.address for gpu in gpus)
+            # Drivers number only the devices that the filter lets them open.
+            env |= dict.fromkeys(VISIBLE_GPUS, ",".join(map(str, range(len(gpus)))))
+        return Contribution(env=env, fields={"confine": confine})
 
     def update(self, container_id: ContainerId, launch: LaunchContainer) -> None:
         """Keep the GPUs assigned at launch: the running program has them open."""

@@ -68,6 +68,11 @@ def engine_limits(
                 f"limits: {field} is {shown}, which Docker Engine cannot keep; leave it out, or use container.type "
                 "'linux'"
             )
+    if resources.scalar("gpus"):
+        raise CommandError(
+            "gpus: a container of Docker Engine gets none; use container.type 'linux', on an agent with cgroups"
+        )
+
     found: dict[str, Any] = {}
     if resources.millicpus():
         millicpus = (resources - resources.revocable()).millicpus()  # revocable cpus get the least weight

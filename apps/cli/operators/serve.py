@@ -52,6 +52,7 @@ START_OPTIONS = {
     "registry-auth": ("FILE", "Docker's config.json with logins for image registries. Every task may use them."),
     "registry-ca": ("FILE", "Further certificates to trust for image registries, as PEM."),
     "insecure-registries": ("HOST:PORT[,…]", "Image registries that may answer in plain HTTP."),
+    "allowed-devices": ("PATH[,…]", "Devices that every task may use, such as /dev/fuse or /dev/infiniband."),
     "confine-all": (SWITCH, "Confine commands without a container of their own, too."),
     "trust-clients": (SWITCH, "Without an access table, let clients' tasks read the keys."),
     "container-subnet": (

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
@@ -11,25 +12,22 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesos_actor.isolation.cgroups.cgroup import CgroupError
+from mesos_actor.isolation.confinement.hooks import run_hook
 from mesos_actor.isolation.confinement.isolator import RootIsolator
-from mesos_actor.isolation.devices import isolator as gpus
+from mesos_actor.isolation.devices import discovery as gpus
+from mesos_actor.isolation.devices.discovery import Gpu, Node, allowed_nodes, discover
 from mesos_actor.isolation.devices.filter import DEFAULT_RULES, DeviceRule
-from mesos_actor.isolation.devices.isolator import (
-    GPU_VARIABLE,
-    DevicesIsolator,
-    Gpu,
-    GpuPool,
-    Node,
-    NotEnoughGpus,
-    discover,
-)
+from mesos_actor.isolation.devices.isolator import GPU_VARIABLE, DevicesIsolator, GpuPool, NotEnoughGpus
+from mesos_actor.isolation.docker.spec import engine_limits
+from mesos_actor.isolation.pipeline.command import CommandError
 from mesos_actor.isolation.pipeline.isolator import Isolation, IsolatorError, Limitation
 from mesos_actor.isolation.pipeline.records import Assigned, ContainerRecords
+from mesos_actor.isolation.spawn_errors import SpawnError
 from mesos_actor.protocol.environment import VISIBLE_GPUS
-from mesos_actor.protocol.errors import InvalidInput
+from mesos_actor.protocol.errors import ConfigError, InvalidInput
 from mesos_actor.protocol.ids import ContainerId, FrameworkId
 from mesos_actor.protocol.messages.containers import LaunchContainer
-from mesos_actor.protocol.messages.values import Command
+from mesos_actor.protocol.messages.values import NO_LIMITS, Command, ContainerSpec
 from mesos_actor.protocol.resources.bundle import Resources
 
 # GPUs are found in a made-up /sys, and given out whole.
@@ -53,8 +51,8 @@ class Host:
         self.write(f"{where}/device", "0x73bf\n")
         return where
 
-    def gpu(self, address: str, number: int, kind: str = "0x030000") -> None:
-        where = self.device(address, kind)
+    def gpu(self, address: str, number: int, kind: str = "0x030000", vendor: str = gpus.AMD) -> None:
+        where = self.device(address, kind, vendor)
         for name, minor in ((f"card{number}", number), (f"renderD{128 + number}", 128 + number)):
             self.write(f"{where}/drm/{name}/dev", f"226:{minor}\n")
             self.write(f"dev/dri/{name}")
@@ -81,7 +79,10 @@ def test_gpus_are_found_by_class_and_address(host: Host) -> None:
         "0x73bf",
         (Node("/dev/dri/card0", 226, 0), Node("/dev/dri/renderD128", 226, 128)),
     )
-    assert found[1].rules == (DeviceRule("c", 226, 1, "rw"), DeviceRule("c", 226, 129, "rw"))
+    assert tuple(node.rule for node in found[1].devices) == (
+        DeviceRule("c", 226, 1, "rw"),
+        DeviceRule("c", 226, 129, "rw"),
+    )
     assert found[1].devices[0] == Node(path="/dev/dri/card1", major=226, minor=1)
 
 
@@ -104,6 +105,8 @@ def test_nvidias_node_is_the_one_its_driver_names(host: Host, monkeypatch: pytes
             "0x73bf",
             (Node("/dev/nvidia3", 195, 3),),
             (Node("/dev/nvidiactl", 195, 255), Node("/dev/nvidia-uvm", 510, 0)),
+            warning="an image lacks NVIDIA's driver (libcuda.so.1, nvidia-smi), because no CDI file on this host "
+            "describes the GPU; the host's operator must run: nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml",
         ),
     )
 
@@ -210,14 +213,15 @@ def kernel() -> Recorder:
 
 
 def made(kernel: Recorder, tmp_path: Path, gpus: Sequence[Gpu] = GPUS) -> DevicesIsolator:
-    isolator = DevicesIsolator(lambda name: f"/cgroup/{name}", tmp_path / "gpus", (), gpus, kernel.attach)
+    isolator = DevicesIsolator(lambda name: f"/cgroup/{name}", tmp_path / "gpus", (), lambda: gpus, kernel.attach)
     isolator.start(kernel)
+    assert kernel.logged.pop()[0] == "gpus_found"
     return isolator
 
 
-def launch(container_id: ContainerId, gpus: int = 0) -> LaunchContainer:
+def launch(container_id: ContainerId, gpus: int = 0, container: ContainerSpec | None = None) -> LaunchContainer:
     resources = Resources.of(cpus=1, gpus=gpus)
-    return LaunchContainer(container_id, FrameworkId("f"), Command(argv=("true",)), resources)
+    return LaunchContainer(container_id, FrameworkId("f"), Command(argv=("true",), container=container), resources)
 
 
 def test_gpus_come_with_nodes_rules_and_a_name(kernel: Recorder, tmp_path: Path) -> None:
@@ -297,5 +301,113 @@ def test_running_container_keeps_its_gpus(kernel: Recorder, tmp_path: Path) -> N
 
 
 def test_rules_without_sense_are_refused_at_the_start(tmp_path: Path) -> None:
-    with pytest.raises(InvalidInput, match=r"devices\[14\].kind: 'x' is no kind of device"):
-        DevicesIsolator(lambda _: "", tmp_path, (DeviceRule("x", 1, 1, "r"),))
+    with pytest.raises(InvalidInput, match=r"devices\[14\].access: 'x'"):
+        DevicesIsolator(lambda _: "", tmp_path, (Node("/dev/odd", 1, 1, "x"),))
+
+
+def test_only_cards_that_compute_are_given_and_integrated_graphics_last(host: Host) -> None:
+    host.gpu("0000:00:02.0", 0, vendor=gpus.INTEL)
+    host.gpu("0000:01:00.0", 1, vendor="0x1a03")  # ASPEED
+    host.gpu("0000:02:00.0", 2, vendor=gpus.NVIDIA)  # with nouveau
+    host.gpu("0000:03:00.0", 3)
+    host.write("sys/bus/pci/devices/0000:03:00.0/device", "0x515e")
+    host.gpu("0000:04:00.0", 4, "0x038000", gpus.INTEL)
+    host.gpu("0000:05:00.0", 5, "0x120000")
+    (host.root / "dev/kfd").symlink_to("/dev/null")
+
+    found = discover(str(host.root))
+
+    assert addresses(found) == [5, 4, 0]
+    assert [gpu.shared for gpu in found] == [(Node("/dev/kfd", 1, 3),), (), ()]
+    assert addresses(GpuPool(found).assign("a", 1)) == [5]
+
+
+IMAGE = ContainerSpec("cuda")
+CDI = """---
+cdiVersion: 0.5.0
+kind: nvidia.com/gpu
+devices:
+- {name: all, containerEdits: {deviceNodes: [{path: /dev/nvidia0}, {path: /dev/nvidia1}]}}
+- {name: "0", containerEdits: {deviceNodes: [{path: /dev/nvidia0}]}}
+- {name: "1", containerEdits: {deviceNodes: [{path: /dev/nvidia1}]}}
+- {name: GPU-5e1f, containerEdits: {deviceNodes: [{path: /dev/nvidia1}]}}
+containerEdits:
+  env: [NVIDIA_VISIBLE_DEVICES=void]
+  deviceNodes: [{path: /dev/nvidiactl}]
+  hooks: [{hookName: createContainer, path: /bin/hook, args: [hook, update-ldcache]}]
+  mounts: [{hostPath: /bin/sh, containerPath: /lib/libcuda.so.1, options: [ro, nosuid, nodev, rbind, rprivate]}]
+"""
+
+
+@pytest.fixture
+def described(host: Host, kernel: Recorder) -> DevicesIsolator:
+    """Two GPUs in a CDI file, of which one is known on the PCI bus."""
+    host.write("etc/cdi/nvidia.yaml", CDI)
+    host.device("0000:41:00.0", "0x030200", gpus.NVIDIA)
+    host.write("proc/driver/nvidia/gpus/0000:41:00.0/information", "Device Minor: 0")
+    (host.root / "dev").mkdir()
+    for name, real in (("nvidia0", "null"), ("nvidia1", "zero"), ("nvidiactl", "full")):
+        (host.root / "dev" / name).symlink_to(f"/dev/{real}")
+
+    isolator = DevicesIsolator(str, host.root / "gpus", (), lambda: discover(str(host.root)), kernel.attach)
+    isolator.start(kernel)
+    return isolator
+
+
+def test_an_image_gets_its_own_nodes_and_the_driver_once(described: DevicesIsolator, kernel: Recorder) -> None:
+    assert kernel.logged == [("gpus_found", {"gpus": "0000:41:00.0, nvidia.com/gpu=1"})]
+    single = described.prepare(launch(A, 1, IMAGE), "/box").fields["confine"]
+    assert [node[0] for node in single["devices"]] == ["/dev/nvidia0", "/dev/nvidiactl"]
+
+    both = described.prepare(launch(A, 2, IMAGE), "/box")
+    confine = both.fields["confine"]
+    assert confine["driver_mounts"] == [{"source": "/bin/sh", "target": "/lib/libcuda.so.1", "read_only": True}]
+    assert [hook["args"] for hook in confine["hooks"]["programs"]] == [["hook", "update-ldcache"]]
+    assert both.env["NVIDIA_VISIBLE_DEVICES"] == "void"
+    assert described.prepare(launch(A, 2), "/box").fields["confine"].keys() == {"devices"}
+
+
+@pytest.mark.parametrize(
+    ("old", "new"), [("/bin/sh", "/gone"), ("createContainer", "poststop"), ("options:", "type: tmpfs, options:")]
+)
+def test_an_edit_that_cannot_be_made_fails_the_launch(
+    described: DevicesIsolator, host: Host, old: str, new: str
+) -> None:
+    host.write("var/run/cdi/newer.yaml", CDI.replace(old, new))
+
+    with pytest.raises(IsolatorError, match=r"newer\.yaml"):
+        described.prepare(launch(A, 1, IMAGE), "/box")
+
+
+@pytest.mark.parametrize("text", ["", "{", CDI + "  intelRdt: {}"])
+def test_an_image_is_told_of_a_file_that_cannot_be_used(described: DevicesIsolator, host: Host, text: str) -> None:
+    host.write("etc/cdi/nvidia.yaml", text)
+
+    assert "nvidia.yaml cannot be used" in described.prepare(launch(A, 1, IMAGE), "/box").fields["confine"]["warning"]
+
+
+def test_a_hook_gets_the_state_and_its_failure_is_told(tmp_path: Path) -> None:
+    hook = {"path": "/bin/sh", "args": ["sh", "-c", "cat >state; echo $A; exit 3"], "env": {"A": "b"}, "timeout_s": 600}
+
+    with pytest.raises(SpawnError, match="exits with 3: b"):
+        run_hook(hook, str(tmp_path))
+    assert json.loads((tmp_path / "state").read_text())["bundle"] == str(tmp_path)
+
+
+def test_allowed_devices_pass_the_filter_and_enter_images(kernel: Recorder, tmp_path: Path) -> None:
+    isolator = DevicesIsolator(str, tmp_path, allowed_nodes(["/dev/full"]), attach_filter=kernel.attach)
+    isolator.start(kernel)
+
+    assert not isolator.prepare(launch(A), "/box").fields
+    assert kernel.attached[A] == (*DEFAULT_RULES, DeviceRule("c", 1, 7, "rw"))
+    assert isolator.prepare(launch(B, 0, IMAGE), "/box").fields["confine"] == {
+        "devices": [["/dev/full", "c", 1, 7, 0o666]]
+    }
+    for path in ("/dev", "/dev/missing", "/etc/passwd"):
+        with pytest.raises(ConfigError, match=f"allowed_devices: {path} is neither"):
+            allowed_nodes([path])
+
+
+def test_docker_engine_refuses_gpus() -> None:
+    with pytest.raises(CommandError, match="gpus: a container of Docker Engine gets none"):
+        engine_limits(Resources.of(gpus=1), NO_LIMITS)

@@ -369,11 +369,12 @@ class AgentResources:
     # -- containers
 
     def _uses(self) -> Iterator[Key]:
-        """The volumes of all containers."""
+        """The volumes that containers hold."""
         for entry in self._workload.containers.values():
             owner = entry.info if isinstance(entry, Executor) else entry.task
             for mount in mounts_of(owner.command, owner.resources) if owner.command is not None else ():
-                yield mount.role, mount.volume_id
+                if not mount.borrowed:
+                    yield mount.role, mount.volume_id
 
     def refusal(self, task: Task, version: str, framework: HostedFramework) -> str | None:
         """Why a task that was launched on `version` of the resources cannot start now. The master offers a volume again
@@ -387,7 +388,7 @@ class AgentResources:
             key = (mount.role, mount.volume_id)
             if key not in self.volumes:
                 return OUTDATED
-            if not self.volumes[key].is_shared and key in self._uses():
+            if not (mount.borrowed or self.volumes[key].is_shared) and key in self._uses():
                 return f"Volume '{mount.volume_id}' is still in use by a task that is being killed"
         return self.sizes.admit(owner)
 
@@ -397,5 +398,6 @@ class AgentResources:
         volumes = []
         for mount in mounts_of(launch.command, launch.resources):
             key = (mount.role, mount.volume_id)
-            volumes.append(BoundVolume(directories[key], mount.path, mount.read_only, self.volumes[key].is_shared))
+            is_shared = self.volumes[key].is_shared
+            volumes.append(BoundVolume(directories[key], mount.path, mount.read_only, is_shared, mount.borrowed))
         return replace(launch, volumes=tuple(volumes), resources=launch.resources - launch.resources.volumes())

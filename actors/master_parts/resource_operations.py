@@ -88,10 +88,10 @@ def principal_error(operation: ResourceOperation, principal: Principal) -> str |
     return None
 
 
-def in_use_error(agent: AgentEntry, consumed: Resources) -> str | None:
-    """Why the volumes in `consumed` cannot be changed now."""
+def in_use_error(agent: AgentEntry, consumed: Resources, kind: str) -> str | None:
+    """Why the volumes in `consumed` cannot be changed now. A backup must not keep a service from resizing its own."""
     for volume in consumed.volumes():
-        if any(users_of(agent, volume)):
+        if any(users_of(agent, volume, with_borrowers=kind == "DESTROY")):
             return f"Persistent volumes in use: '{volume.volume_id}'"
     return None
 
@@ -114,7 +114,12 @@ def shared_volumes_error(task: Task, agent: AgentEntry, role: Role) -> str | Non
     owner = task if task.executor is None else task.executor
     usable = {(entry.role, entry.volume_id) for entry in agent.ledger.shared.for_role(role)} if agent.ledger else set()
     for mount in shared_mounts(owner.command, owner.resources) if owner.command is not None else ():
-        if (mount.role, mount.volume_id) not in usable:
+        if mount.borrowed:
+            if mount.role != role or not any(
+                entry.role == role and entry.volume_id == mount.volume_id for entry in agent.total
+            ):
+                return f"The task's role '{role}' has no volume '{mount.volume_id}' on {agent.info.hostname}"
+        elif (mount.role, mount.volume_id) not in usable:
             return (
                 f"Volume '{mount.volume_id}' of role '{mount.role}' is neither among the task's resources nor a shared"
                 " volume of the offer"
@@ -297,7 +302,7 @@ class ResourceOperations(TermPart):
     ) -> Resources:
         """Return `total` after an operation on the `free` resources. Raises InvalidInput."""
         consumed = operation.consumed
-        if problem := in_use_error(agent, consumed):
+        if problem := in_use_error(agent, consumed, operation.kind):
             raise InvalidInput(problem)
         after = apply(operation, total) if total.contains(consumed) else None
         if after is None or not free.contains(unshared(consumed)):

@@ -513,11 +513,12 @@ class FrameworkEntry(msgspec.Struct, eq=False):
                 del self.declines[next(iter(self.declines))]
 
 
-def users_of(agent: AgentEntry, volume: Resource) -> Iterator[tuple[str, str]]:
+def users_of(agent: AgentEntry, volume: Resource, *, with_borrowers: bool = True) -> Iterator[tuple[str, str]]:
     """The tasks and executors that use `volume`, each as (its framework, its id)."""
 
     def uses(resources: Resources, mounts: Sequence[VolumeMount]) -> bool:
         own = any(entry.volume_id == volume.volume_id and entry.role == volume.role for entry in resources)
+        mounts = [mount for mount in mounts if with_borrowers or not mount.borrowed]
         return own or any(mount.volume_id == volume.volume_id and mount.role == volume.role for mount in mounts)
 
     for task in agent.tasks:

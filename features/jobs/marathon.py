@@ -292,7 +292,7 @@ class _ServiceBuilder:
         if not volume["persistent"]:
             self.put(source, {"container.volumes": [_volume_text(host, path, is_read_only)]})
         elif "volume" in self.table or self.task_path:
-            self.add_note(source, "a service has only one persistent volume, in its main task")
+            self.add_note(source, "only one persistent volume of the main task is imported; add [[volume]] tables")
         else:
             volume["persistent"]["type"].accept("root")
             self.put(source, {"volume": {"name": "data", "size": volume["persistent"]["size"].read(0), "path": path}})

@@ -98,7 +98,7 @@ class ImageIdentities:
     def give_volume(self, volume: BoundVolume, sandbox: str, identity: Identity) -> Path:
         """Make a persistent volume usable for the container's users, and return its directory."""
         path = hand_over(volume, sandbox, None)
-        if self._rootless:
+        if self._rootless or volume.borrowed:
             return path
 
         # An entry point has given it to a user of its image, such as a database's, which may be running.

@@ -33,7 +33,7 @@ from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import UNLIMITED, ContainerSpec
 from ...protocol.messages.values import Volume as HostVolume
 from ...protocol.validation import capabilities
-from ...protocol.validation.container import DOCKER
+from ...protocol.validation.container import DOCKER, sandbox_source
 from ...protocol.validation.image_reference import parse_image_reference
 from ...protocol.validation.network import BRIDGE, DEFAULT_SUBNET
 from ..images.errors import ImageError
@@ -177,7 +177,9 @@ class RootIsolator(BaseIsolator):
         owner = owner_of(launch.command.user)
         groups = () if owner is None else tuple(os.getgrouplist(owner.name, owner.group_id))
         user = None if owner is None else User(owner.user_id, owner.group_id, groups)
-        plan = msgspec.structs.replace(self._plan(launch, spec, user), cwd=directory_of(launch.command, sandbox))
+        plan = msgspec.structs.replace(
+            self._plan(launch, spec, sandbox, user), cwd=directory_of(launch.command, sandbox)
+        )
         return Contribution(fields={"confine": fields_of(plan)})
 
     # -- in an image --------------------------------------------------------------------------------------------------
@@ -222,7 +224,7 @@ class RootIsolator(BaseIsolator):
         cwd = directory_of(launch.command, SANDBOX_INSIDE) or of_image
         # A cwd set by the command is never created: it may be in a volume or the sandbox.
         needed = run.volumes if launch.command.cwd or cwd == SANDBOX_INSIDE else (*run.volumes, cwd)
-        plan = self._image_plan(launch, spec, identity)
+        plan = self._image_plan(launch, spec, sandbox, identity)
         plan = msgspec.structs.replace(
             plan,
             volumes=(
@@ -247,8 +249,10 @@ class RootIsolator(BaseIsolator):
             fields={"confine": fields_of(plan)},
         )
 
-    def _image_plan(self, launch: LaunchContainer, spec: ContainerSpec, identity: Identity) -> Confinement:
-        plan = self._plan(launch, spec, identity.user)
+    def _image_plan(
+        self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str, identity: Identity
+    ) -> Confinement:
+        plan = self._plan(launch, spec, sandbox, identity.user)
         if spec.network == BRIDGE and not spec.hostname:
             # The host's name must still lead to the host, so the container needs another, as in Docker.
             digest = hashlib.sha256((launch.group_container or launch.container_id).encode()).hexdigest()
@@ -331,9 +335,9 @@ class RootIsolator(BaseIsolator):
 
     # -- common settings ----------------------------------------------------------------------------------------------
 
-    def _plan(self, launch: LaunchContainer, spec: ContainerSpec, user: User | None) -> Confinement:
+    def _plan(self, launch: LaunchContainer, spec: ContainerSpec, sandbox: str, user: User | None) -> Confinement:
         joined = self._network(launch.container_id) if spec.network == BRIDGE else Joined("", "")
-        volumes = tuple(map(self._volume, spec.volumes))
+        volumes = tuple(self._volume(volume, sandbox) for volume in spec.volumes)
         if joined.resolver and not any(volume.target == RESOLVER for volume in volumes):
             volumes += (Volume(source=joined.resolver, target=RESOLVER, read_only=True),)
         is_root = (user is None or user.user_id == 0) and not self._rootless
@@ -360,10 +364,13 @@ class RootIsolator(BaseIsolator):
             )
         return joined
 
-    def _volume(self, wanted: HostVolume) -> Volume:
+    def _volume(self, wanted: HostVolume, sandbox: str) -> Volume:
         source = wanted.host_path
         target = wanted.container_path
         read_only = wanted.read_only
+        if sandbox_source(wanted):
+            return Volume(source=sandbox_source(wanted), target=target, read_only=read_only, within=sandbox)
+
         for allowed in self._volume_roots:
             inside = allowed.rstrip("/")
             if source.rstrip("/") == inside:

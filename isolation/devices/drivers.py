@@ -34,7 +34,7 @@ def driver_fields(gpus: Sequence[Gpu], bundle: Path) -> dict[str, Any]:
 
     fields = {
         "driver_mounts": [mounts[target] for target in sorted(mounts)],  # parents first
-        "hooks": hooks and {"bundle": str(bundle), "programs": list(hooks.values())},
+        "hooks": {"bundle": str(bundle), "programs": list(hooks.values())} if hooks else None,
         "warning": "; ".join(sorted({gpu.warning for gpu in gpus if gpu.warning})),
     }
     return {name: value for name, value in fields.items() if value}

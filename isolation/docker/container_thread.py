@@ -22,6 +22,7 @@ import msgspec
 from ...protocol.messages.containers import LaunchContainer
 from ...protocol.messages.values import Volume
 from ...protocol.ownership import TRUSTED
+from ...protocol.validation.container import sandbox_source
 from ...protocol.validation.image_reference import DOCKER_ARCHIVE, parse_image_reference
 from ..disk.block_device import NoDisk, disk_for
 from ..images.errors import FULL_ERRNOS, ImageError
@@ -172,11 +173,13 @@ class ContainerThread(msgspec.Struct, eq=False, dict=True):
             if volume.name:
                 self._check_named(volume)
                 continue
+
+            roots = (real_path(self.sandbox),) if sandbox_source(volume) else self.options.volume_roots
             try:
-                real = real_path(volume.host_path)
+                real = real_path(str(Path(self.sandbox, volume.host_path)))
             except OSError as error:
                 raise IsolatorError("sandbox", f"volume: 'host_path' {volume.host_path!r}: {error.strerror}") from None
-            problem = volume_error(msgspec.structs.replace(volume, host_path=real), self.options.volume_roots)
+            problem = volume_error(msgspec.structs.replace(volume, host_path=real), roots)
             if problem is None and not os.path.lexists(real):
                 problem = f"volume: 'host_path' {volume.host_path!r} does not exist on this host"
             if problem is None and launch.team_name and (place := _changeable_parent(Path(real))):

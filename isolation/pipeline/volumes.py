@@ -58,7 +58,8 @@ def hand_over(volume: BoundVolume, sandbox: str, owner: tuple[int, int] | None) 
     try:
         if not path.is_dir():
             raise InvalidInput(f"volume: the directory {path} is missing; restore it, or destroy the volume")
-        if owner is not None and not volume.read_only and not (volume.shared and has_entries(path)):
+        is_guest = volume.read_only or volume.borrowed
+        if owner is not None and not is_guest and not (volume.shared and has_entries(path)):
             os.chown(path, *owner)
     except OSError as error:
         raise InvalidInput(f"volume: cannot use {path}: {error.strerror}") from None

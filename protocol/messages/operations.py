@@ -101,6 +101,8 @@ class BoundVolume(Value, frozen=True):
     path: str
     read_only: bool = False
     shared: bool = False
+    borrowed: bool = False
+    """As in VolumeMount. Its owner and permissions must stay as they are."""
 
 
 UNMEASURED = -1

@@ -135,7 +135,7 @@ class Volume(Value, frozen=True):
     """A directory or file of the agent's host, seen inside a container. (Mesos: Volume, SourceType HOST_PATH)"""
 
     host_path: str
-    """An absolute path. The agent decides which paths are allowed."""
+    """An absolute path, which the agent must allow. With an image, `./PATH` is a path in the sandbox."""
     container_path: str
     """Absolute, in the container's own root."""
     read_only: bool = False
@@ -157,6 +157,8 @@ class VolumeMount(Value, frozen=True):
     """A file name in the sandbox or, with an image, any path."""
     read_only: bool = False
     """Needs an image."""
+    borrowed: bool = False
+    """The volume is another of the task's own role on that agent, and stays available to whoever holds it."""
 
 
 class PortMapping(Value, frozen=True):

@@ -83,6 +83,8 @@ def _volumes_error(spec: ContainerSpec) -> str | None:
         return f"{len(spec.volumes)} 'volumes'; at most {MAX_VOLUMES} are accepted"
     seen: set[str] = set()
     for volume in spec.volumes:
+        if sandbox_source(volume) and not spec.image:
+            return f"volume: {shown(volume.host_path)} needs an image; without one, use the file in the sandbox"
         if (volume.name or volume.driver) and (spec.type != DOCKER or volume.host_path):
             return f"volume: the named volume {shown(volume.name)} needs 'type' 'docker' and no 'host_path'"
         if problem := _volume_error(volume):
@@ -101,10 +103,16 @@ def hostname_error(name: str) -> str | None:
     return f"hostname: {name!r:.300} cannot be one: at most {MAX_HOSTNAME} letters, digits, '-' and '.'"
 
 
+def sandbox_source(volume: Volume) -> str:
+    """The path in the sandbox that a `host_path` of the form `./PATH` names; otherwise empty."""
+    return volume.host_path[2:] if volume.host_path.startswith("./") else ""
+
+
 def _volume_error(volume: Volume) -> str | None:
     if volume.name and not re.fullmatch(VOLUME_NAME, volume.name):
         return f"volume: 'name' {shown(volume.name)} is no name of a Docker volume; use letters, digits and _ . -"
-    source = () if volume.name else (("host_path", volume.host_path),)
+    host_path = volume.host_path[1:] if sandbox_source(volume) else volume.host_path
+    source = () if volume.name else (("host_path", host_path),)
     for field, path in (*source, ("container_path", volume.container_path)):
         if len(path) > MAX_PATH_BYTES or len(path.encode("utf-8", "surrogatepass")) > MAX_PATH_BYTES:
             return f"volume: '{field}' has more than {MAX_PATH_BYTES} bytes"

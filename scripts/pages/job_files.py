@@ -123,6 +123,7 @@ EXAMPLES = {
     "max_agent_losses": "1",
     "health_check": '{http = "/health"}',
     "readiness_check": "{tcp = true}",
+    "mounts": '["db.data.0:data"]',
     "group_volumes": '["shared"]',
     "gpus": "1",
     "custom_resources": "{licenses = 1}",

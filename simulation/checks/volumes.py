@@ -74,7 +74,7 @@ class NoVolumeIsLost(ClusterInvariant):
 
 
 class VolumesHaveOneOwner(ClusterInvariant):
-    """A container gets only volumes of its role or a role above it; an unshared one only if no other container has it;
+    """A container gets only volumes of its role or a role above it; an unshared one only if no other holds it;
     and a service's copy always the same directory, unless that was destroyed or its agent is gone."""
 
     name = "volumes-have-one-owner"
@@ -98,8 +98,9 @@ class VolumesHaveOneOwner(ClusterInvariant):
             directory = volume.directory
             if owner is not None and not Resources.of(disk=1, role=directory.role).for_role(owner.role):
                 self.fail(f"{launch.container_id} of role {owner.role} gets {directory}")
-            for other in others if not volume.shared else ():
-                if other.container_id != launch.container_id and directory in (v.directory for v in other.volumes):
+            for other in () if volume.shared or volume.borrowed else others:
+                held = [bound.directory for bound in other.volumes if not bound.borrowed]
+                if other.container_id != launch.container_id and directory in held:
                     self.fail(f"{launch.container_id} gets {directory}, which {other.container_id} still has")
             if isinstance(owner, TaskRun) and self._is_service(launch):
                 self._judge_return(machine, directory)
@@ -115,6 +116,34 @@ class VolumesHaveOneOwner(ClusterInvariant):
         is_kept = before in home.volumes and not (home.up and before not in home.actor.resources.record.directories)
         if before != directory and is_kept and not home.host.gone:
             self.fail(f"a copy gets a new {directory.volume_id} on {machine.name}, and its data is on {home.name}")
+
+
+class BorrowedVolumesAreKept(ClusterInvariant):
+    """A task borrows only volumes of its own role, and the leader destroys none that it knows to be borrowed."""
+
+    name = "borrowed-volumes-are-kept"
+    looks_at = (LaunchContainer, TendVolume)
+
+    def look(self, event: Event) -> None:
+        message = event.message
+        if isinstance(message, LaunchContainer) and not message.volumes:
+            return
+        machine = self.agent_on(event.host)
+        if machine is None or not machine.up:
+            return
+
+        for run in machine.actor.workload.runs():
+            container = machine.survivors.containers.get(run.container_id)
+            volumes = container.launch.volumes if container and not container.ended else ()
+            for directory in (volume.directory for volume in volumes if volume.borrowed):
+                if directory.role != run.role:
+                    self.fail(f"{run.container_id} of role {run.role} borrows {directory}")
+                if message == TendVolume("delete", directory) and self._is_wanted(run):
+                    self.fail(f"{directory} is deleted while {run.container_id} has borrowed it")
+
+    def _is_wanted(self, run: TaskRun) -> bool:
+        master = self.sim.leading()
+        return master is not None and run.framework_id in master.cluster.frameworks
 
 
 class OverfullVolumesGetNoWriter(ClusterInvariant):

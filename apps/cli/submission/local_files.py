@@ -38,6 +38,7 @@ def with_local_files(spec: Any, where: str = "") -> Any:
         return spec
     try:
         done = with_configuration(dict(spec))
+        done |= _sent_volumes(done)
         items = [values_of(item, index) for index, item in enumerate(_texts(done, "each"))]
         done |= _absolute_outputs(done, items) | _carried(_texts(done, "uris"), items)
         if packages := _texts(done, "packages"):
@@ -90,6 +91,29 @@ def _absolute_outputs(table: Mapping[str, Any], items: list[dict[str, str]]) -> 
     if pairs := [text.partition("=") for text in _texts(table, "output_files")]:
         keys["output_files"] = [f"{path}={absolute(target or path, 'output_files')}" for path, _, target in pairs]
     return keys
+
+
+def _sent_volumes(table: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the keys that send the local sources of `container.volumes` along, and mount them from the sandbox."""
+    container = table.get("container")
+    uris = _texts(table, "uris")
+    if not isinstance(container, Mapping) or uris != (table.get("uris") or []):
+        return {}
+
+    volumes = []
+    sent = []
+    for text in _texts(container, "volumes"):
+        source, colon, rest = text.partition(":")
+        if colon and source.startswith(("./", "../")):
+            sent.append(os.path.normpath(source))
+            source = f"./{_name(source)}"
+        volumes.append(source + colon + rest)
+    if not sent:
+        return {}
+
+    known = set(map(os.path.normpath, uris))
+    added = [path for path in dict.fromkeys(sent) if path not in known]
+    return {"uris": [*uris, *added], "container": {**container, "volumes": volumes}}
 
 
 def _is_local(uri: str) -> bool:

@@ -294,7 +294,10 @@ def batch_from_options(
     ] = "",
     volume: Annotated[
         list[str] | None,
-        Option(metavar="HOST:CONTAINER[:ro]", help="A path of the agent's host to see inside; may be repeated."),
+        Option(
+            metavar="HOST:CONTAINER[:ro]",
+            help="A path of the agent's host, or a ./FILE of this one, to see inside; may be repeated.",
+        ),
     ] = None,
     network: Annotated[
         str | None, Option(metavar="host|bridge|own|none", help="Its network; without it the host's.")

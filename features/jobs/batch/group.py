@@ -116,7 +116,7 @@ class Group:
         spec = self.spec
         if spec.gang or spec.max_running or spec.members() or self.placement.relations:
             return None
-        if spec.ports or spec.fixed_ports():
+        if spec.ports or spec.fixed_ports() or spec.mounts:
             return None
         return QueueSizer()
 

@@ -11,6 +11,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ....protocol.durations import duration_ms
+from ....protocol.errors import InvalidInput
 from ....protocol.ids import FrameworkId, TaskId, id_number
 from ....protocol.messages.clients import QueryResult
 from ....protocol.messages.values import Demand, FrameworkInfo
@@ -19,6 +20,7 @@ from ..specs.conversion import convert
 from ..specs.fields import Duration
 from ..specs.jobs import BatchSpec, TaskSpec
 from ..summary import CANCELLED, is_over
+from . import mounts
 from .attempts import End
 from .engine import Engine
 from .group import Group
@@ -34,6 +36,7 @@ OUTCOME = "outcome"
 OTHERS = "others"
 """The timer that polls other batches."""
 ASK_AGAIN_S = 1.0
+VOLUMES = "volumes"
 START = "start"
 MAX_START_TIMER_S = 3_600
 """A later start time is waited for in steps."""
@@ -86,6 +89,8 @@ class Batch(Engine):
         self.failover_timeout_s = duration_ms(spec.failover_timeout, "failover_timeout") / 1000
         #: The tasks that may have been launched with another time limit than their group has now.
         self._outdated: list[TaskId] = []
+        #: Each mounted volume -> its agent; empty while that is not known.
+        self._homes = dict.fromkeys(spec.mounted_volumes(), "")
 
     def info(self) -> FrameworkInfo:
         info = super().info()
@@ -95,6 +100,11 @@ class Batch(Engine):
 
     def on_start(self) -> None:
         self.spec = _changed_spec(self.spec, self.kept)
+        homes = mounts.read_homes(self.kept)
+        if homes is not None:
+            self._homes = homes.agents
+            self.spec = mounts.place_at_homes(self.spec, homes)
+
         self.priority = self.spec.priority
         self.state = self._make_state(self.kept)
         if CHANGES in self.kept:
@@ -122,11 +132,14 @@ class Batch(Engine):
             self.reconcile(dict(self.state.launched()))
         self._send_time_limits()
         super().on_registered(framework_id)
+        self._ask_about_volumes()
         self._ask_about_others()
 
     def on_timer(self, name: str) -> None:
         if name == OTHERS:
             self._ask_about_others()
+        elif name == VOLUMES:
+            self._ask_about_volumes()
         elif name == LIMITS:
             self._send_time_limits()
         elif name == START:
@@ -143,7 +156,7 @@ class Batch(Engine):
 
     def _update_pause(self) -> None:
         left_s = self.spec.start_at - self.now_s
-        self.state.is_paused = self.spec.hold or left_s > 0
+        self.state.is_paused = self.spec.hold or left_s > 0 or not all(self._homes.values())
         if left_s > 0:
             self.set_timer(START, min(left_s + 0.001, MAX_START_TIMER_S))  # rounding must not make it early
 
@@ -155,7 +168,37 @@ class Batch(Engine):
         if awaited:
             self.set_timer(OTHERS, ASK_AGAIN_S)
 
+    def _ask_about_volumes(self) -> None:
+        for number, volume_id in enumerate(self._homes):
+            self.query("volumes", {"role": self.roles[0], "prefix": volume_id}, f"{mounts.QUERY}{number}")
+        if self._homes:
+            self.set_timer(VOLUMES, mounts.POLL_S)
+
+    def _locate_volume(self, result: QueryResult) -> None:
+        """Raises InvalidInput if the volume cannot be mounted."""
+        role = self.roles[0]
+        volume_id = list(self._homes)[int(result.operation_id.removeprefix(mounts.QUERY))]
+        unfinished = (group.spec for group in self.state.groups.values() if group.spec.mounts and not group.result)
+        is_needed = any(mount.volume_id == volume_id for spec in unfinished for mount in spec.volume_mounts(role))
+        if is_needed or not self._homes[volume_id]:
+            self._homes[volume_id] = mounts.find_home(result, role, volume_id, self._homes[volume_id])
+
+        if all(self._homes.values()) and mounts.HOMES not in self.kept:
+            homes = mounts.VolumeHomes(role, self._homes)
+            mounts.place_at_homes(self.spec, homes).check()
+            self.persist(mounts.HOMES, msgspec.json.encode(homes))
+            self.on_start()  # nothing was launched yet, so the state can be made anew with the constraints
+            self.state.framework_id = self.framework_id
+
     def on_rows(self, result: QueryResult) -> None:
+        if result.operation_id.startswith(mounts.QUERY):
+            try:
+                self._locate_volume(result)
+            except InvalidInput as error:
+                self.state.abandon(f"failed: {error}")
+            self._proceed()
+            return
+
         other = FrameworkId(result.operation_id)
         if other not in self.state.awaited():
             return
@@ -174,7 +217,7 @@ class Batch(Engine):
     def idle_demands(self, now_s: float) -> list[Demand] | None:
         """Return the demands if the batch only waits, and a new scheduler would know as much; otherwise None."""
         state = self.state
-        if state.outcome or state.running or state.away or self._host_ports.avoids_any(now_s):
+        if state.outcome or state.running or state.away or self._homes or self._host_ports.avoids_any(now_s):
             return None
 
         waiting = state.waiting()
@@ -185,6 +228,8 @@ class Batch(Engine):
 
     def pause_reason(self) -> str:
         """Why the batch starts nothing now, if that is its own wish."""
+        if not all(self._homes.values()):
+            return "looks for its volumes"
         if self.state.is_paused:
             return "held" if self.spec.hold else "starts later"
         awaited = self.state.awaited()

@@ -313,6 +313,8 @@ class BatchState(BatchOrder):
         task = group.task(task_id, name, bundle, index, queued, record.restarts)
         if record.requeues < spec.requeues:
             task = replace(task, labels=task.labels | {REQUEUE_LABEL: "true"})
+        if spec.mounts and task.command is not None:
+            task = replace(task, command=replace(task.command, mounts=spec.volume_mounts(self.spec.role)))
         if not self.spec.output_marker or task.command is None:
             return task
 

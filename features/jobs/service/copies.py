@@ -479,7 +479,7 @@ class ServiceCopies:
         if is_own_fault(status) and not copy.ending:
             copy.not_before_us = now_us + self.backoff(earlier_failures)
             copy.failures = earlier_failures + 1
-        elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volume is not None):
+        elif is_refused(status) or (status.state is TaskState.DROPPED and self.spec.volumes):
             copy.not_before_us = now_us + self.backoff_us  # with a volume, it has only the agent that has dropped it
 
         if status.state is not TaskState.UNREACHABLE:

@@ -235,7 +235,7 @@ class DesiredService(ServiceCopies):
             # One copy on each host that should have one comes before all others.
             first_on_host = {copy.agent_id: copy.index for copy in reversed(slots) if copy.agent_id in self.hosts}
             slots.sort(key=lambda copy: first_on_host.get(copy.agent_id) != copy.index)
-        elif spec.instances < len(slots) and spec.scale_down == spec.placement == SPREAD and spec.volume is None:
+        elif spec.instances < len(slots) and spec.scale_down == spec.placement == SPREAD and not spec.volumes:
             slots = [*self._spread(filter(is_ready, slots)), *(copy for copy in slots if not is_ready(copy))]
         return slots[: spec.instances]
 

@@ -52,7 +52,7 @@ class MovableService(ServiceState):
 
     def seeking_room(self) -> list[Missing]:
         """The next `stop-first` copy to move. It is only tried on offers, not launched."""
-        if self._replaces_first() or self.spec.volume is not None:
+        if self._replaces_first() or self.spec.volumes:
             return []
 
         seekers = [

@@ -166,12 +166,12 @@ class ServicePlan:
         return reserve(position)
 
     def _reserve(self, version: Version, position: int) -> bool:
-        """Take the resources of one copy, with the disk of its new volume, from an offer if they fit."""
+        """Take the resources of one copy, with the disk of its new volumes, from an offer if they fit."""
         spec = version.spec
         free = [self._free[position]]
-        if spec.volume is not None:
+        for volume in spec.volumes:
             try:
-                plan = creation(free[0], spec.role, "new", spec.volume.size_milli, "new", root=spec.volume.disk)
+                plan = creation(free[0], spec.role, "new", volume.size_milli, "new", root=volume.disk)
             except InvalidInput as error:
                 self.refusals[position] = f"volume.{error}"
                 return False
@@ -226,11 +226,13 @@ TOGETHER_US = 10_000
 """Copies that end within this interval are handled together."""
 
 
-def _volume_identity(spec: ServiceSpec) -> tuple[str, str] | None:
-    """The keys of `volume` that cannot change."""
-    if spec.volume is None:
-        return None
-    return spec.volume.name, spec.volume.disk
+def _can_change_volumes(old: ServiceSpec, new: ServiceSpec) -> bool:
+    """Whether a volume remains by which each copy finds its host, and none would move to another disk."""
+    disks = {volume.name: volume.disk for volume in old.volumes}
+    remaining = [volume for volume in new.volumes if volume.name in disks]
+    if not remaining:
+        return not old.volumes and not new.volumes
+    return all(volume.disk == disks[volume.name] for volume in remaining)
 
 
 class Service(Framework):
@@ -293,7 +295,7 @@ class Service(Framework):
             if hosts is not None:
                 self.state.cover(hosts)
                 self._proceed()
-        elif self.state.spec.volume is not None and self.volumes.apply_rows(result, self.state.spec.volume):
+        elif self.state.spec.volumes and self.volumes.apply_rows(result):
             self.state.uncounted.update(copy.index for copy in self.state.watched())
             self.declared = None
             self._proceed()
@@ -310,7 +312,7 @@ class Service(Framework):
         # A copy that has a volume can run only where that is. The plan slots the others.
         at_home: list[list[Missing]] = [[] for _ in offers]
         unbound = missing
-        if self.state.spec.volume is not None:
+        if self.state.spec.volumes:
             at_home, unbound = self.volumes.split(missing, offers)
 
         homes = set(self.volumes.homes.values())
@@ -346,13 +348,13 @@ class Service(Framework):
                 self.state.has_room = seeker.copies[0].task_id
 
     def _place(self, offer: Offer, share: Sequence[Missing], now_us: int) -> list[Launch]:
-        if self.state.spec.volume is not None:
+        if self.state.spec.volumes:
             return list(self.volumes.place(offer, share))
         return launches(self.state.place(offer, now_us, share))
 
     def _volume_refusal(self) -> str:
         """Why the first copy that is held up by its volume waits; empty if none is."""
-        if self.state.spec.volume is None:
+        if not self.state.spec.volumes:
             return ""
         reasons = (self.volumes.waits_for(copy) for copy in self.state.watched())
         return next(filter(None, reasons), "")
@@ -471,10 +473,10 @@ class Service(Framework):
                 "remove it and apply the new one"
             )
 
-        if _volume_identity(parsed) != _volume_identity(self.state.spec):
+        if not _can_change_volumes(self.state.spec, parsed):
             raise InvalidInput(
-                "volume: only its size and path can change; remove the service, which keeps the volumes, and "
-                "apply the new one"
+                "volume: only its size and path can change, and others can be added or left out; remove the service, "
+                "which keeps the volumes, and apply the new one"
             )
 
         if parsed.priority != self.priority:
@@ -545,7 +547,7 @@ class Service(Framework):
                     "given_up": copy.given_up,
                     "unready": self.state.unready.get(copy.task_id, ""),
                     "volume_agent_id": self.volumes.homes.get(copy.index, ""),
-                    "waits_for": "" if self.state.spec.volume is None else self.volumes.waits_for(copy),
+                    "waits_for": "" if not self.state.spec.volumes else self.volumes.waits_for(copy),
                 }
                 for copy in copies
             ],
@@ -570,8 +572,8 @@ class Service(Framework):
         if wake_us:
             self._wake_by(wake_us)
 
-        if needs_offers and self.state.spec.volume is not None:
-            self._poll_volumes(self.state.spec.volume.name, now_us)
+        if needs_offers and self.state.spec.volumes:
+            self._poll_volumes(now_us)
         if self.state.spec.every_host:
             self._poll_hosts(now_us)
 
@@ -580,7 +582,7 @@ class Service(Framework):
         missing = self.state.missing(now_us)
         summary = [(group.version.number, len(group.copies)) for group in missing]
         groups = missing or self.state.seeking_room()
-        if self.state.spec.volume is not None or not missing:
+        if self.state.spec.volumes or not missing:
             # Here it matters which copies they are. Their indexes are made negative, to differ from any count.
             summary += [(group.version.number, -1 - copy.index) for group in groups for copy in group.copies]
 
@@ -593,10 +595,10 @@ class Service(Framework):
         self.declared = summary
         return bool(groups)
 
-    def _poll_volumes(self, volume_name: str, now_us: int) -> None:
+    def _poll_volumes(self, now_us: int) -> None:
         query_id = self.volumes.next_query_id(now_us)
         if query_id:
-            self.query("volumes", {"role": self.spec.role, "prefix": f"{self.name}.{volume_name}."}, query_id)
+            self.query("volumes", {"role": self.spec.role, "prefix": self.volumes.prefix}, query_id)
         self._wake_by(self.volumes.ask_at_us)
 
     def _poll_hosts(self, now_us: int) -> None:
@@ -615,7 +617,7 @@ class Service(Framework):
         if spec.instances > 1:
             count += EXTRA_CANDIDATES
 
-        if spec.volume is not None:
+        if spec.volumes:
             homes = Counter(self.volumes.homes.get(copy.index) for copy in missing.copies)
             anywhere = homes.pop(None, 0)
             for home, copies in islice(homes.items(), MAX_DEMAND_HOMES):

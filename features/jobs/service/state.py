@@ -247,7 +247,7 @@ class ServiceState(DesiredService):
 
     def _can_get_successor(self, copy: Copy) -> bool:
         # With its volume on a draining agent, it could not start again.
-        is_stuck = self.spec.volume is not None and copy.agent_id in self.draining
+        is_stuck = self.spec.volumes and copy.agent_id in self.draining
         return copy.successor is None and not is_stuck
 
     def _kill_surplus(self, now_us: int) -> None:

@@ -59,10 +59,7 @@ class Version:
         if self.spec.container is not None:
             published = self.spec.container.publish
 
-        volume = None
-        if self.spec.volume is not None:
-            volume = (self.spec.volume.size_milli, self.spec.mounts(0))
-
+        volumes = {mount: table.size_milli for mount, table in zip(self.spec.mounts(0), self.spec.volumes, strict=True)}
         return (
             self.command,
             self.resources,
@@ -70,7 +67,7 @@ class Version:
             self.limits,
             self.grace_ms,
             self.sidecars,
-            volume,
+            volumes,
             self.spec.port_list(),
             published,
             self.checks,
@@ -120,7 +117,7 @@ class Version:
         """The task of this version for copy `index`, and the numbers of its ports."""
         command, ports = self.spec.port_command(self.command, resources)
         command.env[INDEX] = str(index)
-        if self.spec.volume is not None:
+        if self.spec.volumes:
             command = msgspec.structs.replace(command, mounts=self.spec.mounts(index))
 
         task = Task(

@@ -3,7 +3,7 @@
 The agent of each volume, the copy's home, is persisted before the volume is created. The leader's query `volumes`
 corrects it: a copy adopts a volume that an earlier service of its name left, and is placed anew if its volume was never
 created, was destroyed, or is on an agent that is gone. While the agent is only away, the copy waits. No volume is
-created while an agent that may have it is away.
+created while an agent that may have it is away. All volumes of a copy have one home, where a missing one is created.
 """
 
 from __future__ import annotations
@@ -32,6 +32,8 @@ ASK_AGAIN_US = 5_000_000
 """Interval of the query while a copy is missing."""
 MAX_COPIES_PER_OFFER = 100
 _HOME = "home/"
+_FURTHER = "+"
+"""In the ids of a launch's operations after the first, whose success must not hide an earlier refusal."""
 
 
 class ServiceVolumes:
@@ -46,6 +48,12 @@ class ServiceVolumes:
         self.may_create: set[int] = set()
         """The copies for which the leader has listed no volume, when it had heard from all agents that it expects."""
         self.ask_at_us = 0
+        self.prefix = ""
+        """What the ids of all volumes in the latest query begin with."""
+        #: the volumes of the versions that could run at that query
+        self._tables: dict[str, VolumeTable] = {}
+        #: the ids of the volumes that its answer lacks, although their copies have homes
+        self._absent: set[str] = set()
         #: the id of the latest query, and the generations of the copies that had no task then
         self._query_id = ""
         self._idle_generations: dict[int, int] = {}
@@ -74,14 +82,20 @@ class ServiceVolumes:
         self.ask_at_us = now_us + ASK_AGAIN_US
         self._query_id = f"volumes-{now_us}"
         self._idle_generations = idle
+
+        versions = filter(None, (self._state.former, self._state.wanted))
+        self._tables = {table.name: table for version in versions for table in version.spec.volumes}
+        self.prefix = f"{self._state.spec.name}."
+        if len(self._tables) == 1:
+            self.prefix += f"{next(iter(self._tables))}."
         return self._query_id
 
-    def apply_rows(self, result: QueryResult, table: VolumeTable) -> bool:
+    def apply_rows(self, result: QueryResult) -> bool:
         """Correct the homes by the answer to the latest query. Returns whether a copy may now be placed differently."""
         if result.operation_id != self._query_id:
             return False
 
-        before = (self.may_create, dict(self.homes))
+        before = (self.may_create, dict(self.homes), self._absent)
         rows = [json.loads(row) for row in result.rows]
         is_whole = not result.next and any(row["state"] == "visible" for row in rows)
         silent = {row["agent_id"]: row["hostname"] for row in rows if row["agent_id"] and "volume_id" not in row}
@@ -90,8 +104,10 @@ class ServiceVolumes:
             agents_by_volume.setdefault(row.get("volume_id", ""), []).append(AgentId(row["agent_id"]))
 
         self._doubts = {}
+        self._absent = set()
         for index, generation in self._idle_generations.items():
-            agents = agents_by_volume.get(table.id_of(self._state.spec.name, index), [])
+            volume_ids = [table.id_of(self._state.spec.name, index) for table in self._tables.values()]
+            agents = list(dict.fromkeys(agent for name in volume_ids for agent in agents_by_volume.get(name, ())))
             home = self.homes.get(index)
             # A launch since the query may have created a volume that the answer lacks.
             is_current = self._state.copies[index].generation == generation and is_whole
@@ -100,15 +116,18 @@ class ServiceVolumes:
                     self._set_home(index, agents[0])
                 elif home:
                     self._forget_home(index)
+            if is_current and self.homes.get(index) in agents:
+                self._absent.update(name for name in volume_ids if name not in agents_by_volume)
             if agents or silent or not is_whole:
                 self._doubts[index] = _doubt(agents, [*silent.values()])
         self.may_create = self._idle_generations.keys() - self.homes.keys() - self._doubts.keys()
-        return before != (self.may_create, self.homes)
+        return before != (self.may_create, self.homes, self._absent)
 
     def apply_result(self, result: OperationResult) -> None:
-        """Remember the outcome of the first operation before a launch."""
+        """Remember the outcome of the first operation for a volume."""
         index = int(result.operation_id.partition("/")[0])
-        self._refusals.pop(index, None)
+        if _FURTHER not in result.operation_id:
+            self._refusals.pop(index, None)
         if result.reason == "invalid" and not result.text.startswith("Operation attempted with invalid offers"):
             self._refusals[index] = result.text
 
@@ -146,9 +165,9 @@ class ServiceVolumes:
         free = offer.resources
         room_bytes = MAX_TASKS_BYTES
         for version, copies, launch in share:
-            for copy in filter(_is_idle, copies[:MAX_COPIES_PER_OFFER]):
+            for copy in filter(_is_idle, copies[: MAX_COPIES_PER_OFFER // len(version.spec.volumes)]):
                 try:
-                    plan, volume = self._volume(offer, free, version, copy.index)
+                    plan, volume = self._plan_volumes(offer, free, version, copy)
                     bundles, rest, room_bytes = version.fit(plans.after(plan, free) - volume, 1, room_bytes)
                     if not bundles:
                         raise InvalidInput(f"{version.resources} and its ports are not free there")
@@ -164,34 +183,44 @@ class ServiceVolumes:
                 if copy.index not in self.homes:
                     self._set_home(copy.index, offer.agent_id)
 
-                # Only the first operation gets an id, and so an answer.
-                named = [replace(first, operation_id=f"{copy.index}/{copy.generation}") for first in plan[:1]]
-                yield from (Launch((), preceded_by=operation) for operation in (*named, *plan[1:]))
+                self._absent.difference_update(entry.volume_id for entry in volume)
+                yield from (Launch((), preceded_by=operation) for operation in plan)
                 if is_early:
                     continue  # the task would fail with the operation, and count against the update
                 task = launch(copy, version, bundles[0] + volume, offer.agent_id)
                 yield from launches([task])
 
-    def _volume(self, offer: Offer, free: Resources, version: Version, index: int) -> tuple[plans.Plan, Resources]:
-        """The operations for the volume of a copy, and the volume after them. Raises InvalidInput."""
+    def _plan_volumes(
+        self, offer: Offer, free: Resources, version: Version, copy: Copy
+    ) -> tuple[plans.Plan, Resources]:
+        """The operations for the volumes of a copy, and the volumes after them. Raises InvalidInput."""
         spec = version.spec
-        table = version.spec.volume
-        assert table is not None
         refusal = version.refusal(offer)
         if refusal:
             raise InvalidInput(refusal)
 
+        plan: plans.Plan = []
+        volumes = Resources()
+        for table in spec.volumes:
+            steps = self._plan_volume(free, table, copy.index)
+            free = plans.after(steps, free)
+            volumes += free.reserved(spec.role).volumes(table.id_of(spec.name, copy.index))
+            if steps:  # only a volume's first operation gets an id, and so an answer
+                suffix = f"{_FURTHER}{len(plan)}" if plan else ""
+                plan += [replace(steps[0], operation_id=f"{copy.index}/{copy.generation}{suffix}"), *steps[1:]]
+        return plan, volumes
+
+    def _plan_volume(self, free: Resources, table: VolumeTable, index: int) -> plans.Plan:
+        spec = self._state.spec
         volume_id = table.id_of(spec.name, index)
         offered = free.reserved(spec.role).volumes(volume_id)
-        if index not in self.homes:
-            plan = plans.creation(free, spec.role, volume_id, table.size_milli, table.name, root=table.disk)
-        elif not offered:
+        if index not in self.homes or (volume_id in self._absent and not offered):
+            return plans.creation(free, spec.role, volume_id, table.size_milli, table.name, root=table.disk)
+        if not offered:
             raise InvalidInput("it is in use, or on offer to another framework")
-        elif offered.entries[0].details is not None and offered.entries[0].details.is_mount:
-            plan = []  # it has the size of its disk
-        else:
-            plan = plans.resizing(free, offered.entries[0], table.size_milli)
-        return plan, plans.after(plan, free).reserved(spec.role).volumes(volume_id)
+        if offered.entries[0].details is not None and offered.entries[0].details.is_mount:
+            return []  # it has the size of its disk
+        return plans.resizing(free, offered.entries[0], table.size_milli)
 
 
 def _doubt(agents: Sequence[AgentId], silent_hosts: Sequence[str]) -> str:

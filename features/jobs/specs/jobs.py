@@ -23,6 +23,7 @@ from ....protocol.messages.clients import Needs, TimeRequest
 from ....protocol.messages.values import Command, LimitWarning, Uri, VolumeMount
 from ....protocol.priorities import MAX_NICE, priority_error
 from ....protocol.resources.bundle import Resources
+from ....protocol.resources.details import volume_id_error
 from ....protocol.resources.text import shown
 from ....protocol.validation.discovery import MAX_SHUTDOWN_DELAY_MS
 from ....protocol.validation.mounts import mounts_error
@@ -47,13 +48,15 @@ from .fields import (
 )
 from .placeholders import ITEM, PLACEHOLDER, VARIABLES, check_supported, fill, fill_uri, shell_line, values_of
 from .sidecars import GroupShape
-from .tables import VolumeTable
+from .tables import VolumeTable, check_volumes, parse_group_volume
 from .task_shape import CarriedFile
 from .templates import RESTART, SIGNALS
 
 SHUTDOWN_DELAY_MS = 3_000
 """The default for a service with ports. Covers the polling interval, the DNS TTL and a proxy's own interval."""
 START_TIMEOUT = "5m"
+MAX_MOUNTED_VOLUMES = 100
+"""Of one batch, whose scheduler keeps asking the leader about each."""
 MAX_GROUPS = 100_000
 """The most task groups a batch may have."""
 
@@ -113,6 +116,22 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
     all of them again."""
     start_timeout: Duration = START_TIMEOUT
     """A gang whose instances are not all running this long after their launch is killed, and placed again."""
+    mounts: tuple[str, ...] = ()
+    """Persistent volumes of the job's role, also those that a service is using, as `VOLUME:NAME` in the sandbox or,
+    with an image, `VOLUME:PATH[:ro]`. The tasks run on their host."""
+
+    def volume_mounts(self, role: str, where: str = "task") -> tuple[VolumeMount, ...]:
+        """Its `mounts`, in a job of `role`. Raises InvalidInput."""
+        volumes = (parse_group_volume(text, f"{where}.mounts") for text in self.mounts)
+        return tuple(VolumeMount(role, volume.name, volume.path, volume.read_only, borrowed=True) for volume in volumes)
+
+    def _check_mounts(self, where: str) -> None:
+        check_text("".join(self.mounts), f"{where}.mounts")
+        mounts = self.volume_mounts("*", where)
+        problems = [volume_id_error(mount.volume_id) for mount in mounts]
+        problems.append(mounts_error(msgspec.structs.replace(self.to_command(), mounts=mounts), Resources()))
+        if any(problems):
+            raise InvalidInput(f"{where}.mounts: {next(filter(None, problems))}")
 
     def check(self, where: str) -> None:
         # Explicit base class: msgspec rebuilds Struct classes, so super() without arguments would not work.
@@ -136,6 +155,8 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             )
 
         self._check_outputs(where)
+        if self.mounts:
+            self._check_mounts(where)
         if self.revocable and self.members():
             raise InvalidInput(f"{where}.revocable: a task with sidecars cannot be revocable; leave out one of them")
         if any(template.on_change == RESTART for shape in (self, *self.sidecar) for template in shape.template):
@@ -254,7 +275,7 @@ class TaskSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=True
             for text in texts:
                 check_supported(text, f"{where}.{field}")
 
-        unreplaced = {}
+        unreplaced = {"mounts": list(self.mounts)}
         if self.container:
             unreplaced["container"] = [self.container.image, *self.container.volumes]
         for field, tables in (
@@ -458,7 +479,14 @@ class BatchSpec(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields
         instances = sum(group.instances for group in self.task)
         if instances > MAX_INSTANCES:
             raise InvalidInput(f"task: a batch has at most {MAX_INSTANCES} instances, this one {instances}; split it")
+        if len(self.mounted_volumes()) > MAX_MOUNTED_VOLUMES:
+            raise InvalidInput(f"task: a batch mounts at most {MAX_MOUNTED_VOLUMES} volumes; split it")
         self.order()  # raises for a cycle
+
+    def mounted_volumes(self) -> list[str]:
+        """The ids of the persistent volumes that its groups mount."""
+        groups = (group for group in self.task if group.mounts)
+        return sorted({mount.volume_id for group in groups for mount in group.volume_mounts(self.role)})
 
     def _check_groups(self) -> None:
         groups = {group.name: group for group in self.task}
@@ -651,16 +679,23 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
     min_instances: int | None = None
     """The ready copies that a drain or an update must leave. By default all; with `stop-first`, all but
     `update.parallel`."""
-    volume: VolumeTable | None = None
-    """A persistent volume for each copy, which then always runs on the same host. The default of `role` is then the
-    service's name if you may use that role, and that of `update.order` is `stop-first`."""
+    volume: VolumeTable | tuple[VolumeTable, ...] | None = None
+    """One or several persistent volumes for each copy, which then always runs on the same host. The default of `role`
+    is then the service's name if you may use that role, and that of `update.order` is `stop-first`."""
+
+    @property
+    def volumes(self) -> tuple[VolumeTable, ...]:
+        """The tables of `volume`, however many there are."""
+        if isinstance(self.volume, VolumeTable):
+            return (self.volume,)
+        return self.volume or ()
 
     def mounts(self, index: int) -> tuple[VolumeMount, ...]:
-        """Where copy `index` sees its volume."""
-        volume = self.volume
-        if volume is None:
-            return ()
-        return (VolumeMount(self.role, volume.id_of(self.name, index), volume.path or volume.name),)
+        """Where copy `index` sees its volumes."""
+        return tuple(
+            VolumeMount(self.role, volume.id_of(self.name, index), volume.path or volume.name)
+            for volume in self.volumes
+        )
 
     @property
     def minimum(self) -> int:
@@ -708,10 +743,10 @@ class ServiceSpec(GroupShape, frozen=True, kw_only=True, forbid_unknown_fields=T
             check_text(name, f"{where}.after")
         if self.at_most_one and self.update.order != STOP_FIRST:
             raise InvalidInput(f"{where}.at_most_one: with {START_FIRST} a copy runs twice; leave out update.order")
-        if self.every_host and self.volume is not None:
+        if self.every_host and self.volumes:
             raise InvalidInput(f"{where}.every_host: a copy with a volume cannot follow the hosts; give `instances`")
-        if self.volume is not None:
-            self.volume.check(self.name, self.instances)
+        if self.volumes:
+            check_volumes(self.volumes, self.name, self.instances)
             problem = mounts_error(msgspec.structs.replace(self.to_command(), mounts=self.mounts(0)), Resources())
             if problem:
                 raise InvalidInput(f"{where}.volume: {problem}")
@@ -756,9 +791,9 @@ def _with_master_port(group: TaskSpec) -> TaskSpec:
 def service_spec(data: Any) -> ServiceSpec:
     """Build and validate a service spec from parsed TOML or JSON. Raises InvalidInput."""
     spec = convert(data, ServiceSpec)
-    if spec.volume is not None:
+    if spec.volumes:
         spec = msgspec.structs.replace(spec, role=data.get("role", spec.name))
-    if spec.volume is not None or spec.fixed_ports() or spec.at_most_one:  # a copy cannot run beside its replacement
+    if spec.volumes or spec.fixed_ports() or spec.at_most_one:  # a copy cannot run beside its replacement
         update = msgspec.structs.replace(spec.update, order=data.get("update", {}).get("order", STOP_FIRST))
         spec = msgspec.structs.replace(spec, update=update)
     spec.check()

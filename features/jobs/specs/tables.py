@@ -39,7 +39,7 @@ from .fields import Duration, Size, check_text
 from .ports import variable_of
 
 MAX_COPIES = 500
-"""Copies of a service with a volume: one page of the query `volumes` lists them all."""
+"""Volumes of all copies of a service: one page of the query `volumes` lists them all."""
 
 
 class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
@@ -63,7 +63,7 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         """The id of the volume of a copy."""
         return f"{service}.{self.name}.{index}"
 
-    def check(self, service: str, instances: int) -> None:
+    def check(self, service: str) -> None:
         """Raises InvalidInput."""
         problem = volume_id_error(self.name) or volume_id_error(self.id_of(service, MAX_COPIES))
         if problem:
@@ -74,8 +74,19 @@ class VolumeTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
         check_text(self.path, "volume.path")
         if self.disk and not self.disk.startswith("/"):
             raise InvalidInput(f"volume.disk: {shown(self.disk)} is not an absolute path; give it as the agents do")
-        if instances > MAX_COPIES:
-            raise InvalidInput(f"instances: {instances} is more than the {MAX_COPIES} of a service with a volume")
+
+
+def check_volumes(volumes: Sequence[VolumeTable], service: str, instances: int) -> None:
+    """Raise InvalidInput unless each of `instances` copies can have these volumes."""
+    for volume in volumes:
+        volume.check(service)
+    if len({volume.name for volume in volumes}) < len(volumes):
+        raise InvalidInput("volume.name: used twice; give each volume its own")
+
+    most = MAX_COPIES // len(volumes)
+    if instances > most:
+        what = "a volume" if len(volumes) == 1 else f"{len(volumes)} volumes"
+        raise InvalidInput(f"instances: {instances} is more than the {most} of a service with {what}")
 
 
 _PROBES = (HTTP, HTTPS, TCP, COMMAND, "shell")
@@ -200,7 +211,8 @@ class ContainerTable(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_f
     type: str = ""
     """`linux`: the agent's own containers. `docker`: Docker Engine. By default the host decides."""
     volumes: tuple[str, ...] = ()
-    """Paths of the host to mount, as `HOST:CONTAINER`, both absolute. Append `:ro` for read-only."""
+    """Paths of the host to mount, as `HOST:CONTAINER`, both absolute. Append `:ro` for read-only. With an image,
+    `./FILE:CONTAINER` sends a file or directory of the submitting host along, and mounts it read-only."""
     network: str = "host"
     """`host`: the host's. `bridge`: an address of its own, reached through `publish`. `own`: only loopback, or Docker
     Engine's network. `none`: no network."""
@@ -304,10 +316,15 @@ def parse_volume(text: str, where: str) -> Volume:
     mode = "rw"
     if len(parts) == 3:
         mode = parts.pop()
+    if len(parts) == 2 and parts[0].startswith("./") and parts[1].startswith("/") and mode in _IS_READ_ONLY:
+        if text.endswith(":rw"):
+            raise InvalidInput(f"{where}: {shown(text)}: a sent file is read-only; keep data in a persistent `volume`")
+        return Volume(parts[0], parts[1], read_only=True)
+
     if len(parts) != 2 or mode not in _IS_READ_ONLY or not all(part.startswith("/") for part in parts):
         raise InvalidInput(
             f"{where}: {shown(text)} is no volume; write HOST:CONTAINER or HOST:CONTAINER:ro, absolute paths without a "
-            "colon"
+            "colon, or ./FILE:CONTAINER to send a file along"
         )
     return Volume(parts[0], parts[1], _IS_READ_ONLY[mode])
 

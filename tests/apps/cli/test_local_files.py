@@ -10,10 +10,11 @@ from typing import Any
 import pytest
 
 from mesos_actor.apps.cli.submission.local_files import with_local_files
-from mesos_actor.features.jobs.specs.jobs import batch_spec
+from mesos_actor.features.jobs.specs.jobs import batch_spec, service_spec
 from mesos_actor.isolation.pipeline.fetch import fetch
 from mesos_actor.protocol.errors import InvalidInput
 from mesos_actor.protocol.messages.bounds import MAX_CARRIED_BYTES
+from mesos_actor.protocol.messages.values import Volume
 
 
 @pytest.fixture(autouse=True)
@@ -127,3 +128,21 @@ def test_what_is_no_spec_is_left_to_its_judge() -> None:
     strange: list[Any] = [None, [], {"uris": 3}, {"task": 3}, {"task": [{"uris": [3]}]}]
     for data in strange:
         assert with_local_files(data) == data
+
+
+def test_a_local_volume_is_sent_and_mounted_read_only(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "conf").mkdir()
+    (tmp_path / "conf/site").write_text("text")
+    monkeypatch.chdir(tmp_path)
+
+    def service(image: str, *volumes: str) -> object:
+        return with_local_files({"name": "web", "shell": "run", "container": {"image": image, "volumes": [*volumes]}})
+
+    command = service_spec(service("nginx", "./conf/site:/etc/site", "/srv:/srv")).to_command()
+    assert [(uri.path, uri.data) for uri in command.uris] == [("site", b"text")]
+    assert command.container is not None
+    assert command.container.volumes == (Volume("./site", "/etc/site", read_only=True), Volume("/srv", "/srv"))
+    with pytest.raises(InvalidInput, match="a sent file is read-only"):
+        service_spec(service("nginx", "./conf:/data:rw"))
+    with pytest.raises(InvalidInput, match="needs an image"):
+        service_spec(service("", "./conf:/data"))

@@ -222,6 +222,7 @@ def test_every_invariant_has_been_seen_to_fire() -> None:
         "usage-is-counted-once",
         "volumes-are-granted",
         "volumes-have-one-owner",
+        "borrowed-volumes-are-kept",
     }
     assert {kind.name for kind in INVARIANTS} - in_other_files == {case[2] for case in cases}
 

@@ -530,10 +530,8 @@ def mount_a_foreign_volume() -> None:
     scripted(sim, "ads", sleeper("t", Resources(), mounts=[VolumeMount("db", "v", "data")]))
 
 
-def learn_nothing_of_silent_agents(
-    self: ServiceVolumes, result: Any, table: Any, learn: Any = ServiceVolumes.apply_rows
-) -> Any:
-    return learn(self, replace(result, rows=tuple(row for row in result.rows if "unreachable" not in row)), table)
+def learn_nothing_of_silent_agents(self: ServiceVolumes, result: Any, learn: Any = ServiceVolumes.apply_rows) -> Any:
+    return learn(self, replace(result, rows=tuple(row for row in result.rows if "unreachable" not in row)))
 
 
 BUGS: dict[str, tuple[Any, str, Any, Callable[[], object], str]] = {
@@ -559,3 +557,98 @@ def test_a_planted_bug_is_found(bug: str, monkeypatch: pytest.MonkeyPatch) -> No
 
     with pytest.raises(InvariantViolation, match=text):
         scene()
+
+
+# -- several volumes, and jobs that borrow them
+
+TWO_VOLUMES = [{"name": "data", "size": 100}, {"name": "log", "size": 50}]
+TWO_EACH = [(1, [f"db.data.{index}", f"db.log.{index}"]) for index in range(2)]
+
+
+def test_an_update_adds_a_volume_beside_the_first_and_a_rollback_keeps_it() -> None:
+    sim = start(2)
+    service = serve(sim)
+    (first,) = sim.agents[0].volumes
+    instruct(sim, service, do="apply", spec=spec(volume=TWO_VOLUMES))
+    assert sorted(layout(sim)) == TWO_EACH
+    assert [len(run.task.mounts) for run in sim.agents[0].actor.workload.runs()] == [2]
+
+    instruct(sim, service, do="rollback")
+    assert sorted(layout(sim)) == TWO_EACH
+    assert [len(run.task.mounts) for run in sim.agents[0].actor.workload.runs()] == [1]
+    assert first in sim.agents[0].volumes
+
+
+@pytest.mark.parametrize("operations", range(1, 5))
+def test_the_volumes_of_a_copy_stay_together_if_their_creation_is_interrupted(operations: int) -> None:
+    sim = start(2)
+    sim.add_framework(lambda: Service(service_spec(spec(volume=TWO_VOLUMES))))
+    sim.until(lambda: sim.agents[0].actor.resources.record.count >= operations)
+    sim.agents[0].crash(machine=True)
+    sim.master.crash()
+    sim.calm()
+    sim.run(60)
+
+    assert sorted(layout(sim)) == TWO_EACH
+
+
+def back_up(sim: SimCluster, *mounts: str, role: str = "db", **more: Any) -> SimFramework:
+    task = {"name": "pack", "command": ["sleep", "100"], "mounts": mounts}
+    added = sim.add_framework(lambda: Batch(batch_spec({"name": "backup", "role": role, "task": [task], **more})))
+    sim.run(10)
+    return added
+
+
+def test_a_backup_runs_beside_the_service_and_hinders_no_update() -> None:
+    sim = start(3)
+    service = serve(sim)
+    backup = back_up(sim, "db.data.1:data")
+    sim.master.crash()
+    backup.crash()
+    sim.calm()
+    instruct(sim, service, do="apply", spec=spec(volume={"name": "data", "size": 200}))
+
+    assert sorted(layout(sim)) == [(0, []), (1, ["db.data.0"]), (2, ["db.data.1"])]
+    assert (service.framework.state.version, service.framework.state.behind) == (1, set())
+    sim.run(60)
+    assert sim.leader.cluster.removed[backup.framework_id].outcome == "finished"
+
+
+def test_a_backup_fails_if_it_could_never_get_its_volumes() -> None:
+    sim = start(2)
+    service = serve(sim)
+    backups = {
+        "'web' has no volume db.data.0": back_up(sim, "db.data.0", role="web"),
+        "'db' has no volume db.data;": back_up(sim, "db.data"),
+        "on different hosts": back_up(sim, "db.data.0", "db.data.1"),
+        "its host is gone": back_up(sim, "db.data.0", hold=True),
+    }
+    home = service.framework.volumes.homes[0]
+    sim.clients.ask(lambda operation_id: MarkAgentGone(operation_id, home))
+    sim.run(10)
+
+    for text, backup in backups.items():
+        assert text in sim.leader.cluster.removed[backup.framework_id].outcome
+
+
+def borrow_and_destroy(role: str) -> None:
+    sim = start()
+    owner = scripted(sim, "db", RESERVE, CREATE)
+    borrower = scripted(sim, role, sleeper("t", Resources(), mounts=[VolumeMount("db", "v", "data", borrowed=True)]))
+    do(sim, owner, destroy_volume(CREATE.result))
+
+    expected = ([TaskState.RUNNING], 1) if role == "db" else ([TaskState.ERROR], 0)
+    assert (borrower.states("t"), len(sim.agents[0].volumes)) == expected
+
+
+@pytest.mark.parametrize(
+    ("role", "module", "check"), [("db", rules, "in_use_error"), ("db/x", launches, "shared_volumes_error")]
+)
+def test_a_borrowed_volume_is_protected_and_a_planted_bug_is_found(
+    role: str, module: object, check: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    borrow_and_destroy(role)
+
+    monkeypatch.setattr(module, check, lambda *_: None)
+    with pytest.raises(InvariantViolation, match="borrowed-volumes-are-kept"):
+        borrow_and_destroy(role)

@@ -1,0 +1,66 @@
+"""Finds the hosts of the persistent volumes that a batch mounts. Pure.
+
+The batch launches nothing until it knows them. They are then persisted, and become constraints of its groups. It keeps
+asking, and fails once a volume has gone: a backup that waited for ever would make its cron job skip all later runs.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+
+import msgspec
+from msgspec.structs import replace
+
+from ....protocol.errors import InvalidInput
+from ....protocol.messages.clients import QueryResult
+from ..specs.jobs import BatchSpec
+
+HOMES = "volume-homes"
+"""The record key of `VolumeHomes`."""
+QUERY = "volume:"
+"""Followed by a volume's number in the batch: the id of the query for it."""
+POLL_S = 5.0
+
+
+class VolumeHomes(msgspec.Struct, frozen=True):
+    """The role of the volumes, and the agent of each."""
+
+    role: str
+    agents: dict[str, str]
+
+
+def read_homes(kept: Mapping[str, bytes]) -> VolumeHomes | None:
+    return msgspec.json.decode(kept[HOMES], type=VolumeHomes) if HOMES in kept else None
+
+
+def find_home(result: QueryResult, role: str, volume_id: str, known_home: str) -> str:
+    """Return the volume's agent; empty if the answer leaves that open. Raises InvalidInput if it cannot be mounted."""
+    rows = [json.loads(row) for row in result.rows]
+    agents = [str(row["agent_id"]) for row in rows if row.get("volume_id") == volume_id]
+    silent = [row["agent_id"] for row in rows if row["agent_id"] and "volume_id" not in row]
+    if known_home:
+        if result.next or known_home in (*agents, *silent):
+            return known_home
+        raise InvalidInput(f"the volume {volume_id} was destroyed, or its host is gone")
+
+    if len(agents) > 1:
+        raise InvalidInput(f"the volume {volume_id} exists on several hosts; destroy those that are not needed")
+    if agents:
+        return agents[0]
+    if result.next or silent:
+        return ""
+    raise InvalidInput(
+        f"the role {role!r} has no volume {volume_id}; give the job the role that `mesos-actor volume list` shows"
+    )
+
+
+def place_at_homes(spec: BatchSpec, homes: VolumeHomes) -> BatchSpec:
+    """Return the spec with each group bound to the agent of its volumes. Raises InvalidInput."""
+    groups = []
+    for group in spec.task:
+        constraints = {f"agent=={homes.agents[mount.volume_id]}" for mount in group.volume_mounts(homes.role)}
+        if len(constraints) > 1:
+            raise InvalidInput(f"the volumes of {group.name} are on different hosts; give each host a [[task]]")
+        groups.append(replace(group, constraints=tuple(dict.fromkeys((*group.constraints, *constraints)))))
+    return replace(spec, role=homes.role, task=tuple(groups))

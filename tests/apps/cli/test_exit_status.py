@@ -68,9 +68,9 @@ ARGUMENTS: dict[str, tuple[str, ...]] = {
     "wait": ("framework",),
     "weight": ("role", "2"),
     "why": ("task",),
-    "what-if": ["--history"],
-    "time-limit set": ["--role", "a", "--max", "1h"],
-    "time-limit remove": ["--role", "a"],
+    "what-if": ("--history",),
+    "time-limit set": ("--role", "a", "--max", "1h"),
+    "time-limit remove": ("--role", "a"),
 }
 """What a command must be given beside its options; `@` is a file."""
 FILES = {

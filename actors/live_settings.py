@@ -20,6 +20,7 @@ LIVE = {
         "event_write_delay_ms",
         "fair_share_half_life_ms",
         "first_offer_patience_ms",
+        "framework_heartbeat_ms",
         "max_agents",
         "max_completed_frameworks",
         "max_completed_tasks_per_framework",

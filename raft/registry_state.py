@@ -545,7 +545,7 @@ def _set_weight(state: RegistryState, _cluster: ClusterRecord, command: SetWeigh
 
 
 def _set_past_use(state: RegistryState, _cluster: ClusterRecord, command: SetPastUse) -> Applied:
-    record = PastUseRecord(command.time_us, command.averages)
+    record = PastUseRecord(command.time_us, command.averages, command.firm)
     state.put(record)
     return Applied((record,))
 

@@ -14,6 +14,7 @@ from .nodes import RoleMember
 from .planning import Planner
 from .plans import PlannedStart
 from .quota_book import UNLIMITED
+from .quota_rules import counts_towards_guarantee
 from .state import AllocatorState
 from .vectors import Vector
 
@@ -40,7 +41,8 @@ def binds(plan: PlannedStart, client: RoleMember, now_us: int) -> bool:
         return False
     if client.account is None or plan.client.account is None:
         return True
-    return not any(account.is_owed() for account in client.account.chain if account not in plan.client.account.chain)
+    own_accounts = (account for account in client.account.chain if account not in plan.client.account.chain)
+    return not any(account.is_owed() and counts_towards_guarantee(account, client) for account in own_accounts)
 
 
 def beside(

@@ -15,6 +15,9 @@ from msgspec.structs import replace
 from ...protocol.ids import AgentId
 from ...protocol.messages.bounds import MAX_DEMAND_CONSTRAINTS
 from ...protocol.messages.values import Demand
+from ...protocol.resources import ranges
+from ...protocol.resources.bundle import Resources
+from ...protocol.validation.time_limits import FREE_GRACE_MS
 from .vectors import Kinds, Vector
 
 MAX_SHAPES_PER_ROLE = 100
@@ -42,6 +45,21 @@ def _without_repetition(demand: Demand) -> Demand:
     return replace(demand, constraints=tuple(dict.fromkeys(demand.constraints)))
 
 
+def most_on_one_agent(demand: Demand, count: int, resources: Resources) -> int:
+    """How many of `count` tasks may share an agent with these resources, apart from the scalars."""
+    if demand.spread:
+        count = min(count, 1)
+    if demand.picked_ports:
+        count = min(count, ranges.size(resources.ranges("ports")) // demand.picked_ports)
+    return count
+
+
+def _longest_stay_ms(demand: Demand) -> int:
+    if not demand.time_limit_ms:
+        return 0
+    return demand.time_limit_ms + max(0, demand.kill_grace_ms - FREE_GRACE_MS)
+
+
 def _signature(demands: Sequence[Demand]) -> str:
     needs = [demand if demand.gang else replace(demand, count=1) for demand in demands]
     return blake2b(msgspec.msgpack.encode(needs), digest_size=16).hexdigest()
@@ -61,7 +79,7 @@ class Wanted:
         self.is_exact = self.is_gang or (self.is_packed and not any(demand.spread for demand in self.demands))
         """Whether its offers are cut to its tasks."""
         self.needs_ports = not self.is_packed or any(demand.needs_ports for demand in self.demands)
-        limits_ms = [demand.time_limit_ms for demand in self.demands]
+        limits_ms = [_longest_stay_ms(demand) for demand in self.demands]
         self.time_limit_us = max(limits_ms, default=0) * 1_000 if all(limits_ms) else 0
         """The longest, because the framework may use an offer for any of its tasks. 0: one has no limit."""
         self.signature = _signature(self.demands)

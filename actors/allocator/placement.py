@@ -16,7 +16,7 @@ import msgspec
 from ...protocol.resources.bundle import Resources
 from .agent_pool import AgentPool, Bundle, trimmed
 from .backfill import Backfill, rest_us
-from .demand import Wanted
+from .demand import Wanted, most_on_one_agent
 from .nodes import RoleMember
 from .state import AllocatorState
 from .vectors import Vector, contains
@@ -173,10 +173,8 @@ class Placer:
         for demand, count in zip(wanted.demands, missing, strict=True):
             if not count or suitability.unmet(demand, pool.agent_id):
                 limits.append(0)
-            elif demand.spread:
-                limits.append(1)
             else:
-                limits.append(count)
+                limits.append(most_on_one_agent(demand, count, pool.free))
         return limits
 
     def _cut_to_tasks(self, wanted: Wanted, bundle: Bundle, counts: list[int]) -> Bundle:

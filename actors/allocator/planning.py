@@ -5,7 +5,8 @@ The rules are those of EASY backfill (Lifka, "The ANL/IBM SP scheduling system",
 1. The running tasks are taken to end at their time limits. The job is planned for the first moment at which it fits
    its hosts and its quota, and runs into no maintenance.
 2. A later job is planned only on hosts that no earlier planned job could use. So partitions do not block each other.
-   An overdue job may have all hosts that are not kept for them, since their starts may be weeks away.
+   But it may share their hosts if it is overdue, or if only one of the two needs GPUs or the like: the earlier start
+   may be weeks away, for a reason that does not concern the later job.
 3. If the limits do not make room, the job waits for tasks without one, the oldest first. That choice is stable, since
    whatever starts later is younger.
 4. It never waits for a service. Another task may be one in all but name, so those that are older than half of the job's
@@ -25,15 +26,18 @@ import msgspec
 
 from ...protocol.messages.values import Demand
 from ...protocol.resources.bundle import Resources
+from ...protocol.validation.time_limits import FREE_GRACE_MS
 from .agent_pool import AgentPool
+from .demand import most_on_one_agent
 from .nodes import RoleMember
 from .plans import NEVER_US, UNLIMITED_BATCH_US, Occupant, PlannedStart
 from .quota_book import UNLIMITED, Account
 from .state import AllocatorState
 from .vectors import Vector, contains, count_fitting
 
-UNLIMITED_OTHER_US = 10 * 60 * 1_000_000
-"""The age of rule 4 for tasks of frameworks that are no batches, such as Marathon."""
+MIN_DOUBTFUL_US = 5 * 60 * 1_000_000
+"""The age of rule 4 is twice the longest run that the task's owner has finished, but at least this, and at most a day.
+A notebook, or a workflow's driver whose steps stand behind the planned job, must not idle the cluster for long."""
 SIMULTANEOUS_US = 2_000_000
 """Ends this close count as one. The ranks of a gang never start at quite the same time, and a plan for the moment at
 which just enough of them have ended would leave nothing spare."""
@@ -85,10 +89,17 @@ class _Need(msgspec.Struct, eq=False):
         return pool.whole(self.shape) if self.demand.exclusive else self.shape
 
     def fitting(self, pool: AgentPool, free: Vector) -> int:
-        return count_fitting(free, self.shape_on(pool), 1 if self.demand.spread else self.count)
+        return count_fitting(free, self.shape_on(pool), most_on_one_agent(self.demand, self.count, pool.total))
 
 
 _MOMENT = attrgetter("moment")
+
+
+def _special_kinds(client: RoleMember) -> frozenset[int]:
+    """The kinds that the client waits for, other than cpus, mem and disk."""
+    assert client.wanted is not None
+    size = client.wanted.size_of(client.wanted.missing_counts)
+    return frozenset(place for place in range(3, len(size)) if size[place])
 
 
 class Planner:
@@ -97,8 +108,9 @@ class Planner:
     def __init__(self, state: AllocatorState, now_us: int) -> None:
         self._state = state
         self._now_us = now_us
-        self._not_kept = [pool for pool in state.agents.values() if pool.active]
-        self._not_wanted = self._not_kept
+        self._active = [pool for pool in state.agents.values() if pool.active]
+        self._not_wanted: dict[frozenset[int], list[AgentPool]] = {}
+        """By `_special_kinds`, the hosts that no planned job of that sort could use."""
         self._full_accounts: set[Account | None] = set()
         self.plans: list[PlannedStart] = []
         self.work = 0
@@ -109,7 +121,9 @@ class Planner:
         return bool(self._hosts_for(client)) and client.account not in self._full_accounts
 
     def _hosts_for(self, client: RoleMember) -> list[AgentPool]:
-        return self._not_kept if client in self._state.overdue else self._not_wanted
+        if client in self._state.overdue:
+            return self._active
+        return self._not_wanted.get(_special_kinds(client), self._active)
 
     def plan(self, client: RoleMember) -> PlannedStart | None:
         """Return the start of the client's gang or next task; None if waiting would not help."""
@@ -123,8 +137,14 @@ class Planner:
             choices = [[_Need(demand, shape, 1)] for demand, shape, _ in wanted.missing()[:MAX_SHAPES_TRIED]]
 
         hosts = self._hosts_for(client)
+        kept: dict[AgentPool, Vector] = {}
+        for earlier in self.plans:
+            if not earlier.is_certain or earlier.is_outlasted_by(client, self._now_us):
+                for pool, size in earlier.hosts.items():
+                    kept[pool] = tuple(map(add, kept.get(pool, self._state.kinds.zero), size))
+
         for needs in choices:
-            search = _Search(self._state, self._now_us, client, needs)
+            search = _Search(self._state, self._now_us, client, needs, kept)
             plan = search.find_start(hosts)
             self.work += search.work + len(hosts) * (len(needs) + wanted.constraint_work)
             if plan is not None:
@@ -135,8 +155,9 @@ class Planner:
         """Make later plans keep out of this one's way."""
         self.plans.append(plan)
         if plan.hosts:
-            self._not_kept = [pool for pool in self._not_kept if pool not in plan.hosts]
-            self._not_wanted = [pool for pool in self._not_wanted if pool not in plan.suitable]
+            kinds = _special_kinds(plan.client)
+            before = self._not_wanted.get(kinds, self._active)
+            self._not_wanted[kinds] = [pool for pool in before if pool not in plan.suitable]
         else:
             self._full_accounts.add(plan.client.account)
 
@@ -144,12 +165,16 @@ class Planner:
 class _Search:
     """The search for one start."""
 
-    def __init__(self, state: AllocatorState, now_us: int, client: RoleMember, needs: list[_Need]) -> None:
+    def __init__(
+        self, state: AllocatorState, now_us: int, client: RoleMember, needs: list[_Need], kept: dict[AgentPool, Vector]
+    ) -> None:
         self._state = state
         self._now_us = now_us
         self._now = Moment(Ending.BY_LIMIT, now_us)
         self._client = client
         self._needs = needs
+        self._kept = kept
+        """What earlier plans will take while this job may still run."""
         self._releases: dict[AgentPool, list[Release]] = {}
         self.work = 0
 
@@ -191,6 +216,8 @@ class _Search:
 
     def _free_now(self, pool: AgentPool) -> Vector:
         _, free = pool.offerable(self._client)
+        if pool in self._kept:
+            free = tuple(map(sub, free, self._kept[pool]))
         claim = self._state.claims.get(pool)
         if claim is None or claim.client is self._client:
             return free
@@ -223,14 +250,17 @@ class _Search:
     def _end_of(self, occupant: Occupant) -> Moment | None:
         if occupant.runs_until_stopped:
             return None
-        if occupant.time_limit_us:
-            return Moment(Ending.BY_LIMIT, max(self._now_us, occupant.since_us + occupant.time_limit_us))
+        # Of a task that has outstayed its limit, as little is known as of one without any.
+        end_us = occupant.since_us + occupant.time_limit_us
+        if occupant.time_limit_us and self._now_us <= end_us + FREE_GRACE_MS * 1_000:
+            return Moment(Ending.BY_LIMIT, max(self._now_us, end_us))
 
         age_us = self._now_us - occupant.since_us
         if 2 * age_us <= self._now_us - self._client.waits_since_us:
             return Moment(Ending.LIKELY, occupant.since_us)
 
-        max_age_us = UNLIMITED_BATCH_US if occupant.client.preferences.always_declares else UNLIMITED_OTHER_US
+        longest_run_us = self._state.hosts.longest_run_us(occupant.client.preferences.principal)
+        max_age_us = min(UNLIMITED_BATCH_US, max(MIN_DOUBTFUL_US, 2 * longest_run_us))
         if age_us <= max_age_us:
             return Moment(Ending.DOUBTFUL, occupant.since_us)
         return None

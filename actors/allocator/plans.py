@@ -70,6 +70,10 @@ class HostFacts:
         """Whether the demand allows one task for each agent, and the client has one there."""
         return False
 
+    def longest_run_us(self, principal: str) -> int:
+        """How long the longest of the principal's tasks has run that have finished under this leader."""
+        return 0
+
     def is_recovering(self, now_us: int) -> bool:
         """Whether a new leader still waits for agents to report."""
         return False

@@ -95,6 +95,14 @@ def _room_millionths(meter: Meter, wanted: Vector) -> int:
     return meter.room() * 1_000_000 // amount if amount else 1 << 100
 
 
+def counts_towards_guarantee(account: Account, client: RoleMember) -> bool:
+    """Whether the client may want a guaranteed kind. Unused GPUs must not put a role's other work first for ever."""
+    if client.wanted is None:
+        return True
+    size = client.wanted.size_of(client.wanted.missing_counts)
+    return any(size[meter.place] for meter in account.guaranteed)
+
+
 class OwedRoles:
     """The roles that go first in one run, by weighted share: those below their guarantee with a competing client."""
 

@@ -16,7 +16,8 @@ from __future__ import annotations
 
 import random
 from collections import defaultdict
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
+from functools import partial
 from itertools import takewhile
 
 from ...protocol.resources.details import REVOCABLE
@@ -26,7 +27,7 @@ from .demand import Wanted
 from .interface import Allocation
 from .nodes import Group, JobQueue, Node, RoleMember, UserNode
 from .placement import Part, Placer
-from .quota_rules import OwedRoles
+from .quota_rules import OwedRoles, counts_towards_guarantee
 from .state import AllocatorState
 
 WORK_PER_EVENT = 200
@@ -42,6 +43,7 @@ PARK_FROM_AGENTS = 8
 """In a run with at least this many agents, clients that can use none of them are removed from the order."""
 LARGE_RUN_AGENTS = 100
 """A run with at least this many agents does not shuffle them if no client can use any."""
+Selection = Callable[[RoleMember], bool] | None
 _UNRESERVED = frozenset("*")
 
 
@@ -279,10 +281,7 @@ class _Run:
         roles = _UNRESERVED if pool.is_plain else pool.free.roles()
         has_unreserved = pool.is_plain or ("*" in roles and state.is_allocatable(pool.unreserved_vector()))
         if state.waiting or (has_unreserved and not only_reserved):  # a search is not confined to this agent
-            if self.owed is not None:
-                for role in self.owed.roles():
-                    yield from (client for client in state.preferred() if role.path in client.scopes)
-                    yield from self._walk(role)
+            yield from self._owed_turns()
             yield from state.preferred()
             yield from self._walk(state.tree.root)
             return
@@ -293,27 +292,44 @@ class _Run:
         for role in state.tree.outermost(roles):
             yield from self._walk(role)
 
-    def _walk(self, group: Group) -> Iterator[RoleMember]:
-        for _, _, _, node in group.order:
-            if isinstance(node, RoleMember):
-                yield node
-            elif isinstance(node, JobQueue):
-                yield from self._walk_queue(node)
-            elif isinstance(node, Group):
-                yield from self._walk(node)
+    def _owed_turns(self) -> Iterator[RoleMember]:
+        state = self.state
+        if self.owed is None or state.book is None:
+            return
 
-    def _walk_queue(self, queue: JobQueue) -> Iterator[RoleMember]:
+        for role in self.owed.roles():
+            counts = partial(counts_towards_guarantee, state.book.account_of(role.path))
+            yield from (client for client in state.preferred() if role.path in client.scopes and counts(client))
+            yield from self._walk(role, counts)
+
+    def _walk(self, group: Group, selects: Selection = None) -> Iterator[RoleMember]:
+        for _, _, _, node in group.order:
+            if isinstance(node, JobQueue):
+                yield from self._walk_queue(node, selects)
+            elif isinstance(node, Group):
+                yield from self._walk(node, selects)
+            elif isinstance(node, RoleMember) and (selects is None or selects(node)):
+                yield node
+
+    def _walk_queue(self, queue: JobQueue, selects: Selection = None) -> Iterator[RoleMember]:
         """Yield the jobs of a queue, as long as one is left that differs from all that have failed."""
-        waiting = self.state.waiting
-        has_changed = True
+        settled: set[str] = set()
         for _, _, _, job in queue.order:
             assert isinstance(job, RoleMember)
-            if has_changed and (queue.signatures.keys() <= self._failed or self._is_out_of_work(job.user)):
-                break
-            has_changed = waiting[job].signature not in self._failed
-            if has_changed:
+            signature = self.state.waiting[job].signature
+            if signature in settled:
+                continue
+
+            is_selected = selects is None or selects(job)
+            if is_selected and signature not in self._failed:
                 yield job
-        self._to_park.append(queue)
+            if not is_selected or signature in self._failed:
+                settled.add(signature)
+            if len(settled) == len(queue.signatures) or self._is_out_of_work(job.user):
+                break
+
+        if selects is None:
+            self._to_park.append(queue)
 
     def _takers_of(self, turn: RoleMember) -> Iterator[RoleMember]:
         """Yield those who may use this client's turn, in order. They are all of its role, so that gains nothing."""

@@ -126,6 +126,8 @@ class AllocatorState:
         """Until when the result of costly planning stands."""
         self.firm: dict[RoleMember, None] = {}
         """The clients for which room has been kept, oldest first."""
+        self.inherited_firm: set[FrameworkId] = set()
+        """Those of the last leader that have not declared their demand yet."""
         self.overdue: dict[RoleMember, None] = {}
         self.overdue_after_us = 0
         """The clients that have been next in their queue for this long, longest first. 0: nobody is ever overdue."""
@@ -323,6 +325,12 @@ class AllocatorState:
         if self.wake_us is None or time_us < self.wake_us:
             self.wake_us = time_us
 
+    def inherit_place(self, client: RoleMember) -> None:
+        """Let a waiting client go first if it did so under the last leader."""
+        if client.framework_id in self.inherited_firm:
+            self.inherited_firm.remove(client.framework_id)
+            self.firm[client] = None
+
     def forget_plan(self, client: RoleMember) -> None:
         """Keep no more room for the client."""
         self.plans.pop(client, None)
@@ -428,6 +436,7 @@ class AllocatorState:
 
         if before is None:
             self._arrivals.append(client)
+            self.inherit_place(client)
         else:
             self._count(before, -1)
             self.replan_us.pop(client, None)

@@ -9,7 +9,7 @@ from itertools import chain
 from operator import add
 
 from ..allocator.nodes import Group, JobQueue, Node, RoleMember, RoleNode
-from ..allocator.quota_rules import OwedRoles
+from ..allocator.quota_rules import OwedRoles, counts_towards_guarantee
 from ..allocator.role_tree import RoleTree
 from ..allocator.state import AllocatorState
 from ..allocator.vectors import Vector
@@ -23,8 +23,10 @@ def present_order(state: AllocatorState, sizes: Sizes) -> list[RoleMember]:
     preferred = _preferred(state)
     turns: list[RoleMember] = []
     for role in _owed_roles(state):
-        turns += (client for client in preferred if role.path in client.scopes)
-        turns += state.tree.walk(role)
+        assert state.book is not None
+        account = state.book.account_of(role.path)
+        own = chain((client for client in preferred if role.path in client.scopes), state.tree.walk(role))
+        turns += (client for client in own if counts_towards_guarantee(account, client))
     turns = _first_turns(chain(turns, preferred, state.tree.walk()), sizes)
     if not state.prioritized:
         return turns
@@ -83,12 +85,14 @@ def _owed_roles(state: AllocatorState) -> list[RoleNode]:
 
 def _within_guarantee(state: AllocatorState, role: RoleNode, sizes: Sizes) -> Iterator[RoleMember]:
     assert state.book is not None
-    meters = state.book.account_of(role.path).guaranteed
+    account = state.book.account_of(role.path)
     added = state.kinds.zero
     for client in _interleave(state.tree, role, sizes):
+        if not counts_towards_guarantee(account, client):
+            continue
         yield client
         added = tuple(map(add, added, sizes[client]))
-        if any(meter.load + added[meter.place] >= meter.guarantee for meter in meters):
+        if any(meter.load + added[meter.place] >= meter.guarantee for meter in account.guaranteed):
             return
 
 

@@ -183,7 +183,7 @@ class Subscription:
 
     def start_heartbeats(self, ctx: Context, interval_ms: int) -> None:
         """Start monitoring the leader that was just found."""
-        self.link.heartbeat_us = interval_ms * 1_000
+        self.link.heartbeat_us = max(1, interval_ms) * 1_000
         self.heard_us = ctx.now_us
         self._probed_us = 0
         ctx.set_timer("heartbeat", self.link.heartbeat_us)

@@ -133,7 +133,7 @@ class LaunchPlan:
             self.queue_head = task
             self._queue_length = 0
 
-        self.tasks[task.task_id] = task if self.time_limits is None else self.time_limits.with_default(task)
+        self.tasks[task.task_id] = task if self.time_limits is None else self.time_limits.apply(task)
         self.last_task = task
         if task.executor is not None:
             self.executors[task.executor.executor_id] = task.executor

@@ -7,7 +7,7 @@ Source: Mesos src/master/master.cpp `offer`, `decline`, `revive`, `suppress`.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import cache
 from itertools import islice
 
@@ -78,6 +78,7 @@ class Offers(TermPart):
         self.sessions = sessions
         self.limits = PrincipalLimits(tables.cluster, tables.outstanding)
         self.allocator_state = state_of(tables.allocator)
+        self.on_allocation: Callable[[Context], None] = lambda _ctx: None
         #: offers to frameworks that had not answered any offer, in the order in which they are checked
         self._first_offers: deque[OfferId] = deque(maxlen=MAX_FIRST_OFFERS)
         #: the unanswered offers that this round of checks has not reached, and the frameworks checked in this batch
@@ -252,6 +253,8 @@ class Offers(TermPart):
             if ctx.sometimes("offers-rescinded-at-once"):
                 self.rescind(ctx, [offer.offer_id for offers in by_framework.values() for offer in offers], "timed-out")
                 self.schedule_allocation(ctx)
+
+        self.on_allocation(ctx)
 
         # No message announces the end of a filter.
         expiry_us = self.allocator.next_expiry_us()

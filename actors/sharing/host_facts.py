@@ -100,6 +100,9 @@ class MasterFacts(HostFacts):
         runs_there = (client.framework_id, client.role) in self._cluster.agents[agent_id].used
         return runs_there and not demand.gang and is_unique(demand)
 
+    def longest_run_us(self, principal: str) -> int:
+        return self._cluster.longest_runs_us.get(principal, 0)
+
     def is_recovering(self, now_us: int) -> bool:
         recovered_us = self._tables.term.since_us + self._tables.settings.quota_recovery_timeout_ms * 1_000
         return bool(self._cluster.not_reregistered) and now_us < recovered_us

@@ -2,13 +2,15 @@
 
 It is written when somebody's has grown by half since the last write, when the last task has ended, and hourly while
 tasks run. So on a young cluster even seconds count, and the writes grow only with the logarithm of a user's time. Decay
-needs no write, because the record has its time.
+needs no write, because the record has its time. The record also names the jobs with a firm planned start.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
+from itertools import islice
 
+from ...protocol.ids import FrameworkId
 from ...protocol.messages.registry import Committed, PastUseRecord, ProposalRefused, SetPastUse
 from ..actor import SECOND_US, Context
 from ..allocator.state import state_of
@@ -31,6 +33,7 @@ RETRY_US = 600 * SECOND_US
 MAX_RECORD_BYTES = 512 << 10
 """Beyond this, the smallest averages are left out."""
 BYTES_PER_AVERAGE = 16
+MAX_FIRM = 100
 
 
 class PastUseWriter(TermPart):
@@ -39,8 +42,9 @@ class PastUseWriter(TermPart):
     def __init__(self, tables: TermTables, registry: RegistryClient) -> None:
         super().__init__(tables)
         self.registry = registry
-        state = state_of(tables.allocator)
-        self._usage = PastUse() if state is None else state.usage
+        self._state = state_of(tables.allocator)
+        self._usage = PastUse() if self._state is None else self._state.usage
+        self._written_firm: tuple[FrameworkId, ...] = ()
         self._written: Mapping[UsageKey, float] = {}
         self._written_us = tables.term.since_us
         self._launched_us = tables.term.since_us
@@ -51,6 +55,21 @@ class PastUseWriter(TermPart):
         self._written = {(role, principal): value / WHOLE for role, principal, value in record.averages}
         self._written_us = min(ctx.now_us, record.time_us + self.term.ahead_us)
         self._usage.restore(self._written, self._written_us)
+        self._written_firm = record.firm
+        if self._state is not None:
+            self._state.inherited_firm = set(record.firm)
+            for client in list(self._state.waiting):
+                self._state.inherit_place(client)
+
+    def _firm(self) -> tuple[FrameworkId, ...]:
+        if self._state is None:
+            return ()
+        return tuple(client.framework_id for client in islice(self._state.firm, MAX_FIRM))
+
+    def note_allocation(self, ctx: Context) -> None:
+        """Call this after an allocation, which may have made a planned start firm."""
+        if self._firm() != self._written_firm:
+            self.timers.advance(ctx, "past-use", self._shortest_delay_us(ctx))
 
     def note_tasks(self, ctx: Context) -> None:
         """Call this when tasks are launched, or an agent has reported some."""
@@ -65,6 +84,7 @@ class PastUseWriter(TermPart):
         averages = self._usage.averages(ctx.now_us)
         is_idle = not any(agent.tasks for agent in self.cluster.agents.values())
         is_due = bool(averages) and (is_idle or self._is_outdated(averages, ctx.now_us))
+        is_due |= self._firm() != self._written_firm
         must_retry = is_due and not self._write(ctx, averages)
 
         # Without a launch nobody's use grows faster than before, so the checks may become rarer.
@@ -83,10 +103,11 @@ class PastUseWriter(TermPart):
         """Returns whether the write was proposed."""
         if self.registry.pending.about("past-use") is not None:
             return False
-        if not self.registry.propose(ctx, "past-use", SetPastUse(ctx.now_us, largest_averages(averages))):
+        if not self.registry.propose(ctx, "past-use", SetPastUse(ctx.now_us, largest_averages(averages), self._firm())):
             return False
 
         self._written = averages
+        self._written_firm = self._firm()
         return True
 
     @after_commit(SetPastUse)

@@ -134,6 +134,8 @@ class ClusterState:
         self.completed: deque[FrameworkEntry] = deque(maxlen=settings.max_completed_frameworks)
         self.access = Access()
         self.usages: dict[Principal, PrincipalUsage] = {}
+        #: principal -> the duration of the longest task that it has finished
+        self.longest_runs_us: dict[str, int] = {}
         self.audit = AuditLog()
         self.secrets = SecretStore(tuple)
         self.keys = KeyTable()
@@ -469,6 +471,9 @@ class ClusterState:
         task.state = state
         note(task.history, now_us, state, reason, message)
         self.changes.note(task)
+        if state is TaskState.FINISHED:
+            owner = self.frameworks[task.framework_id].info.principal
+            self.longest_runs_us[owner] = max(self.longest_runs_us.get(owner, 0), now_us - task.launched_us)
         if task.held and (state in TERMINAL or state is TaskState.UNREACHABLE):
             self.release(task.agent_id, task, task.framework_id)
             return True

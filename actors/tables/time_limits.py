@@ -22,7 +22,7 @@ from ...protocol.messages.clients import Needs
 from ...protocol.messages.quotas import DEFAULT_PARTITION, PARTITION, TimeLimit
 from ...protocol.messages.values import AgentInfo, Demand, Offer, Task
 from ...protocol.validation.quotas import lineage
-from ...protocol.validation.time_limits import TaskSize, exceeds, excess_text, shortest, task_size
+from ...protocol.validation.time_limits import FREE_GRACE_MS, TaskSize, exceeds, excess_text, shortest, task_size
 from ..constraints import is_one_per_agent, parse_constraint
 from .entries import AgentEntry, FrameworkEntry, TimeVerdict
 
@@ -46,7 +46,15 @@ class HostLimits(NamedTuple):
                 return f"Task's 'max_completion_ms': {excess_text(task.max_completion_ms, self.strictest)}"
         return None
 
-    def with_default(self, task: Task) -> Task:
+    def apply(self, task: Task) -> Task:
+        """Return the task with its default limit, and with no grace period by which it could evade the maximum."""
+        task = self._with_default(task)
+        longest_grace_ms = self.strictest.max_ms - task.max_completion_ms + FREE_GRACE_MS
+        if self.strictest.max_ms and task.kill_grace_ms > longest_grace_ms:
+            return replace(task, kill_grace_ms=longest_grace_ms)
+        return task
+
+    def _with_default(self, task: Task) -> Task:
         """Return the task with the limit that it gets if it has none."""
         if task.max_completion_ms:
             return task

@@ -54,9 +54,9 @@ class TimedAllocator(DrfAllocator):
         self.run_times_ms: deque[float] = deque(maxlen=MAX_SAMPLES)
         self.run_durations = Histogram()
 
-    def allocate(self, now_us: int, rng: random.Random) -> list[Allocation]:
+    def _allocate(self, now_us: int, rng: random.Random, budget: int) -> list[Allocation]:
         started_s = time.perf_counter()
-        allocations = super().allocate(now_us, rng)
+        allocations = super()._allocate(now_us, rng, budget)
         self.runs += 1
         duration_s = time.perf_counter() - started_s
         self.run_times_ms.append(1_000 * duration_s)

@@ -110,6 +110,8 @@ class PastUseRecord(Record, frozen=True):
     time_us: int
     averages: tuple[tuple[str, str, int], ...]
     """A role, a principal or nothing, and a share in which the whole cluster is 10**15."""
+    firm: tuple[FrameworkId, ...] = ()
+    """The jobs for which room was being kept, and which therefore go first."""
 
 
 class EventsRecord(Record, frozen=True):
@@ -419,6 +421,7 @@ class SetPastUse(Message, frozen=True):
 
     time_us: int
     averages: tuple[tuple[str, str, int], ...]
+    firm: tuple[FrameworkId, ...] = ()
 
 
 class AppendEvents(Message, frozen=True):

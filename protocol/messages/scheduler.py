@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Annotated
-
-from msgspec import Meta
-
 from ..ids import (
     Address,
     AgentId,
@@ -212,7 +208,7 @@ class Subscribed(Message, frozen=True):
     operation_id: Id[OperationId] = OperationId("")
     attempt: int = 0
     """The `attempt` of the Subscribe being answered."""
-    heartbeat_ms: Annotated[int, Meta(ge=1)] = 15_000
+    heartbeat_ms: int = 15_000
     """The master's setting `framework_heartbeat_ms`."""
 
 

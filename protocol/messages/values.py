@@ -877,7 +877,11 @@ class Demand(Value, frozen=True):
     """True: each task needs all cpus and memory of an agent that has at least `shape`. Set `spread` too."""
     time_limit_ms: int = 0
     """The longest that a task will run; 0: no limit. With one, it may use room that is kept for a later start."""
+    kill_grace_ms: int = 0
+    """How much longer than that a task may take to stop."""
     pack: bool = False
     """True: offer the fullest agents on which a task fits and, without `spread`, only what the tasks need."""
     needs_ports: bool = False
     """With `pack`, an offer has the agent's ports only if this is set."""
+    picked_ports: int = 0
+    """How many of the agent's ports each task takes."""

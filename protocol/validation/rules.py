@@ -422,6 +422,10 @@ def demands_error(demands: Sequence[Demand], info: FrameworkInfo) -> str | None:
             return f"Demand's 'shape' is invalid: {problem}"
         if not 0 <= demand.time_limit_ms <= MAX_DURATION_MS:
             return _duration_error("Demand's 'time_limit_ms'", demand.time_limit_ms)
+        if not 0 <= demand.kill_grace_ms <= MAX_DURATION_MS:
+            return _duration_error("Demand's 'kill_grace_ms'", demand.kill_grace_ms)
+        if demand.picked_ports < 0:
+            return f"Demand's 'picked_ports' must not be negative, but is {demand.picked_ports}"
         if not 0 <= demand.spare <= (0 if demand.gang else demand.count):
             return f"Demand's 'spare' must be from 0 to its 'count', and 0 for a gang, not {demand.spare}"
     return _gang_error(demands)

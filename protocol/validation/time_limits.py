@@ -13,6 +13,9 @@ from ..resources.bundle import Resources
 MAX_TIME_LIMITS = 1_000
 TaskSize = tuple[int, int, int]
 
+FREE_GRACE_MS = 30_000
+"""This much of a grace period does not count as running time. (Slurm: KillWait)"""
+
 
 def task_size(resources: Resources) -> TaskSize:
     """What tells a framework's demands apart in `Offer.too_long_by_default`. A whole shape may be large."""

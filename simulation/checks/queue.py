@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from ...actors.allocator.demand import most_on_one_agent
 from ...actors.allocator.nodes import RoleMember
 from ...actors.allocator.plans import PlannedStart
 from ...actors.allocator.state import AGING_US, AllocatorState, state_of
@@ -61,7 +62,7 @@ class AJobThatFitsStarts(ClusterInvariant):
         for pool in state.open:
             is_barred = pool.agent_id in master.cluster.vacating or state.suitability.unmet(demand, pool.agent_id)
             if pool.is_plain and pool not in kept and not is_barred:
-                room += count_fitting(pool.free_vector, shape, 1 if demand.spread else needed)
+                room += count_fitting(pool.free_vector, shape, most_on_one_agent(demand, needed, pool.free))
         return count_fitting(tuple(state.room(client)), shape, room) >= needed
 
 

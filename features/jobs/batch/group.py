@@ -213,13 +213,15 @@ class Group:
             time_limit_ms=self.limit_ms,
             # The allocator cannot check the other relations, and best fit would offer the same wrong hosts for ever.
             pack=spec.placement != SPREAD and all(map(is_one_per_agent, relations)),
+            kill_grace_ms=self.grace_ms,
+            picked_ports=spec.picked_ports,
             needs_ports=bool(spec.picked_ports or spec.fixed_ports()),
         )
 
         if spec.exclusive:
             return replace(demand, spread=True, exclusive=True)
         if spec.gang:
-            return replace(demand, spread=bool(relations))
+            return replace(demand, spread=bool(relations or spec.fixed_ports()))
         if relations:  # we need offers to choose from
             return replace(demand, count=waiting + EXTRA_CANDIDATES, spread=True, spare=EXTRA_CANDIDATES)
         return replace(demand, spread=spec.placement == SPREAD)

@@ -108,7 +108,7 @@ def test_a_wrong_type_is_told_with_its_line_and_key(tmp_path: Path, key: Key) ->
 @pytest.mark.parametrize("key", [key for key in KEYS if key.name != "labels"], ids=key_id)  # any label will do
 def test_a_wrong_value_is_told_with_its_line(tmp_path: Path, key: Key) -> None:
     wrong: dict[str, Any] = {"list of texts": ["a:\0"], "text": "\0", "table of": {"x": "\0"}, "list of whole": [-1]}
-    value = next((value for start, value in wrong.items() if noun(key.type).startswith(start)), -100_000)
+    value = next((value for start, value in wrong.items() if noun(key.type).startswith(start)), -(10**10))
     text = toml_of(file_with(key, value))
 
     assert _refusal(tmp_path / "a.toml", text).startswith(f"{_line_of(key, text)}: ")

@@ -142,12 +142,12 @@ def test_room_that_was_kept_is_not_lost_to_a_newcomer_or_a_new_leader() -> None:
     queue.job("first", 30, limit_s=40)
     queue.job("wide", 10, instances=2, gang=True)
     queue.job("long", 99)
+    queue.job("newcomer", 99, by="bob")
+    queue.sim.run(3)
     leader = queue.sim.leading_host()
     assert leader is not None
     leader.host.crash()
-    queue.sim.run(15)
-    queue.job("newcomer", 99, by="bob")
-    assert queue.starts(30) == {"first": 0, "wide": 30, "long": 40, "newcomer": 40}
+    assert queue.starts(42) == {"first": 0, "wide": 30, "long": 40, "newcomer": 40}
 
 
 def test_nothing_is_kept_for_a_job_that_would_wait_for_a_service() -> None:
@@ -186,6 +186,43 @@ def test_a_start_that_is_far_away_does_not_starve_the_next_wide_job() -> None:
     assert "wide" in queue.starts(30)
 
 
+def test_a_task_without_a_limit_idles_the_cluster_only_for_minutes() -> None:
+    queue = Queue("cpus:2")
+    queue.job("driver", 9_999)
+    queue.job("wide", 1, cpus=2, by="bob")
+    queue.job("step", 1)
+    assert queue.starts(305) == {"driver": 0, "step": 300}
+
+
+def test_a_long_grace_period_counts_as_running_time() -> None:
+    queue = Queue("cpus:2")
+    queue.job("first", 50, limit_s=60)
+    queue.job("wide", 1, cpus=2)
+    queue.job("slow", 1, limit_s=5, kill_grace="1h")
+    queue.job("quick", 1, limit_s=5, kill_grace="30s")
+    assert queue.order(3) == "first quick"
+
+
+@pytest.mark.parametrize("cpus", [1, 2])
+def test_a_guarantee_of_gpus_puts_no_other_work_first(cpus: int) -> None:
+    queue = Queue("cpus:2;gpus:1")
+    set_quotas(queue.sim, quota("a", "gpus:1"))
+    for run_s in (5, 7):
+        queue.job("small", run_s, limit_s=8, role="a", instances=99, max_running=1)
+    queue.job("other", 1, cpus=cpus, role="b", by="bob")
+    assert "other" in queue.starts(10)
+
+
+def test_a_wait_for_gpus_leaves_the_cpus_a_planned_start() -> None:
+    queue = Queue("cpus:4;gpus:1")
+    queue.job("gpu", 999, limit_s=1_000, gpus=1, cpus=0.5)
+    queue.job("next-gpu", 1, gpus=1, cpus=0.5, by="eve")
+    for run_s in (5, 7, 9):
+        queue.job("small", run_s, limit_s=10, instances=99, max_running=1)
+    queue.job("wide", 1, limit_s=10, cpus=3, by="bob")
+    assert "wide" in queue.starts(12)
+
+
 def test_each_partition_has_its_own_planned_start() -> None:
     queue = Queue("cpus:2", "cpus:2")
     for host, run_s in (("host0", 999), ("host1", 20)):
@@ -221,6 +258,12 @@ def test_no_job_runs_into_a_maintenance() -> None:
 
 
 # -- packing
+
+
+def test_a_gang_is_packed_only_as_far_as_the_ports_go() -> None:
+    queue = Queue("cpus:8", "cpus:8")
+    queue.job("gang", 9, gang=True, instances=6, ports=30)
+    assert queue.order(1).count("gang") == 6
 
 
 @pytest.mark.parametrize("seed", range(3))

@@ -94,7 +94,7 @@ def test_a_failure_is_written_down_and_told(monkeypatch: pytest.MonkeyPatch, tmp
     lines = found.story.splitlines()
     assert lines[0].startswith("nothing-kept-is-forgotten: ")
     assert any(line == "1 of 40 faults was needed:" for line in lines)
-    assert any("agent1 is killed" in line and line.startswith("!!") for line in lines)
+    assert any("agent0 is killed" in line and line.startswith("!!") for line in lines)
     assert f"again: mesos-actor replay {found.file}" in lines
     assert len(lines) <= 24 and lines[-1] == f"the whole report: {Path(found.file).with_suffix('.txt')}"
 

@@ -26,6 +26,13 @@ REST_US = 50_000
 """A search is not repeated for REST_US for each COSTLY_WORK that it took, which is about ten times its own time."""
 GUESS_AGAIN_US = 300 * 1_000_000
 """A plan that is not certain changes with time alone."""
+MAX_FIRM_GUESS_US = 3_600 * 1_000_000
+"""A plan that is not certain is firm only while its start is expected within this time. Without time limits little can
+be backfilled, and firm plans would turn fair share into first come, first served."""
+
+
+def _may_be_firm(plan: PlannedStart, now_us: int) -> bool:
+    return plan.is_certain or plan.start_us - now_us <= MAX_FIRM_GUESS_US
 
 
 def rest_us(work: int) -> int:
@@ -105,7 +112,8 @@ class Backfill:
         """Visit the host again at the next event, wherever that is, or when the plan may have changed without one."""
         state = self._state
         state.dirty[pool] = None
-        self._in_the_way[plan.client] = None
+        if _may_be_firm(plan, state.now_us):
+            self._in_the_way[plan.client] = None
         if plan.client in state.replan_us:
             state.wake_at(state.replan_us[plan.client])
         elif not plan.is_certain:
@@ -155,6 +163,8 @@ class Backfill:
             state.forget_plan(client)
         else:
             state.plans[client] = plan
+            if not _may_be_firm(plan, state.now_us):
+                state.firm.pop(client, None)
         if rest_us(work):
             state.replan_us[client] = state.now_us + rest_us(work)
         return plan

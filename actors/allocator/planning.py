@@ -332,19 +332,19 @@ class _Search:
     def _place(self, free: dict[AgentPool, Vector], moment: Moment) -> dict[AgentPool, Vector]:
         """Return what the tasks take of each host; empty if not all fit.
 
-        If the time is certain, they take first what is in use now, so that least stays idle meanwhile. Otherwise they
-        take the emptiest hosts, so that they depend on the fewest ends.
+        They take first what is in use now, so that least stays idle meanwhile. But a single task whose time is not
+        certain takes the emptiest host, or it would move on whenever a task ends there.
         """
-        is_certain = moment.ending is Ending.BY_LIMIT
+        prefers_busy = moment.ending is Ending.BY_LIMIT or sum(need.count for need in self._needs) > 1
         rounds = [free]
-        if is_certain:
+        if prefers_busy:
             rounds.insert(0, {pool: tuple(map(sub, vector, self._free_now(pool))) for pool, vector in free.items()})
 
         places: dict[AgentPool, Vector] = {}
         for need in self._needs:
             self.work += len(need.room)
             room = {pool: count for pool, count in need.room.items() if count}
-            best_first = sorted(room, key=lambda pool: pool.fit_key(need.shape), reverse=not is_certain)
+            best_first = sorted(room, key=lambda pool: pool.fit_key(need.shape), reverse=not prefers_busy)
             best_first.sort(key=lambda pool: pool.has_unneeded_gpus(need.shape))
 
             missing = need.count
@@ -369,7 +369,8 @@ class _Search:
         for pool, size in places.items():
             spare = tuple(map(sub, self._free_now(pool), size))
             for release in self._releases_on(pool):
-                if not release.is_offer and (release in awaited or release.moment <= start):
+                latest = start if release.moment.ending is Ending.BY_LIMIT else moment
+                if not release.is_offer and release.moment <= latest:
                     spare = tuple(map(add, spare, release.vector))
             plan.spare[pool] = spare
         return plan

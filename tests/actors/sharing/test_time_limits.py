@@ -16,7 +16,7 @@ from mesos_actor.protocol.messages.clients import TimeRequest
 from mesos_actor.protocol.messages.quotas import TimeLimit, UpdateTimeLimit
 from mesos_actor.protocol.messages.values import Offer, Status
 from mesos_actor.protocol.task_state import Reason, TaskState
-from mesos_actor.testing import SimCluster, cluster
+from mesos_actor.testing import Run, SimCluster, cluster
 from tests.features.commands.command_bench import FAILED, Bench
 from tests.features.jobs.job_cluster import ask, data_of, instruct, rows, submit
 
@@ -168,6 +168,18 @@ def test_a_framework_cannot_outlast_the_maximum(limit: TimeLimit, first_ms: int,
     assert evader.updates[-1].reason is (
         Reason.TASK_INVALID if first_ms > 10_000 else Reason.MAX_COMPLETION_TIME_REACHED
     )
+
+
+def test_a_grace_period_cannot_outlast_the_maximum() -> None:
+    sim = cluster(1, runs=lambda _launch: Run(duration_us=None, ignores_term=True))
+    order(sim, role("*", max_s=10))
+    task = {"name": "t", "command": ["stay"], "time_limit": 2, "kill_grace": "30d"}
+    submit(sim, "batch", {"name": "b", "task": [task]})
+
+    sim.run(38)
+    assert sim.in_use()
+    sim.run(4)
+    assert not sim.in_use()
 
 
 def test_neither_a_service_nor_a_sidecar_ends_by_the_default() -> None:
